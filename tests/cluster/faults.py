@@ -50,6 +50,7 @@ class Faults:
             (2, self.kill_two),
             (2, self.kill_all),
             (3, self.cut),
+            (3, self.cut_during_election),
             (2, self.elect),
             (1, self.restart_zookeeper),
         ]
@@ -118,6 +119,21 @@ class Faults:
         member = self.one()
         self.note(f"cut the connections of {member.broker_id}")
         self.proxies.cut(member.broker_id)
+
+    def cut_during_election(self) -> None:
+        """Nobody reaches one broker around the moment in which another one is missed."""
+        killed, cut = self.random.sample(sorted(self.cluster.members), 2)
+        after = self.random.uniform(0.5, 1.2) * SESSION_SECONDS
+        away = self.random.uniform(0.1, 2 * SESSION_SECONDS)
+        self.note(f"kill {killed}, and {after:.1f} s later cut {cut} off for {away:.1f} s")
+        self.cluster[killed].kill()
+        time.sleep(after)
+        self.proxies.block(cut)
+        time.sleep(away / 2)
+        self.cluster[killed].launch()
+        time.sleep(away / 2)
+        self.proxies.unblock(cut)
+        self.cluster[killed].await_ready()
 
     def elect(self) -> None:
         self.note("elect preferred leaders")
