@@ -230,7 +230,7 @@ class ReplicaManager:
         The code is REQUEST_TIMED_OUT after ``timeout_ms``, NOT_LEADER_OR_FOLLOWER when
         leadership goes meanwhile, NOT_ENOUGH_REPLICAS_AFTER_APPEND when the ISR shrank.
         """
-        from kavka.replication.replicated import Replicated  # not before there are coordinators
+        from kavka.replication.append_waiter import Replicated  # only coordinators need it
 
         partition = self.partition(topic, index)
         waiter = Replicated(partition, end_offset, callback)

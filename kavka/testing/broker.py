@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from kavka.testing.contents import Record
     from kavka.testing.control import Control
     from kavka.testing.remote import BrokerProcess
-    from kavka.testing.requests import SeenRequest
+    from kavka.testing.request_log import SeenRequest
 
 Text: TypeAlias = str | bytes | None
 Seed: TypeAlias = "Text | tuple[Text, Text] | NewRecord"

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 from kavka.testing import contents
 from kavka.testing.contents import NewRecord, Record
 from kavka.testing.faults import Plan, Rules, State
-from kavka.testing.requests import SeenRequest
+from kavka.testing.request_log import SeenRequest
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker

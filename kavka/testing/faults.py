@@ -16,7 +16,7 @@ from kavka.named import NamedTuple
 from kavka.protocol import codec, headers, keys
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.testing.refusals import can_refuse, refusal
-from kavka.testing.requests import RequestLog, key_of
+from kavka.testing.request_log import RequestLog, key_of
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker

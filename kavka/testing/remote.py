@@ -16,7 +16,7 @@ from kavka.testing import security
 from kavka.testing.contents import NewRecord, Record
 from kavka.testing.faults import Plan, State
 from kavka.testing.json_bytes import decoded, encoded
-from kavka.testing.requests import SeenRequest
+from kavka.testing.request_log import SeenRequest
 from kavka.testing.security import PLAINTEXT, Access
 
 _STOP_SECONDS: Final = 20.0
