@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 
 from bench import machine
-from bench.brokers import Kafka, Kavka, Make, Mesh
+from bench.brokers import Kafka, Kavka, Make, Mesh, installed_for
 from bench.figures import Figures
 from bench.measure import warm_memory
 from bench.results import Results
@@ -36,6 +36,9 @@ def _parse() -> argparse.Namespace:
         "--peers",
         default=",".join(PEERS),
         help="whom else to measure, of those that are installed (%(default)s)",
+    )
+    parser.add_argument(
+        "--before", type=Path, metavar="PYTHON", help="also the Kavka that this Python has"
     )
     parser.add_argument(
         "--count", type=int, default=10_000_000, help="messages of many-messages (10000000)"
@@ -64,6 +67,8 @@ def _purpose(name: str) -> str:
 def main() -> None:
     options = _parse()
     contenders: list[Make] = [Kavka]
+    if options.before is not None:
+        contenders.append(installed_for(options.before))
     for name in filter(None, options.peers.split(",")):
         if PEERS[name].available():
             contenders.append(PEERS[name])

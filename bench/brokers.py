@@ -62,6 +62,7 @@ class Kavka:
     """This broker, with its defaults, on a free port and an empty directory."""
 
     name = "kavka"
+    python = sys.executable
 
     def __init__(self, settings: Mapping[str, str] | None = None) -> None:
         self.pid = 0
@@ -81,7 +82,7 @@ class Kavka:
         pass
 
     def start(self) -> None:
-        command = [sys.executable, "-m", "kavka", "serve"]
+        command = [self.python, "-m", "kavka", "serve"]
         for key, value in self.settings.items():
             command += ["--set", f"{key}={value}"]
         with (self.directory / "log").open("a") as log:
@@ -105,6 +106,16 @@ class Kavka:
     def remove(self) -> None:
         self.stop()
         shutil.rmtree(self.directory, ignore_errors=True)
+
+
+def installed_for(interpreter: Path) -> Make:
+    """The Kavka of another environment: to see what a change has done."""
+
+    class Before(Kavka):
+        name = "before"
+        python = str(interpreter.absolute())
+
+    return Before
 
 
 def _environment() -> dict[str, str]:

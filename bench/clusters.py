@@ -80,10 +80,10 @@ def zookeeper_and_directory() -> Iterator[tuple[ZooKeeper, Path]]:
 
 
 @contextlib.contextmanager
-def kavka_cluster(settings: Mapping[str, str] | None = None) -> Iterator[Cluster]:
-    """Three brokers over a ZooKeeper, with the defaults of a production cluster."""
+def kavka_cluster(settings: Mapping[str, str] | None = None, size: int = SIZE) -> Iterator[Cluster]:
+    """Brokers over a ZooKeeper, with the defaults of a production cluster."""
     with zookeeper_and_directory() as (zookeeper, directory):
-        cluster = Cluster(zookeeper, directory, SIZE, {**DEFAULTS, **(settings or {})})
+        cluster = Cluster(zookeeper, directory, size, {**DEFAULTS, **(settings or {})})
         try:
             yield cluster.start()
         finally:

@@ -5,7 +5,7 @@ import contextlib
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from bench.brokers import Broker, Make
+from bench.brokers import Broker, Make, Mesh
 from bench.figures import Figures
 
 
@@ -20,7 +20,7 @@ class Run(NamedTuple):
     @property
     def full(self) -> list[Make]:
         """Those that speak all of the protocol that the load generator does."""
-        return [make for make in self.contenders if make.name in ("kavka", "kafka")]
+        return [make for make in self.contenders if make is not Mesh]
 
     def alternating(self) -> Iterator[Make]:
         """Every contender in turn, ``rounds`` times: what changes on the machine meanwhile changes

@@ -23,6 +23,7 @@ SCENARIOS: Final = (
     "stalls",
     "pauses",
     "console",
+    "cores",
     "cluster_speed",
     "cluster_idle",
     "failover",

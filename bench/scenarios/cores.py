@@ -1,0 +1,86 @@
+"""Cores: what one broker and two on the same machine take, when each partition has one replica.
+
+Two load generators write to a topic each; where there are two brokers, each leads one of the
+topics. Apache Kafka is one broker with its threads. The generators run on the same cores, so a
+second broker shows most where requests cost a broker much more than their sender.
+"""
+
+import time
+from collections.abc import Sequence
+from functools import partial
+from typing import Final, NamedTuple
+
+from bench.background import Background
+from bench.brokers import DELETE_DELAY, Broker, await_removal, erase
+from bench.clusters import kavka_cluster
+from bench.run import Run, all_running
+from bench.wire import Client, batch_of, produce_many_frame, times
+from tests.cluster.kafka_cluster import Cluster
+
+BROKERS: Final = 2
+
+
+class Case(NamedTuple):
+    """One row."""
+
+    label: str
+    size: int  # of a batch
+    partitions: int  # in each request
+    under_way: int
+    requests: int  # of each generator
+
+
+CASES: Final = (
+    Case("16 KB", 16 << 10, 1, 5, 20_000),
+    Case("1 KB pipelined", 1 << 10, 1, 32, 150_000),
+    Case("1 KB × 30 partitions a request", 1 << 10, 30, 5, 8_000),
+)
+
+
+def run(run: Run) -> None:
+    with all_running(run.full) as brokers, kavka_cluster(DELETE_DELAY, BROKERS) as cluster:
+        for row, case in enumerate(CASES):
+            print(f"  {case.label}", flush=True)
+            case = case._replace(requests=int(case.requests * run.options.scale))
+            for number in range(run.rounds + 1):
+                topics = [f"t{row}-{number}-{each}" for each in range(BROKERS)]
+                rates = {broker.name: _alone(broker, topics, case) for broker in brokers}
+                rates["two of kavka"] = _shared(cluster, topics, case)
+                for who, rate in rates.items() if number else ():  # the first warms up
+                    run.figures.add(f"{case.label}: MB/s", who, rate)
+
+
+def _alone(broker: Broker, topics: Sequence[str], case: Case) -> float:
+    with Client(broker.bootstrap) as client:
+        for topic in topics:
+            client.create_topic(topic, case.partitions)
+    rate = _rate(dict.fromkeys(topics, broker.bootstrap), case)
+    erase(topics, [broker])
+    return rate
+
+
+def _shared(cluster: Cluster, topics: Sequence[str], case: Case) -> float:
+    leaders = dict(zip(topics, cluster.running, strict=True))
+    for topic, member in leaders.items():
+        cluster.create(topic, replica_assignment=[[member.broker_id]] * case.partitions)
+    rate = _rate({topic: member.bootstrap for topic, member in leaders.items()}, case)
+    with Client(cluster.controller().bootstrap) as client:
+        for topic in topics:
+            client.delete_topic(topic)
+    await_removal(topics, [member.data_dir for member in cluster.running])
+    return rate
+
+
+def _rate(leaders: dict[str, str], case: Case) -> float:
+    """MB a second that are written to all topics together."""
+    began = time.monotonic()
+    writers = [Background(partial(_write, at, topic, case)) for topic, at in leaders.items()]
+    return sum(writer.result() for writer in writers) / 1e6 / (time.monotonic() - began)
+
+
+def _write(bootstrap: str, topic: str, case: Case) -> int:
+    batch = batch_of(case.size)
+    frame = produce_many_frame(topic, range(case.partitions), batch)
+    with Client(bootstrap) as client:
+        answered = client.pump(times(frame, case.requests), case.under_way, topic)
+    return answered * case.partitions * len(batch)
