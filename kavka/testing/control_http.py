@@ -57,6 +57,8 @@ class _Refused(Exception):
 class _Handler(BaseHTTPRequestHandler):
     control: "Control"
     protocol_version = "HTTP/1.1"
+    # Head and body are written apart: the body would wait 40 ms for the head's acknowledgement.
+    disable_nagle_algorithm = True
 
     def do_GET(self) -> None:
         self._serve()
