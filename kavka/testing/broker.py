@@ -1,6 +1,7 @@
 """One broker for a test, which is told by the test what to do."""
 
 import asyncio
+import os
 import time
 from collections.abc import Iterable, Mapping
 from functools import partial
@@ -184,7 +185,7 @@ class Controlled:
 
     def reset(self) -> None:
         """Back to an empty broker without faults: no topics, no groups, no transactions, no
-        requests. The clock, users, ACLs and quotas stay as they are."""
+        requests. Its disk works, and its date is the machine's. Users, ACLs and quotas stay."""
         self.control.reset()
         self._faults = None
 
@@ -215,7 +216,7 @@ class Kavka(Controlled):
         self,
         settings: Mapping[str, object] | None = None,
         *,
-        folder: str | None = None,
+        folder: str | os.PathLike[str] | None = None,
         security: str = PLAINTEXT,
         users: Mapping[str, str] = USERS,
         process: bool = False,
@@ -224,7 +225,7 @@ class Kavka(Controlled):
     ) -> None:
         super().__init__()
         self._settings = {name: text_of(value) for name, value in (settings or {}).items()}
-        self._folder = folder
+        self._folder = None if folder is None else os.fspath(folder)
         self._security = security
         self._users = dict(users)
         self._seed = seed
@@ -262,14 +263,14 @@ class Kavka(Controlled):
         self._process, self._control, self._access = process, process.control, process.access
 
     def _start_thread(self) -> None:
-        from kavka.broker.controlled_time import ControlledClock
         from kavka.broker.world import World
         from kavka.testing import security
+        from kavka.testing.clock import ResettableClock
         from kavka.testing.control import LocalControl
         from kavka.testing.disk import Folder, Memory
         from kavka.testing.faults import Rules, Unreliable
 
-        clock, rules = ControlledClock(), Rules()
+        clock, rules = ResettableClock(), Rules()
         disk = Folder() if self._folder is not None else Memory(MEMORY_BYTES)
         world = World(
             clock, disk, between=partial(Unreliable, rules), new_event_loop=clock.new_event_loop
@@ -287,7 +288,9 @@ class Kavka(Controlled):
             self._tree = tree = SharedTree()
             world = world._replace(open_store=lambda config, directory, clock: tree.open(clock))
         broker = self._run(settings, world)
-        self._control = LocalControl(lambda: [self._running.parts], rules, clock, lambda: [disk])
+        self._control = LocalControl(
+            lambda: [self._running.parts], rules, clock, lambda: [disk], self._restart
+        )
         encrypted = self._security.endswith("SSL")
         authority = security.certificates(self._also_at).authority if encrypted else None
         self._access = Access(
@@ -297,6 +300,9 @@ class Kavka(Controlled):
 
     def restart(self) -> None:
         """Stop the broker and start it again at the same address, with all that it had."""
+        self.control.restart()
+
+    def _restart(self) -> None:
         broker = self._running
         ports = {name: address.rpartition(":")[2] for name, address in broker.addresses.items()}
         broker.stop()

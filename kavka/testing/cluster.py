@@ -84,15 +84,15 @@ class KavkaCluster(Controlled):
 
         Raises ConfigError for settings that cannot be, StartupError for what stands in the way.
         """
-        from kavka.broker.controlled_time import ControlledClock
         from kavka.replication.store.shared import SharedTree
+        from kavka.testing.clock import ResettableClock
         from kavka.testing.control import LocalControl
         from kavka.testing.disk import Memory
         from kavka.testing.faults import Rules
         from kavka.testing.network import Links
 
         assert not self._nodes, "the cluster runs already"
-        self._clock: ControlledClock = ControlledClock()
+        self._clock: ResettableClock = ResettableClock()
         self._rules: Rules = Rules()
         self._links: Links = Links()
         self._tree = SharedTree()
@@ -106,7 +106,9 @@ class KavkaCluster(Controlled):
             encrypted = self._security.endswith("SSL")
             authority = secured.certificates("").authority if encrypted else None
             self._access = Access(servers, self._security, self._users, authority)
-            self._control = LocalControl(self._alive, self._rules, self._clock, self._disks)
+            self._control = LocalControl(
+                self._alive, self._rules, self._clock, self._disks, self._restart
+            )
             if self._seed is not None:
                 self.seed(self._seed)
         except BaseException:
@@ -240,6 +242,7 @@ class KavkaCluster(Controlled):
     def reset(self) -> None:
         """As for one broker; links are mended, paused brokers go on, dead ones are started."""
         self.heal()
+        self.disk.heal()
         for node in self._nodes.values():
             if node.running is None or node.paused is not None:
                 self.start(node.number)
@@ -291,6 +294,14 @@ class KavkaCluster(Controlled):
         addresses = node.running.addresses
         node.settings["listeners"] = ",".join(f"{name}://{at}" for name, at in addresses.items())
         self._links.listens(node.number, int(addresses[BROKERS].rpartition(":")[2]))
+
+    def _restart(self) -> None:
+        running = self.brokers
+        for number in running:
+            self.kill(number)
+        for number in running:
+            self.start(number)
+        self._wait_for_all()
 
     def _die(self, node: _Node) -> None:
         from kavka.replication.store.shared import SharedStore

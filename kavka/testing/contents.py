@@ -111,6 +111,12 @@ async def delete_everything(broker: "Broker") -> None:
                 raise error
 
 
+async def delete_expired(brokers: Sequence["Broker"]) -> None:
+    """Delete the records that retention no longer covers."""
+    for broker in brokers:
+        await _on(broker, broker.logs.upkeep.check_retention())
+
+
 async def _write(
     broker: "Broker", topic: str, partition: int, records: Iterable[NewRecord]
 ) -> None:

@@ -16,7 +16,7 @@ from kavka.testing.request_log import SeenRequest
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
-    from kavka.broker.controlled_time import ControlledClock
+    from kavka.testing.clock import ResettableClock
     from kavka.testing.disk import Folder
 
 T = TypeVar("T")
@@ -38,6 +38,8 @@ class Control(Protocol):
     def records(self, topic: str) -> list[Record]: ...
 
     def reset(self) -> None: ...
+
+    def restart(self) -> None: ...
 
     def requests(self, api: str | None = None) -> list[SeenRequest]: ...
 
@@ -67,14 +69,16 @@ class LocalControl:
         self,
         brokers: "Callable[[], Sequence[Broker]]",
         rules: Rules,
-        clock: "ControlledClock",
+        clock: "ResettableClock",
         disks: "Callable[[], Sequence[Folder]]",
+        restart: Callable[[], None],
     ) -> None:
-        """``brokers`` gives those that are alive, any of them first."""
+        """``brokers`` gives those that are alive, any of them first; ``restart`` starts all anew."""
         self._brokers = brokers
         self._rules = rules
         self._clock = clock
         self._disks = disks
+        self.restart = restart
         self.add_fault = rules.add
         self.fault = rules.state
         self.wait_for_fault = rules.wait
@@ -99,13 +103,19 @@ class LocalControl:
     def reset(self) -> None:
         self._rules.clear()
         self.disk("none")
+        if any(map(_has_lost_a_disk, self._brokers())):
+            self.restart()
         self._run(contents.delete_everything(self._brokers()[0]))
         self._rules.requests.clear()
+        self._clock.reset()
 
     def advance(self, seconds: float) -> None:
         if seconds < 0:
             raise ValueError("time does not go back")
         self._clock.advance(seconds)
+        # The brokers' own check has at most begun, and the test looks at the records next.
+        if brokers := self._brokers():
+            self._run(contents.delete_expired(brokers))
 
     def disk(self, state: str) -> None:
         if state not in DISK_TROUBLES:
@@ -117,3 +127,7 @@ class LocalControl:
         """On the event loop of the first broker; the others are reached from there."""
         loop = self._brokers()[0].loop
         return asyncio.run_coroutine_threadsafe(work, loop).result(CALL_SECONDS)
+
+
+def _has_lost_a_disk(broker: "Broker") -> bool:
+    return any(each.offline is not None for each in broker.logs.directories)

@@ -8,6 +8,7 @@ bytes that are no text are ``{"base64": "…"}``.
 ``POST /seed``             ``{"orders": ["one", {"key": "k", "value": "two"}]}``
 ``GET /records/orders``    all records of a topic
 ``POST /reset``            back to an empty broker
+``POST /restart``          stop and start at the same address, with all records
 ``GET /requests``          what clients have asked; ``?api=Produce``
 ``GET``, ``POST /clock``   ``{"hours": 72}`` lets time pass; the answer is ``{"now_ms": …}``
 ``POST /disk``             ``{"state": "full"}``, ``"failing"`` or ``"none"``
@@ -115,6 +116,8 @@ class _Handler(BaseHTTPRequestHandler):
                 return [_record(each) for each in control.records(topic)]
             case "POST", ["reset"]:
                 control.reset()
+            case "POST", ["restart"]:
+                control.restart()
             case "GET", ["requests"]:
                 return [each._asdict() for each in control.requests(asked.get("api"))]
             case "GET", ["clock"]:

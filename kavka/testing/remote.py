@@ -97,6 +97,9 @@ class RemoteControl:
     def reset(self) -> None:
         self._ask("POST", "/reset")
 
+    def restart(self) -> None:
+        self._ask("POST", "/restart")
+
     def requests(self, api: str | None = None) -> list[SeenRequest]:
         where = "/requests" if api is None else f"/requests?api={quote(api)}"
         return [SeenRequest(**each) for each in self._ask("GET", where)]
