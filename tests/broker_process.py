@@ -20,6 +20,9 @@ from tests.nursery import Forked
 # back could otherwise be given the broker's own port, and connect to itself.
 PORTS = range(20_000, 32_000)
 
+# A time-out only ends a test that hangs. On a busy machine a JVM was seen to take 90 s to start.
+PATIENCE = 4
+
 READY = re.compile(r"(?:(?<!_)PLAINTEXT|INTERNAL_PLAIN)://(?P<host>[\d.]+):(?P<port>\d+)")
 
 
@@ -139,7 +142,11 @@ T = TypeVar("T")
 
 
 def wait_for(what: str, condition: Callable[[], T], timeout: float = 30.0) -> T:
-    """Poll until ``condition()`` gives something true; that is the result."""
+    """Poll until ``condition()`` gives something true; that is the result.
+
+    ``timeout`` is what is plenty on an idle machine.
+    """
+    timeout *= PATIENCE
     deadline = time.monotonic() + timeout
     while time.monotonic() < deadline:
         if result := condition():

@@ -107,7 +107,8 @@ def test_nothing_is_lost_and_no_client_changes(cluster: Cluster, tmp_path: Path)
 
     reader = threading.Thread(target=consume, daemon=True)
     reader.start()
-    producer = Producer({**client, "acks": "all", "linger.ms": 5})
+    # Another producer would write twice what is under way when a leader stops.
+    producer = Producer({**client, "enable.idempotence": True, "linger.ms": 5})
 
     def send(count: int) -> None:
         nonlocal sent

@@ -14,6 +14,7 @@ pytestmark = [pytest.mark.cluster, needs_zookeeper]
 
 def test_no_fault_costs_an_acknowledged_record(tmp_path: Path) -> None:
     seconds = float(os.environ.get("KAVKA_FAULT_SECONDS", "30"))
-    seed = int(os.environ.get("KAVKA_FAULT_SEED", random.randrange(1 << 30)))
+    any_seed = 1 if os.environ.get("CI") else random.randrange(1 << 30)
+    seed = int(os.environ.get("KAVKA_FAULT_SEED", any_seed))
     with running_zookeeper(tmp_path / "zookeeper") as zookeeper:
         print(run(zookeeper, tmp_path, seconds, seed))

@@ -121,7 +121,7 @@ def try_login(
 
 def test_a_cluster_whose_brokers_log_in_replicates(secured: Cluster) -> None:
     secured.create("replicated", partitions=3, replicas=3)
-    producer = Producer({"bootstrap.servers": secured.bootstrap, "acks": "all"})
+    producer = Producer({"bootstrap.servers": secured.bootstrap, "enable.idempotence": True})
     for number in range(300):
         producer.produce("replicated", f"{number}".encode(), partition=number % 3)
     assert producer.flush(20) == 0

@@ -133,7 +133,7 @@ def run_tool(
     main_class: str,
     *arguments: str,
     stdin: str = "",
-    timeout: float = 90,
+    timeout: float = 300,
     check: bool = True,
     alone: bool = False,
     ahead: str = "",
