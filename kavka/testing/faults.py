@@ -72,7 +72,7 @@ class State(NamedTuple):
 class Rule:
     """One fault in force."""
 
-    def __init__(self, number: int, plan: Plan) -> None:
+    def __init__(self, seed: int, plan: Plan) -> None:
         self.plan = plan
         self.key = None if plan.api is None else key_of(plan.api)
         self.code = _code(plan.error) if plan.action == ERROR else ErrorCode.NONE
@@ -81,7 +81,7 @@ class Rule:
         self.over = False
         self.held: dict[Pending, Callable[[], object]] = {}
         """What lets each go on, to be called in any thread."""
-        self._chance = Random(number)  # so that a test does the same each time
+        self._chance = Random(seed)  # so that a test does the same each time
 
     def concerns(self, key: int, client_id: str, broker: int) -> bool:
         plan = self.plan
@@ -119,7 +119,8 @@ class Rules:
     def add(self, plan: Plan) -> int:
         """Put a fault in force; its number. Raises ValueError for one that cannot be."""
         number = next(self._numbers)
-        rule = Rule(number, _checked(plan))
+        # Not by its number, which depends on the tests that have run before.
+        rule = Rule(len(self._rules) + 1, _checked(plan))
         with self._changed:
             if len(self._rules) >= RULES_MAX:
                 raise ValueError(f"there are {RULES_MAX} faults already: remove some")
