@@ -14,6 +14,7 @@ from kavka.testing.planning import Faults
 from kavka.testing.security import PLAINTEXT, USERS, Access
 
 if TYPE_CHECKING:
+    from kavka.broker.context import Broker
     from kavka.broker.embed import EmbeddedBroker
     from kavka.broker.world import World
     from kavka.replication.store.shared import SharedTree
@@ -189,6 +190,10 @@ class Controlled:
         self.control.reset()
         self._faults = None
 
+    def restart(self) -> None:
+        """Stop what runs and start it again at the same address, with all that it had."""
+        self.control.restart()
+
     @property
     def access(self) -> Access:
         """All that a client has to know."""
@@ -288,9 +293,7 @@ class Kavka(Controlled):
             self._tree = tree = SharedTree()
             world = world._replace(open_store=lambda config, directory, clock: tree.open(clock))
         broker = self._run(settings, world)
-        self._control = LocalControl(
-            lambda: [self._running.parts], rules, clock, lambda: [disk], self._restart
-        )
+        self._control = LocalControl(self._alive, rules, clock, lambda: [disk], self._restart)
         encrypted = self._security.endswith("SSL")
         authority = security.certificates(self._also_at).authority if encrypted else None
         self._access = Access(
@@ -298,23 +301,25 @@ class Kavka(Controlled):
             broker.addresses.get(security.ELSEWHERE),
         )
 
-    def restart(self) -> None:
-        """Stop the broker and start it again at the same address, with all that it had."""
-        self.control.restart()
+    def reset(self) -> None:
+        """See ``Controlled``; a broker that the test has stopped is started, at a new address."""
+        if self._control is None:
+            self.start()
+        super().reset()
 
     def _restart(self) -> None:
-        broker = self._running
-        ports = {name: address.rpartition(":")[2] for name, address in broker.addresses.items()}
-        broker.stop()
         settings, world = self._made_of
-        fixed = settings.copy()
-        for name in ("listeners", "advertised.listeners"):
-            if name in settings:
-                fixed[name] = ",".join(
-                    f"{listener.rpartition(':')[0]}:{ports[listener.partition(':')[0]]}"
-                    for listener in settings[name].split(",")
-                )
-        self._run(fixed, world)
+        broker, self._broker = self._broker, None
+        if broker is not None:  # or the last restart has failed, and the ports are fixed already
+            ports = {name: at.rpartition(":")[2] for name, at in broker.addresses.items()}
+            for name in ("listeners", "advertised.listeners"):
+                if name in settings:
+                    settings[name] = ",".join(
+                        f"{listener.rpartition(':')[0]}:{ports[listener.partition(':')[0]]}"
+                        for listener in settings[name].split(",")
+                    )
+            broker.stop()
+        self._run(settings, world)
 
     def stop(self) -> None:
         """Stop; without effect when the broker does not run."""
@@ -339,10 +344,8 @@ class Kavka(Controlled):
         self._broker = EmbeddedBroker(settings, data_dir=folder, world=world).start()
         return self._broker
 
-    @property
-    def _running(self) -> "EmbeddedBroker":
-        assert self._broker is not None, "no broker runs in this process"
-        return self._broker
+    def _alive(self) -> "list[Broker]":
+        return [] if self._broker is None else [self._broker.parts]
 
     def __enter__(self) -> Self:
         return self.start()

@@ -105,6 +105,8 @@ async def delete_everything(broker: "Broker") -> None:
     """Delete all topics, with them the state of groups and transactions."""
     names = list(broker.metadata.topics)
     if names:
+        if not broker.config.get_bool("delete.topic.enable"):
+            raise ValueError("a reset deletes all topics: it needs delete.topic.enable=true")
         outcomes = await broker.controller.delete_topics(names, timeout_ms=_PATIENCE_MS)
         for error in outcomes.values():
             if error is not None and error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:

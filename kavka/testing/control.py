@@ -9,6 +9,7 @@ import errno
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
+from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.testing import contents
 from kavka.testing.contents import NewRecord, Record
 from kavka.testing.faults import Plan, Rules, State
@@ -103,7 +104,8 @@ class LocalControl:
     def reset(self) -> None:
         self._rules.clear()
         self.disk("none")
-        if any(map(_has_lost_a_disk, self._brokers())):
+        brokers = self._brokers()
+        if not brokers or any(map(_has_lost_a_disk, brokers)):
             self.restart()
         self._run(contents.delete_everything(self._brokers()[0]))
         self._rules.requests.clear()
@@ -125,7 +127,11 @@ class LocalControl:
 
     def _run(self, work: Coroutine[Any, Any, T]) -> T:
         """On the event loop of the first broker; the others are reached from there."""
-        loop = self._brokers()[0].loop
+        brokers = self._brokers()
+        if not brokers:
+            work.close()
+            raise KafkaError(ErrorCode.BROKER_NOT_AVAILABLE, "no broker runs")
+        loop = brokers[0].loop
         return asyncio.run_coroutine_threadsafe(work, loop).result(CALL_SECONDS)
 
 

@@ -26,6 +26,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import parse_qsl, unquote, urlsplit
 
+from kavka.broker.server import StartupError
 from kavka.protocol.errors import KafkaError
 from kavka.testing.contents import NewRecord, Record
 from kavka.testing.faults import ERROR, Plan
@@ -78,7 +79,7 @@ class _Handler(BaseHTTPRequestHandler):
             status, answer = refused.status, {"error": str(refused)}
         except KafkaError as error:
             status, answer = 400, {"error": str(error), "code": error.code.name}
-        except (ValueError, TypeError, LookupError) as error:
+        except (ValueError, TypeError, LookupError, StartupError) as error:
             status, answer = 400, {"error": str(error)}
         data = json.dumps(answer, default=_told).encode()
         self.send_response(status)

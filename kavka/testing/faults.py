@@ -7,6 +7,7 @@
 import itertools
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -147,7 +148,8 @@ class Rules:
             held, rule.held = rule.held, {}
             rule.over = True
         for let_go in held.values():
-            let_go()
+            with suppress(RuntimeError):  # its broker has ended, and the event loop is closed
+                let_go()
 
     def remove(self, number: int) -> None:
         """End a fault; removing it twice is harmless."""
