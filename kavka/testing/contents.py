@@ -6,8 +6,9 @@ others on theirs.
 """
 
 import asyncio
+import time
 from collections import defaultdict
-from collections.abc import Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -22,6 +23,8 @@ T = TypeVar("T")
 Header = tuple[str, bytes | None]
 
 _PATIENCE_MS: Final = 30_000
+_SETTLE_SECONDS: Final = 5.0
+_LOOK_SECONDS: Final = 0.002
 _READ_BYTES: Final = 1 << 20
 _BATCH_RECORDS: Final = 1_000
 
@@ -94,9 +97,15 @@ async def records(brokers: Sequence["Broker"], topic: str) -> list[Record]:
     known = brokers[0].metadata.topics.get(topic)
     if known is None:
         raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"there is no topic {topic!r}")
+    # What a client was told is written shows a moment later, if that was a commit or the leader is
+    # new. With brokers cut off it may never show, and is left out as it is for consumers.
+    deadline = time.monotonic() + _SETTLE_SECONDS
+    for broker in brokers:
+        await _on(broker, _until(partial(_has_marked_all, broker), deadline))
     found: list[Record] = []
     for partition in sorted(known.partitions):
         leader = await _leader(brokers, topic, partition)
+        await _on(leader, _until(partial(_is_settled, leader, topic, partition), deadline))
         found += await _on(leader, _read(leader, topic, partition))
     return found
 
@@ -125,6 +134,8 @@ async def _write(
     from kavka.protocol.records.batch import build_batch
     from kavka.protocol.records.record import Record as StoredRecord
 
+    if not broker.replicas.partition(topic, partition).is_leader:
+        raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
     now = broker.clock.wall_ms()
     made = build_batch(
         [
@@ -196,7 +207,35 @@ async def _leader(brokers: Sequence["Broker"], topic: str, partition: int) -> "B
         raise KafkaError(
             ErrorCode.LEADER_NOT_AVAILABLE, f"nobody leads partition {partition} of {topic!r}"
         )
-    return alive[state.leader]
+    leader = alive[state.leader]  # which may hear of it later than the first broker
+    leads = partial(_leads, leader, topic, partition)
+    await _on(leader, _until(leads, time.monotonic() + _SETTLE_SECONDS))
+    return leader
+
+
+def _leads(broker: "Broker", topic: str, partition: int) -> bool:
+    found = broker.replicas.find(topic, partition)
+    return found is not None and found.is_leader
+
+
+def _is_settled(broker: "Broker", topic: str, partition: int) -> bool:
+    return broker.replicas.partition(topic, partition).is_settled
+
+
+def _has_marked_all(broker: "Broker") -> bool:
+    """Whether the partitions know of all transactions that have ended at this coordinator."""
+    if "__transaction_state" not in broker.metadata.topics:
+        return True
+    ending = broker.transactions.list_transactions(("PrepareCommit", "PrepareAbort"), (), -1)
+    return not ending.transactions
+
+
+async def _until(holds: Callable[[], bool], deadline: float) -> None:
+    """Wait for it, at most until the machine's monotonic time is ``deadline``."""
+    while True:
+        if holds() or time.monotonic() > deadline:
+            return
+        await asyncio.sleep(_LOOK_SECONDS)
 
 
 async def _on(broker: "Broker", work: Coroutine[Any, Any, T]) -> T:
