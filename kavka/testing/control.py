@@ -74,7 +74,7 @@ class LocalControl:
         disks: "Callable[[], Sequence[Folder]]",
         restart: Callable[[], None],
     ) -> None:
-        """``brokers`` gives those that are alive, any of them first; ``restart`` starts all anew."""
+        """``brokers`` gives those that are alive, any of them first; ``restart`` restarts all."""
         self._brokers = brokers
         self._rules = rules
         self._clock = clock
