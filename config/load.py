@@ -189,6 +189,8 @@ def _hint(option: Option, setting: Setting) -> str:
         return "; write it without quotes"
     if value[:1] in ("$", "<", "{", "%"):
         return "; it looks like a placeholder that nobody has filled in"
+    if option.name == "sasl.enabled.mechanisms" and "GSSAPI" in value:
+        return "; this broker has no Kerberos, so take GSSAPI out"
     if isinstance(option.valid, (OneOf, Pattern)):
         return ""  # the message has it
     return f"; it must be {option.expected}"

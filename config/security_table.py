@@ -69,8 +69,8 @@ PRINCIPAL_BUILDER: Final = Pattern(
 TOKEN_VALIDATORS: Final = Pattern(
     "|".join(map(re.escape, ("", *SIGNED_TOKENS, UNSECURED_TOKENS, *PASSWORD_CHECKS))),
     "empty, or Kafka's class that checks OAUTHBEARER tokens",
-    "this broker cannot load Java classes, but it checks tokens as Kafka's own classes do: set "
-    f"{{name}} to {SIGNED_TOKENS[0]}, or leave it unset",
+    "this broker cannot load Java classes, but checks passwords and tokens as Kafka's own do: "
+    f"leave {{name}} unset, or for signed OAUTHBEARER tokens set it to {SIGNED_TOKENS[0]}",
 )
 TRUE_OR_FALSE: Final = Pattern("(?i:true|false)", "true or false", "it must be true or false")
 

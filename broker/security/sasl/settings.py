@@ -83,7 +83,9 @@ def login(config: "BrokerConfig", listener: str, mechanism: str) -> Login:
     if not options.get("username") or not options.get("password"):
         name = f"listener.name.{listener.lower()}.{mechanism.lower()}.{_JAAS}"
         raise ConfigError(
-            name, f"{name} must give the username and password that brokers use among themselves"
+            name,
+            f"{name} must give the username and password that brokers use among themselves; "
+            "a JAAS file is not read, so copy the entry of its section KafkaServer there",
         )
     return Login(options["username"], options["password"])
 

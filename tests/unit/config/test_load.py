@@ -293,3 +293,10 @@ def test_secrets_among_arguments_are_named() -> None:
 )
 def test_kafkas_own_classes_are_what_this_broker_does(assignment: str) -> None:
     load(None, None, [assignment])
+
+
+def test_log_ins_that_this_broker_has_not_are_told_what_to_do() -> None:
+    for prefix in ("", "listener.name.x."):
+        assert "no Kerberos" in complaint(None, None, f"{prefix}sasl.enabled.mechanisms=GSSAPI")
+    handler = "listener.name.x.plain.sasl.server.callback.handler.class"
+    assert f"leave {handler} unset" in complaint(None, None, f"{handler}=com.example.Ldap")
