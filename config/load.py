@@ -229,6 +229,18 @@ def secrets_among(assignments: Iterable[str]) -> list[str]:
     )
 
 
+def surprise(config: BrokerConfig) -> str | None:
+    """What to say where a file that serves one broker of Kafka would let no topic be made here."""
+    name = "default.replication.factor"
+    replicas = config.get_int(name)
+    if config.is_set(name) or replicas == 1:
+        return None
+    return (
+        f"new topics need {replicas} brokers, because {name} is {replicas} here and 1 in Kafka: "
+        f"for a single broker set {name}=1"
+    )
+
+
 def in_vain(names: Iterable[str]) -> str:
     """What is said of settings that have no effect."""
     return f"these settings have no effect here (see: kavka configs): {', '.join(sorted(names))}"

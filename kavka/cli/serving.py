@@ -97,4 +97,6 @@ def _config(path: str | None, assignments: Sequence[str]) -> "BrokerConfig":
         print(f"kavka: {notices.text(idle, unread)}", file=sys.stderr)
     elif idle:
         print(f"kavka: {sources.in_vain(idle)}", file=sys.stderr)
+    if path is not None and (surprise := sources.surprise(config)):
+        print(f"kavka: {surprise}", file=sys.stderr)
     return config

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from kavka.config import notices
-from kavka.config.load import load, read, secrets_among, without_effect
+from kavka.config.load import load, read, secrets_among, surprise, without_effect
 from kavka.config.options import ConfigError
 
 # The settings in the server.properties that Kafka 2.3 ships.
@@ -300,3 +300,10 @@ def test_log_ins_that_this_broker_has_not_are_told_what_to_do() -> None:
         assert "no Kerberos" in complaint(None, None, f"{prefix}sasl.enabled.mechanisms=GSSAPI")
     handler = "listener.name.x.plain.sasl.server.callback.handler.class"
     assert f"leave {handler} unset" in complaint(None, None, f"{handler}=com.example.Ldap")
+
+
+def test_kafkas_own_file_is_told_that_topics_need_three_brokers(file: Path) -> None:
+    file.write_text(SHIPPED)
+    assert "set default.replication.factor=1" in (surprise(load(file)) or "")
+    for settled in ("default.replication.factor=3", "zookeeper.connect="):
+        assert surprise(load(file, {}, [settled])) is None
