@@ -110,6 +110,7 @@ def sasl_broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SaslBroker
         free.add(free_port())
     ports = dict(zip(PROTOCOLS, free, strict=True))
     plain = f"{PLAIN_MODULE} required user_{LISTED_USER}={quoted(LISTED_PASSWORD)};"
+    signed = "listener.name.signed.oauthbearer.sasl.oauthbearer"
     settings = {
         "listeners": ",".join(f"{name}://127.0.0.1:{port}" for name, port in ports.items()),
         "listener.security.protocol.map": ",".join(f"{n}:{p}" for n, p in PROTOCOLS.items()),
@@ -121,8 +122,8 @@ def sasl_broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SaslBroker
             for name in ("sasl", "tls12", "tls13")
         },
         "listener.name.signed.sasl.enabled.mechanisms": "OAUTHBEARER",
-        "sasl.oauthbearer.jwks.endpoint.url": (directory / "jwks.json").as_uri(),
-        "sasl.oauthbearer.expected.audience": "kavka",
+        f"{signed}.jwks.endpoint.url": (directory / "jwks.json").as_uri(),
+        f"{signed}.expected.audience": "kavka",
         "listener.name.unsecured.sasl.enabled.mechanisms": "OAUTHBEARER",
         "listener.name.unsecured.oauthbearer.sasl.server.callback.handler.class": UNSECURED,
         "delegation.token.master.key": "the master key",

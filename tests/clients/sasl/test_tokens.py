@@ -120,6 +120,11 @@ def test_signed_tokens(sasl_broker: SaslBroker, client: Any) -> None:
             client(sasl_broker, token)
 
 
+def test_a_token_must_say_when_it_was_issued(sasl_broker: SaslBroker) -> None:
+    with pytest.raises(KafkaException):
+        confluent_topics(sasl_broker, sasl_broker.issuer.token("carol", iat=None))
+
+
 def test_a_session_lasts_as_long_as_its_token(sasl_broker: SaslBroker) -> None:
     """librdkafka shows a new token in time; who does not is sent away. Shorter tokens than these
     would run out before it looks at the time again."""
