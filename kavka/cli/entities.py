@@ -131,9 +131,28 @@ async def _alter_settings(cluster: "Cluster", whose: Target, wanted: Changes) ->
         *(Change(each, value) for each, value in wanted.added.items()),
     ]
     kind = Kind[_KINDS[whose.types[0]]]
+    if kind is Kind.TOPIC and wanted.deleted:
+        await _refuse_misspelt(cluster, name, wanted.deleted)
     error = (await alter_configs(cluster, kind, {name: operations}))[name]
     if error is not None:
         raise error
+
+
+async def _refuse_misspelt(cluster: "Cluster", topic: str, deleted: Sequence[str]) -> None:
+    """Brokers delete any name without a word, and the setting that was meant stays in force.
+
+    Other unknown names pass: a topic may have them from another release.
+    """
+    from difflib import get_close_matches
+
+    from kavka.management.cluster.configs import Kind, describe_configs
+    from kavka.management.cluster.failures import known
+
+    settings = known(await describe_configs(cluster, Kind.TOPIC, [topic]), topic)
+    names = [each.name for each in settings]
+    for name in deleted:
+        if name not in names and (meant := get_close_matches(name, names, 1, cutoff=0.88)):
+            raise click.ClickException(f"Topics have no setting {name}: did you mean {meant[0]}?")
 
 
 async def _alter_user(cluster: "Cluster", whose: Target, wanted: Changes) -> None:

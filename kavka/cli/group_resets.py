@@ -123,7 +123,7 @@ def _topics(texts: Sequence[str]) -> dict[str, list[int] | None]:
 
 async def reset(cluster: "Cluster", names: Sequence[str], request: Request) -> int:
     """Plan for all groups first: one that cannot be reset keeps the others as they are."""
-    from kavka.management.cluster.resets import plan_reset, reset_offsets
+    from kavka.management.cluster.resets import plan_reset, require_partitions, reset_offsets
 
     plans: dict[str, list[Move]] = {}
     from_file = None if request.file is None else _read(request.file, names)
@@ -131,7 +131,7 @@ async def reset(cluster: "Cluster", names: Sequence[str], request: Request) -> i
         target: Target | Mapping[TopicPartition, int]
         if from_file is not None:
             target, places = from_file.get(name, {}), None
-            await _check(cluster, target)
+            await require_partitions(cluster, target)
         else:
             target, places = await _target(cluster, request)
         plans[name] = await plan_reset(cluster, name, target, places)
@@ -163,16 +163,6 @@ async def _target(
     assert request.how is not None
     places = None if request.topics is None else await partitions_of(cluster, request.topics)
     return Target(request.how, request.value), places
-
-
-async def _check(cluster: "Cluster", wanted: "Mapping[TopicPartition, int]") -> None:
-    """Have all partitions of a file exist."""
-    from kavka.management.cluster.resets import partitions_of
-
-    topics: dict[str, list[int]] = {}
-    for place in wanted:
-        topics.setdefault(place.topic, []).append(place.partition)
-    await partitions_of(cluster, topics)
 
 
 def _print_plans(plans: "Mapping[str, list[Move]]") -> None:

@@ -176,11 +176,17 @@ def delete(access: Access, path: str) -> int:
     """Delete the oldest records of partitions, as kafka-delete-records.sh does."""
     from kavka.cli.plans import Deletion, read_partitions
     from kavka.management.cluster.offsets import delete_records
+    from kavka.management.cluster.resets import require_partitions
     from kavka.protocol.errors import KafkaError
 
     before = {each.where: each.offset for each in read_partitions(path, Deletion)}
-    click.echo("Executing records delete operation")
-    results = access.run(lambda cluster: delete_records(cluster, before))
+
+    async def checked(cluster: "Cluster") -> "dict[TopicPartition, int | KafkaError]":
+        await require_partitions(cluster, before)
+        click.echo("Executing records delete operation")
+        return await delete_records(cluster, before)
+
+    results = access.run(checked)
     click.echo("Records delete operation completed:")
     failed = 0
     for place, result in results.items():

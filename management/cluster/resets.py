@@ -77,6 +77,14 @@ async def partitions_of(
     return places
 
 
+async def require_partitions(cluster: Cluster, places: Iterable[TopicPartition]) -> None:
+    """Raises KafkaError if one of them does not exist."""
+    topics: dict[str, list[int]] = {}
+    for place in places:
+        topics.setdefault(place.topic, []).append(place.partition)
+    await partitions_of(cluster, topics)
+
+
 async def plan_reset(
     cluster: Cluster,
     group: str,

@@ -83,6 +83,7 @@ def test_a_file_that_is_wrong_changes_nothing(
         (f'{{"partitions": [{place}, {place}]}}', f"duplicate topic partitions: {topic}-0"),
         (f'{{"partitions": [{place}], "version": 2}}', "has version 2, not 1"),
         (place.join(('{"partitions": [', ', {"topic": "t"}]}')), "missing required field"),
+        (f'{{"partitions": [{place}, {place.replace(topic, "gone")}]}}', "'gone' does not exist"),
     ):
         file.write_text(text)
         refused = kavka(broker, "records delete", "--offset-json-file", str(file))
@@ -94,6 +95,15 @@ def test_a_file_that_is_wrong_changes_nothing(
     refused = kavka(broker, "groups", *from_file)
     assert refused.returncode == 1 and "Line 2" in refused.stderr
     assert topic not in kavka(broker, "groups", "--list").stdout
+
+
+def test_a_misspelt_setting_is_not_said_to_be_deleted(broker: BrokerProcess, topic: str) -> None:
+    on(broker, lambda cluster: topics.create_topics(cluster, [topics.NewTopic(topic, 1)]))
+    alter = ("--alter", "--topic", topic, "--add-config", "segment.ms=7000", "--delete-config")
+    refused = kavka(broker, "configs", *alter, "retention.sm")
+    assert refused.returncode == 1 and "did you mean retention.ms?" in refused.stderr
+    assert "segment.ms" not in kavka(broker, "configs", "--describe", "--topic", topic).stdout
+    assert kavka(broker, "configs", *alter, "retention.ms").returncode == 0
 
 
 def test_a_replica_moves_to_another_directory(tmp_path: Path) -> None:
