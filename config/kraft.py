@@ -31,7 +31,8 @@ def alone(settings: Mapping[str, "Setting"]) -> dict[str, "Setting"]:
         if name in settings
     }
     roles = members.get(_ROLES)
-    if roles is not None:
+    if roles:
+        _refuse_unknown(settings[_ROLES], roles)
         _refuse_others(settings, members, roles)
     controllers = {name.upper() for name in members.get(_CONTROLLERS, ())}
     kept = {name: setting for name, setting in settings.items() if name not in members}
@@ -43,7 +44,28 @@ def alone(settings: Mapping[str, "Setting"]) -> dict[str, "Setting"]:
                 if each.partition("://")[0].strip().upper() not in controllers
             ]
             kept[name] = kept[name]._replace(value=",".join(addresses))
+    if roles and "listeners" in kept:
+        _refuse_open_door(kept["listeners"])
     return kept
+
+
+def _refuse_unknown(setting: "Setting", roles: list[str]) -> None:
+    if not set(roles) <= {"broker", "controller"}:
+        raise ConfigError(
+            _ROLES,
+            f"Invalid value {setting.value.strip()} for configuration {_ROLES}: write "
+            f"broker,controller without quotes ({setting.origin})",
+        )
+
+
+def _refuse_open_door(listeners: "Setting") -> None:
+    """A listener that was meant for controllers often asks for no log-in."""
+    if any(each.upper().startswith("CONTROLLER://") for each in listeners.value.split(",")):
+        raise ConfigError(
+            _CONTROLLERS,
+            f"The listener CONTROLLER would be open to clients: set {_CONTROLLERS}=CONTROLLER, "
+            f"or take it out of listeners ({listeners.origin})",
+        )
 
 
 def _refuse_others(

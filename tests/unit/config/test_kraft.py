@@ -77,3 +77,21 @@ def test_one_message_names_every_line_that_speaks_of_others(
     message = caught.value.message
     assert "zookeeper.connect" in message and "process.roles=broker,controller" in message
     assert {n for n in range(1, 4) if f"{file}, line {n}" in message} == set(lines)
+
+
+@pytest.mark.parametrize(
+    ("mistake", "said"),
+    [
+        ('process.roles="broker,controller"', "without quotes"),
+        ("controller.listener.names=CONTROLER", "would be open to clients"),
+        ("controller.listener.name=CONTROLLER", "would be open to clients"),
+    ],
+)
+def test_typing_errors_are_named(mistake: str, said: str) -> None:
+    node = ["process.roles=broker,controller", "listeners=PLAINTEXT://:9092,CONTROLLER://:9093"]
+    with pytest.raises(ConfigError, match=said):
+        read(None, {}, [*node, mistake])
+
+
+def test_no_roles_mean_zookeeper() -> None:
+    assert not read(None, {}, ["process.roles=", "zookeeper.connect=z"]).config.embedded
