@@ -210,8 +210,12 @@ class ReplicaManager:
         return info
 
     def append_internal(self, topic: str, index: int, batch: bytearray) -> AppendInfo:
-        """Append one batch of a coordinator to its own topic, as ``acks=-1`` does."""
+        """Append one batch of a coordinator to its own topic, as ``acks=-1`` does.
+
+        Raises NOT_LEADER_OR_FOLLOWER where another broker leads, and what :meth:`append` raises.
+        """
         partition = self.partition(topic, index)
+        partition.require_leader()
         view = memoryview(batch)
         return self.append(
             partition, [(read_header(view), view)], ACKS_ALL, AppendOrigin.COORDINATOR

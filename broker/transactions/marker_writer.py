@@ -84,7 +84,6 @@ class MarkerWriter:
         )
 
         try:
-            self._replicas.partition(topic, index).require_leader()
             offset = self._replicas.append_internal(topic, index, bytearray(batch)).last_offset
         except KafkaError as error:
             settle(target, error.code)

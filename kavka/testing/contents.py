@@ -134,8 +134,6 @@ async def _write(
     from kavka.protocol.records.batch import build_batch
     from kavka.protocol.records.record import Record as StoredRecord
 
-    if not broker.replicas.partition(topic, partition).is_leader:
-        raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
     now = broker.clock.wall_ms()
     made = build_batch(
         [

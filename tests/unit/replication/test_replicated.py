@@ -5,7 +5,7 @@ from typing import Any, cast
 
 import pytest
 
-from kavka.protocol.errors import ErrorCode
+from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k04_leader_and_isr import (
     LeaderAndIsrPartitionState,
     LeaderAndIsrRequest,
@@ -74,3 +74,11 @@ def test_a_leader_in_between_may_have_undone_it(back: bool) -> None:
     if back:
         case.lead(3, ME, [ME])
     assert case.look() == [ErrorCode.NOT_LEADER_OR_FOLLOWER]
+
+
+def test_a_follower_takes_no_record_of_a_coordinator() -> None:
+    case = Case()
+    case.lead(2, OTHER, ALL)
+    with pytest.raises(KafkaError) as raised:
+        case.manager.append_internal("t", 0, bytearray(100))
+    assert raised.value.code is ErrorCode.NOT_LEADER_OR_FOLLOWER
