@@ -112,20 +112,21 @@ class Page(msgspec.Struct, frozen=True):
 async def find_records(cluster: Cluster, query: Query, budget: Budget | None = None) -> Page:
     """One page. Raises KafkaError when there is no such topic or partition."""
     budget = budget or Budget()
-    starts, ends = await _bounds(cluster, query)
+    starts, ends, missing = await _bounds(cluster, query)
     scans = _scans(query, starts, ends)
     search = _Search(cluster, query, scans, budget)
     records = await search.run()
+    errors = missing | search.errors
     cursor = _cursor(scans)
     why, oldest, newest = None, None, None
-    if not records and cursor is None and query.cursor is None and not search.errors:
+    if not records and cursor is None and query.cursor is None and not errors:
         why, oldest, newest = await _why(cluster, query, starts, ends)
     return Page(
         records=records,
         cursor=cursor,
         searched=search.searched,
         searched_bytes=search.searched_bytes,
-        errors=search.errors,
+        errors=errors,
         why=why,
         oldest=oldest,
         newest=newest,
@@ -159,8 +160,8 @@ def found_record(partition: int, record: Record) -> FoundRecord:
 Places = Mapping[TopicPartition, int]
 
 
-async def _bounds(cluster: Cluster, query: Query) -> tuple[Places, Places]:
-    """Beginning and end of each partition."""
+async def _bounds(cluster: Cluster, query: Query) -> tuple[Places, Places, dict[int, str]]:
+    """Beginning and end of each partition; and of those that do not tell them, why."""
     described = known(await describe_topics(cluster, [query.topic]), query.topic)
     there = [each.index for each in described.partitions]
     for index in query.partitions or ():
@@ -180,7 +181,13 @@ async def _bounds(cluster: Cluster, query: Query) -> tuple[Places, Places]:
         begin |= await _at(cluster, ends, query.since)
     if query.until is not None:
         end |= await _at(cluster, ends, query.until + 1)
-    return _numbers(begin), _numbers(end)
+    missing = {
+        place.partition: str(each)
+        for place, each in (*begin.items(), *end.items())
+        if isinstance(each, KafkaError)
+    }
+    begin = {place: each for place, each in begin.items() if place.partition not in missing}
+    return _numbers(begin), _numbers(end), missing
 
 
 async def _at(
@@ -195,7 +202,7 @@ async def _at(
 
 
 def _numbers(offsets: Mapping[TopicPartition, Offset | KafkaError]) -> Places:
-    """Partitions that answer: the others are told of when they are read."""
+    """The offsets alone; 0 for partitions that do not answer."""
     return {
         place: each.offset if isinstance(each, Offset) else 0 for place, each in offsets.items()
     }

@@ -81,6 +81,16 @@ class Sampler:
             self._begin()
         return latest
 
+    def missing(self) -> list[int]:
+        """Brokers with replicas that did not answer the last time. They are soon asked anew."""
+        if self._latest is None or all(self._latest.reading.brokers.values()):
+            return []
+        reading = self._latest.reading
+        if time.time() - reading.at >= FRESH_SECONDS:
+            self._begin()
+        needed = {n for t in reading.topics.values() for p in t.partitions for n in p.replicas}
+        return [node for node, told in reading.brokers.items() if told is None and node in needed]
+
     async def _read(self) -> Sample:
         return await asyncio.shield(self._begin())
 

@@ -76,6 +76,7 @@ def page(call: Call, template: str, *, status: int = 200, **values: Any) -> Resp
             language=language,
             languages=LANGUAGES,
             menu=MENU,
+            missing_brokers=call.house.figures.sampler.missing() if call.person else [],
             note=NOTES.get(call.query.get(_NOTE, "")),
             version=__version__,
         )

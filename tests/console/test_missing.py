@@ -1,0 +1,38 @@
+"""What a broker that is down takes with it is said to be missing."""
+
+import asyncio
+import time
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from kavka.management.cluster import records
+from kavka.management.cluster.offsets import Offset
+from kavka.management.cluster.topics import Partition, Topic
+from kavka.management.figures import sampler
+from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.topics import TopicPartition
+from tests.unit.management.test_figures import broker, reading
+
+
+def test_a_search_names_partitions_without_a_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+    partitions = [Partition(0, 1, [1], [1], [], 0), Partition(1, None, [2], [], [2], 0)]
+    error = KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, "no leader")
+    offsets = {TopicPartition("t", 0): Offset(0, -1, 0), TopicPartition("t", 1): error}
+    topics = {"t": Topic("t", None, False, partitions)}
+    monkeypatch.setattr(records, "describe_topics", AsyncMock(return_value=topics))
+    monkeypatch.setattr(records, "list_offsets", AsyncMock(return_value=offsets))
+    found = asyncio.run(records.find_records(Mock(), records.Query(topic="t")))
+    assert (found.errors, found.why) == ({1: str(error)}, None)
+
+
+def test_only_brokers_with_replicas_are_missed(monkeypatch: pytest.MonkeyPatch) -> None:
+    now = reading(broker(), None, None)._replace(at=time.time())
+    monkeypatch.setattr(sampler, "read", AsyncMock(return_value=now))
+
+    async def missing() -> list[int]:
+        sampling = sampler.Sampler(Mock(), Mock())
+        await sampling.sample()
+        return sampling.missing()
+
+    assert asyncio.run(missing()) == [2]
