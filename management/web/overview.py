@@ -5,9 +5,12 @@ from typing import TYPE_CHECKING, Final
 from starlette.responses import Response
 
 from kavka.config.flavours import FLAVOURS
+from kavka.management.api.alarms import alarms
 from kavka.management.api.capacity import full_in
-from kavka.management.cluster.brokers import Broker, describe_cluster
+from kavka.management.cluster.brokers import Broker, describe_with_topics
 from kavka.management.cluster.groups import list_groups
+from kavka.management.cluster.listeners import Listener, by_name, described
+from kavka.management.http.rights import has_role
 from kavka.management.http.routes import Call, get
 from kavka.management.web.page import page
 from kavka.named import NamedTuple
@@ -36,7 +39,9 @@ class BrokerRow(NamedTuple):
 @get("/")
 async def home(call: Call) -> Response:
     """The cluster on one screen."""
-    cluster = await describe_cluster(call.cluster)
+    cluster, topics = await describe_with_topics(call.cluster)
+    viewer = await has_role(call, "viewer")
+    open_alarms = (await alarms(call)).open if viewer else []
     sample = await call.sample()
     values = sample.values
     groups = {group.name for group in await list_groups(call.cluster)}
@@ -52,8 +57,17 @@ async def home(call: Call) -> Response:
         groups=len(groups),
         flavour=flavour,
         behind=sorted(behind, reverse=True)[:_BEHIND],
-        addresses=",".join(f"{b.host}:{b.port}" for b in cluster.brokers if b.alive),
+        topics=sum(not each.internal for each in topics),
+        raised=sum(each.state == "raised" for each in open_alarms),
+        listeners=await _for_clients(call, cluster.brokers) if viewer else [],
     )
+
+
+async def _for_clients(call: Call, brokers: list[Broker]) -> list[Listener]:
+    """Where clients connect: by the brokers' own listener only if there is no other."""
+    found, _ = await described(call.house.brokers, [each.id for each in brokers if each.alive])
+    listeners = by_name(found)
+    return [each for each in listeners if not each.of_brokers] or listeners
 
 
 async def row_of(call: Call, broker: Broker, values: "Values") -> BrokerRow:

@@ -3,14 +3,16 @@
 import re
 from html import unescape
 from itertools import count
+from pathlib import Path
 from urllib.parse import quote, urlencode
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from tests import secured
-from tests.broker_process import BrokerProcess
+from tests.broker_process import BrokerProcess, free_port, running_broker
 from tests.console.browser import Answer, Browser
+from tests.console.conftest import ANYWHERE
 
 MARKUP = "<script>alert(1)</script>\"'&=cmd|x"
 _NUMBERS = count(1)
@@ -194,3 +196,14 @@ def test_the_manager_gets_a_password_by_the_page(closed_broker: BrokerProcess) -
     )
     submit(manager, "/login", name="manager", password=first)
     assert manager.get("/api/v1/me").json["role"] == "admin"
+
+
+def test_the_first_page_has_the_address_for_clients(tmp_path: Path) -> None:
+    settings = {
+        "listeners": f"OWN://127.0.0.1:{free_port()},PLAINTEXT://127.0.0.1:{free_port()}",
+        "listener.security.protocol.map": "OWN:PLAINTEXT,PLAINTEXT:PLAINTEXT",
+        "inter.broker.listener.name": "OWN",
+    }
+    with running_broker(tmp_path / "data", settings | ANYWHERE) as broker:
+        shown = Browser(broker.console).get("/").text
+        assert re.findall(r"bootstrap.servers=([^<]*)", shown) == [broker.bootstrap]
