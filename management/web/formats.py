@@ -1,5 +1,6 @@
 """Numbers and times as people read them. What is not known is a dash."""
 
+import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
@@ -9,6 +10,8 @@ from markupsafe import Markup, escape
 UNKNOWN = "–"
 _FOR_EVER = 1 << 62
 _UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
+_DIRECTION = re.compile(r"[\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]")
+_TEXT = re.compile(r"(<textarea[^>]*>[^<]*|<[^>]*>)|[^<]+")
 
 
 def count(value: float | None) -> str:
@@ -96,3 +99,15 @@ def pretty(value: bytes | str) -> str | None:
         return msgspec.json.format(data, indent=2).decode()
     except (msgspec.DecodeError, UnicodeDecodeError):
         return None
+
+
+def with_marks_named(html: str) -> str:
+    """A page whose text has ``[U+202E]`` for marks of direction, which would turn names and the
+    sentences around them. What forms send back stays as it is."""
+    if not _DIRECTION.search(html):
+        return html
+
+    def named(mark: re.Match[str]) -> str:
+        return f"[U+{ord(mark[0]):04X}]"
+
+    return _TEXT.sub(lambda part: part[1] or _DIRECTION.sub(named, part[0]), html)

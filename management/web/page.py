@@ -81,7 +81,7 @@ def page(call: Call, template: str, *, status: int = 200, **values: Any) -> Resp
             version=__version__,
         )
     )
-    response = HTMLResponse(text, status)
+    response = HTMLResponse(formats.with_marks_named(text), status)
     if "lang" in call.query:
         response.set_cookie("lang", language, samesite="strict", max_age=31_536_000)
     return response

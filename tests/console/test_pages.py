@@ -178,6 +178,10 @@ def test_a_viewer_sees_and_changes_nothing(closed_broker: BrokerProcess) -> None
         refused = viewer.get("/topics/seen/messages").text
         assert "for your eyes only" not in refused
         assert "uthorization failed" in refused
+        for way in ("?values=true", "/0/0", "/0/0?download=value", ":follow"):
+            refused = viewer.get(f"/api/v1/topics/seen/records{way}").text
+            assert "for your eyes only" not in refused, way
+            assert "uthorization failed" in refused, way
     finally:
         assert admin.ask("DELETE", "/api/v1/roles/alice").status == 204
 
@@ -207,3 +211,18 @@ def test_the_first_page_has_the_address_for_clients(tmp_path: Path) -> None:
     with running_broker(tmp_path / "data", settings | ANYWHERE) as broker:
         shown = Browser(broker.console).get("/").text
         assert re.findall(r"bootstrap.servers=([^<]*)", shown) == [broker.bootstrap]
+
+
+def test_marks_of_direction_and_bytes_are_named(
+    broker: BrokerProcess, browser: Browser, topic: str
+) -> None:
+    turned = "abc\u202egnp.exe"
+    producer = Producer({"bootstrap.servers": broker.bootstrap})
+    producer.produce(topic, turned, turned, partition=0)
+    producer.produce(topic, b"\xff", partition=0)
+    assert producer.flush(30) == 0
+    listed = browser.get(f"/topics/{topic}/messages")
+    assert {"abc[U+202E]gnp.exe", "/w== base64"} <= set(cells(listed))
+    assert turned not in listed.text
+    copy = browser.get(f"/topics/{topic}/messages:new?partition=0&offset=0")
+    assert copy.text.count(turned) == 2
