@@ -13,7 +13,7 @@ from kavka.management.cluster.quotas import KEYS, Entity, describe_quotas
 from kavka.management.cluster.users import delete_user, describe_users, set_password
 from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, get, post
-from kavka.management.web.page import complaint, done, page
+from kavka.management.web.page import complaint, done, page, unconfirmed
 from kavka.protocol.errors import KafkaError
 
 RESOURCES = ("TOPIC", "GROUP", "CLUSTER", "TRANSACTIONAL_ID", "DELEGATION_TOKEN")
@@ -68,6 +68,9 @@ async def act(call: Call) -> Response:
                 given = (fields.get(key, "") for key in ("password", "confirmation"))
                 await reset_manager(call, Password(*given))
             case "delete-user":
+                effect = "The user is logged out, and cannot log in with it any more."
+                if ask := await unconfirmed(call, "Take the password away", [name], effect):
+                    return ask
                 await delete_user(call.cluster, name)
                 await call.house.logins.end_all(name)
             case "add-rule":

@@ -21,7 +21,7 @@ from kavka.management.cluster.resets import How, Target
 from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, get, post
 from kavka.management.web.messages import as_time
-from kavka.management.web.page import complaint, done, page
+from kavka.management.web.page import complaint, done, page, unconfirmed
 
 _WAYS: Final = {
     "earliest": "the first message",
@@ -66,6 +66,9 @@ async def act(call: Call, group: str) -> Response:
     fields = await call.form()
     try:
         if fields.get("do") == "delete":
+            effect = "Its consumers will begin where their auto.offset.reset says."
+            if ask := await unconfirmed(call, "Delete the group and its offsets", [group], effect):
+                return ask
             await delete_one(call, group)
             return done("/consumers", "deleted")
         topic = fields.get("topic")

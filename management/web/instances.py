@@ -28,9 +28,13 @@ from kavka.management.http.routes import Call, get, post
 from kavka.management.instances.instance import explained
 from kavka.management.instances.requests import Edits, Wishes
 from kavka.management.instances.states import State
-from kavka.management.web.page import complaint, done, page
+from kavka.management.web.page import complaint, done, page, unconfirmed
 
 _LIST = "/instances"
+_INTERRUPTIONS = {
+    "restart": "Clients wait until all brokers are back.",
+    "freeze": "Its brokers and consoles stop. Start them again by: kavka instance unfreeze NAME",
+}
 
 
 @get("/instances")
@@ -90,6 +94,8 @@ async def several(call: Call) -> Response:
                 return done(_LIST, "deleted")
         if not names:
             return await _listed(call, "Tick the instances first.")
+        if ask := await _question(call, action, names):
+            return ask
         if action == "delete":
             return page(call, "instances_delete", names=names, error="")
         if action == "deleted":
@@ -104,6 +110,12 @@ async def several(call: Call) -> Response:
         return await _listed(call, explained(wrong))
     except Exception as wrong:
         return await _listed(call, complaint(wrong))
+
+
+async def _question(call: Call, action: str, names: list[str]) -> Response | None:
+    """What keeps clients waiting is asked about first."""
+    effect = _INTERRUPTIONS.get(action)
+    return await unconfirmed(call, action.capitalize(), names, effect) if effect else None
 
 
 def _wishes(fields: dict[str, str]) -> Wishes:
@@ -155,6 +167,8 @@ async def change(call: Call, instance: str) -> Response:
                 wanted = msgspec.convert(given, Larger, strict=False)
                 await extend(call, instance, wanted)
             case "restart" | "roll" | "freeze" | "unfreeze" as action:
+                if ask := await _question(call, action, [instance]):
+                    return ask
                 result = (await act(call, Action(action, [instance]))).results[0]
                 if result.error is not None:
                     return await _shown(call, instance, result.error.message)

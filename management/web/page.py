@@ -93,6 +93,14 @@ def done(path: str, note: str) -> Response:
     return RedirectResponse(f"{path}{'&' if '?' in path else '?'}{_NOTE}={note}", 303)
 
 
+async def unconfirmed(call: Call, action: str, names: list[str], effect: str) -> Response | None:
+    """The page that asks before a form does harm, and sends it again; None once it has."""
+    fields = await call.fields()
+    if "sure" in fields:
+        return None
+    return page(call, "confirm", action=action, names=names, effect=effect, fields=fields)
+
+
 def complaint(error: Exception) -> str:
     """What to say above a form that was not done. Raises ``error`` again if it is a defect."""
     from kavka.management.http.problems import problem_of

@@ -149,7 +149,8 @@ def test_a_group_is_reset_after_a_look(broker: BrokerProcess, browser: Browser, 
     done = submit(browser, page, how="shift", value="-5", do="reset")
     assert "The offsets were reset." in done.text
     assert cells(done)[2:5] == ["9", "3", "6"]
-    assert "Deleted." in submit(browser, page, do="delete").text
+    assert "auto.offset.reset" in submit(browser, page, do="delete").text
+    assert "Deleted." in submit(browser, page, do="delete", sure="yes").text
 
 
 def test_a_form_needs_its_token(browser: Browser) -> None:
@@ -226,3 +227,14 @@ def test_marks_of_direction_and_bytes_are_named(
     assert turned not in listed.text
     copy = browser.get(f"/topics/{topic}/messages:new?partition=0&offset=0")
     assert copy.text.count(turned) == 2
+
+
+def test_what_locks_people_out_is_asked_about_first(browser: Browser) -> None:
+    for path, fields in (
+        ("/access", {"do": "delete-user", "user": "bob"}),
+        ("/instances", {"do": "freeze", "instance": "shop"}),
+        ("/instances/shop", {"do": "restart"}),
+    ):
+        asked = submit(browser, "/access", path, **fields).text
+        assert 'name="sure"' in asked
+        assert all(f'name="{name}" value="{value}"' in asked for name, value in fields.items())
