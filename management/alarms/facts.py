@@ -5,7 +5,8 @@ import time
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
-from kavka.management.figures.names import BROKER, COUNT, FIGURES, INSTANCE, Figure
+from kavka.management.figures.names import BROKER, COUNT, FIGURES, INSTANCE, PERCENT, Figure
+from kavka.management.figures.values import found_for, volume_usage
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30007_describe_trouble import (
     DescribeTroubleRequest,
@@ -29,6 +30,7 @@ FACTS: Final[Mapping[str, Figure]] = {
         ("failed_log_directories", BROKER, COUNT, "Log directories that cannot be used"),
         ("segments_deleted_early", BROKER, COUNT,
          "Segments that capacity.policy=time_base has deleted in the last minute"),
+        ("volume_usage", BROKER, PERCENT, "Of the fullest volume of a broker that has a budget"),
         ("certificate_days_left", BROKER, "d", "Days until the first certificate ends"),
     )
 }  # fmt: skip
@@ -81,6 +83,10 @@ def facts(
             if (topic.name, each.index) in partitions
             and partitions[topic.name, each.index].replicas == each.replicas
         )
+    for node, told in now.brokers.items():
+        # broker_disk_usage is then of the budget, and the volume may be full long before that.
+        if told is not None and told.machine.budget > 0:
+            found_for(found, (str(node),), {"volume_usage": volume_usage(told.machine)})
     for node, trouble in troubles.items():
         key = (str(node),)
         found["failed_log_directories"][key] = trouble.failed_directories

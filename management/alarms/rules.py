@@ -102,6 +102,9 @@ SHIPPED: Final[Mapping[str, Rule]] = {
     "disk-usage": _rule(
         "Disk usage", "broker_disk_usage", ">", 85, "critical",
         "Enlarge the disk, shorten the retention of large topics, or move partitions away."),
+    "volume-usage": _rule(
+        "Volume usage", "volume_usage", ">", 85, "critical",
+        "Enlarge the disk, shorten the retention of large topics, or move partitions away."),
     "cpu-core-load": _rule(
         "CPU core load", "broker_cpu_core_load", ">", 1.5, "major",
         "0 to 2 is normal. Add brokers or cores, or spread the partitions."),

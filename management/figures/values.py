@@ -147,6 +147,11 @@ def disk_usage(machine: DescribeMachineResponse, data_size: int) -> float | None
     """In percent: of the budget where there is one, or of the fullest volume."""
     if machine.budget > 0:
         return _share(data_size, machine.budget)
+    return volume_usage(machine)
+
+
+def volume_usage(machine: DescribeMachineResponse) -> float | None:
+    """In percent, of the fullest one."""
     shares = (
         _share(disk.total - disk.free, disk.total) for disk in machine.disks if disk.free >= 0
     )

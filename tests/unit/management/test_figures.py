@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from kavka.management.alarms.facts import facts
 from kavka.management.cluster.topics import Partition, Topic
 from kavka.management.figures.names import DIMENSIONS, FIGURES
 from kavka.management.figures.reading import BrokerReading, Reading
@@ -123,3 +124,11 @@ def test_the_manual_lists_the_figures() -> None:
     for figure in FIGURES.values():
         of = ", ".join(DIMENSIONS[figure.dimension]) or "instance"
         assert f"| `{figure.name}` | {of} | {figure.unit} | {figure.meaning} |" in page
+
+
+def test_the_volume_below_a_budget_is_watched() -> None:
+    budgeted = broker()
+    budgeted.machine.budget = 700_000
+    now = reading(budgeted, broker(), None)
+    assert values(None, now)["broker_disk_usage"] == {("1",): 1, ("2",): 75}
+    assert facts(None, now, {}, {})["volume_usage"] == {("1",): 75}
