@@ -2,12 +2,11 @@
 ``/docs``: the same to read."""
 
 from functools import cache
-from html import escape
 from importlib import import_module
 from typing import Any, Final
 
 import msgspec
-from starlette.responses import HTMLResponse, Response
+from starlette.responses import Response
 
 from kavka import __version__
 from kavka.management.http.problems import Told
@@ -26,19 +25,9 @@ async def document(call: Call) -> Response:
 @get("/docs", needs_login=False)
 async def page(call: Call) -> Response:
     """The same for people."""
-    described = msgspec.json.decode(_document())
-    rows = "".join(
-        f"<tr><td><code>{method.upper()}</code><td><code>{escape(path)}</code>"
-        f"<td>{escape(operation['summary'])}"
-        for path, operations in described["paths"].items()
-        for method, operation in operations.items()
-    )
-    return HTMLResponse(
-        '<!doctype html><html lang="en"><meta charset="utf-8"><title>API of Kavka</title>'
-        "<h1>API of Kavka</h1><p>Log in by a token: <code>Authorization: Bearer kavka_…</code>. "
-        'Bodies and answers are JSON, described in <a href="/openapi.json">openapi.json</a>, which '
-        f"generators of clients read.<table>{rows}</table>"
-    )
+    from kavka.management.web import page as pages
+
+    return pages.page(call, "api", paths=msgspec.json.decode(_document())["paths"])
 
 
 @cache
