@@ -4,6 +4,7 @@ Public access and access from other networks take an address for each broker. So
 be there when addresses change, and each must get one of its own.
 """
 
+import re
 from collections.abc import Iterable, Mapping
 from typing import Annotated, Final
 
@@ -34,6 +35,8 @@ _READ: Final = (
     PUBLIC_BANDWIDTH,
 )  # fmt: skip
 _PROTOCOLS: Final = {PUBLIC_PLAIN: "PLAINTEXT", PUBLIC_SASL_SSL: "SASL_SSL"}
+_UPLOADED: Final = re.compile(r".*/tls-\w+\.(key|trust)store\.pem")
+_STORES: Final = ("ssl.keystore.location", "ssl.truststore.location")
 
 Configs = Mapping[int, BrokerConfig]
 Settings = dict[int, dict[str, str | None]]
@@ -57,13 +60,22 @@ class PublicAccess(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 async def read_configs(cluster: Cluster, brokers: list[int]) -> dict[int, BrokerConfig]:
     """What decides where brokers listen. Raises KafkaError if one does not tell."""
     names = [str(each) for each in brokers]
-    found = await describe_configs(cluster, Kind.BROKER, names, only=list(_READ))
+    found = await describe_configs(cluster, Kind.BROKER, names)
     return {
         int(name): BrokerConfig(
-            {each.name: each.value for each in known(found, name) if each.value is not None}
+            {
+                each.name: each.value
+                for each in known(found, name)
+                if each.value is not None and (each.name in _READ or is_uploaded(each.value))
+            }
         )
         for name in names
     }
+
+
+def is_uploaded(value: str) -> bool:
+    """Whether a setting names a store that has replaced the broker's own. It has no password."""
+    return _UPLOADED.fullmatch(value) is not None
 
 
 def advertised(configs: Configs, listener: str, addresses: Mapping[int, str]) -> Settings:
@@ -110,7 +122,19 @@ def _opened(
     changes = with_listeners(config, {name: endpoint}, closed, {name: told})
     if name not in config.security_protocols:
         changes[_MAP] = f"{config.get_str(_MAP)},{name}:{protocol}"
-    return dict(changes)
+    return {**changes, **_stores(config, name, protocol)}
+
+
+def _stores(config: BrokerConfig, name: str, protocol: str) -> dict[str, str]:
+    """Certificates are replaced by listener: one that opens later takes those of its like."""
+    alike = [each.name for each in config.listeners if each.protocol == protocol]
+    if not alike or name in alike:
+        return {}
+    return {
+        f"listener.name.{name.lower()}.{store}": str(config.listener_value(alike[0], store))
+        for store in _STORES
+        if config.is_set_for_listener(alike[0], store)
+    }
 
 
 def public_access(configs: Configs, wanted: PublicAccess) -> Settings:

@@ -15,6 +15,7 @@ from kavka.management.cluster.topics import list_topics
 from kavka.management.instances import files, login, ports
 from kavka.management.instances.failures import InstanceError, NotUp
 from kavka.management.instances.home import Folder
+from kavka.management.instances.inheritance import inherit
 from kavka.management.instances.instance import Instance, Node
 from kavka.management.instances.keeper import Keeper, Program
 from kavka.management.instances.public import let_in
@@ -198,6 +199,7 @@ class Site:
 
         self.folder.change(with_it)
         await self._keeper.start(files.broker(self.folder.path, node))
+        await inherit(self.folder.path, instance, node)
 
     async def let_public_in(self, instance: Instance, addresses: Mapping[int, str]) -> None:
         """Have the public find new brokers."""

@@ -1,0 +1,51 @@
+"""Replaced certificates and the users of a listener hold for what comes later, too."""
+
+import ssl
+from pathlib import Path
+
+from kavka.management.instances import requests
+from kavka.management.instances.home import Home
+from kavka.management.instances.login import Login
+from tests.broker_process import free_port, wait_for
+from tests.console.browser import Browser
+from tests.console.test_certificates import upload
+from tests.console.test_listeners import API, task_of
+from tests.instances.conftest import end_all, finish, free_ports
+from tests.instances.test_login import PASSWORD
+from tests.tls_broker import generate, values
+
+
+def served(port: int) -> str:
+    return ssl.get_server_certificate(("127.0.0.1", port))
+
+
+def test_new_listeners_and_brokers_are_like_the_others(tmp_path: Path) -> None:
+    certs = tmp_path / "certs"
+    generate(certs, "--host", "127.0.0.1")
+    stores = {
+        "key_store": (certs / "server.keystore.jks").read_bytes(),
+        "key_store_password": values(certs / "server.tls.properties")["ssl.keystore.password"],
+    }
+    home, port, public = Home(tmp_path / "home"), free_ports(2), (free_port(), free_port())
+    wishes = requests.Wishes(name="safe", brokers=1, login=Login("alice", PASSWORD))
+    folder = requests.create(home, wishes, "me", port=port)
+    try:
+        finish(folder)
+        built_in = served(port)
+        alice = Browser(folder.read().consoles[0], ssl._create_unverified_context())
+        alice.send("POST", f"{API}/session", {"name": "alice", "password": PASSWORD})
+        task_of(alice, upload(alice, "PUT", f"{API}/certificates", **stores).json["task"])
+        wait_for("the other certificate", lambda: served(port) != built_in)
+        for path, body in (
+            ("public-access", {"enabled": True, "addresses": {1: f"127.0.0.1:{public[0]}"}}),
+            ("listeners/PUBLIC_SASL_SSL/users", {"users": ["bob"]}),
+        ):
+            assert task_of(alice, alice.send("PUT", f"{API}/{path}", body).json)["error"] is None
+        larger = {"brokers": 2, "public_addresses": [f"127.0.0.1:{public[1]}"]}
+        assert alice.send("POST", f"{API}/instances/safe:extend", larger).status == 200
+        finish(folder)
+        ports = (port, folder.read().nodes[1].clients, *public)
+        wait_for("one certificate", lambda: len(set(map(served, ports))) == 1)
+        assert "User:bob" in alice.get(f"{API}/brokers/2/configs").text
+    finally:
+        end_all(home)
