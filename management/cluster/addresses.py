@@ -92,6 +92,9 @@ def advertised(configs: Configs, listener: str, addresses: Mapping[int, str]) ->
         )
     ports = {b: PORTS[CROSS_VPC] if each is None else each.port for b, each in own.items()}
     told = _checked(configs, addresses, ports, public=listener in PUBLIC)
+    opening = {b: told[b][1] if each is None else each.port for b, each in own.items()}
+    if without is not None:
+        _check_apart(configs, opening)
     protocol = "SASL_SSL" if _secured(configs) else "PLAINTEXT"
     return {
         broker: _opened(config, listener, protocol, told[broker])
@@ -146,6 +149,7 @@ def public_access(configs: Configs, wanted: PublicAccess) -> Settings:
         }
     name = PUBLIC_SASL_SSL if _secured(configs) and not wanted.plain else PUBLIC_PLAIN
     told = _checked(configs, wanted.addresses, dict.fromkeys(configs, PORTS[name]), public=True)
+    _check_apart(configs, {b: wanted.ports.get(b) or port for b, (_, port) in told.items()})
     others = [each for each in PUBLIC if each != name]
     return {
         broker: _opened(
@@ -168,6 +172,20 @@ def _checked(
     profile = profile_of(next(iter(configs.values())))
     check_addresses(profile, hosts, configs, public=public, ports=apart)
     return told
+
+
+def _check_apart(configs: Configs, ports: Mapping[int, int]) -> None:
+    """Raise ConfigError if brokers of one machine, as in an instance, would listen at one port."""
+    owners: dict[tuple[str, int], int] = {}
+    for broker, port in sorted(ports.items()):
+        host = configs[broker].get_str("host.name")
+        other = owners.setdefault((host, port), broker)
+        if other != broker and host not in ("", "0.0.0.0", "::"):
+            raise ConfigError(
+                "listeners",
+                f"Brokers {other} and {broker} are on one machine and cannot both listen at port "
+                f"{port}: give each a port of its own, as HOST:PORT",
+            )
 
 
 def _parsed(address: str) -> tuple[str, int]:

@@ -6,6 +6,8 @@ from typing import Any
 import pytest
 
 from kavka.config.broker import BrokerConfig
+from kavka.config.option import ConfigError
+from kavka.management.cluster.addresses import PublicAccess, advertised, public_access
 from kavka.management.instances import public, reaching
 from kavka.management.instances.failures import InstanceError
 from kavka.management.instances.states import State
@@ -39,3 +41,13 @@ def test_each_new_broker_needs_an_address(
             public.addresses_of(Path(), running, new, given)
     else:
         assert public.addresses_of(Path(), running, new, given) == found
+
+
+def test_brokers_of_one_machine_need_ports_of_their_own() -> None:
+    configs = dict.fromkeys((1, 2), BrokerConfig({"listeners": PLAIN, "host.name": "127.0.0.1"}))
+    hosts = {1: "a", 2: "b"}
+    with pytest.raises(ConfigError, match="a port of its own"):
+        public_access(configs, PublicAccess(enabled=True, addresses=hosts))
+    with pytest.raises(ConfigError, match="a port of its own"):
+        advertised(configs, "CROSS_VPC", hosts)
+    assert public_access(configs, PublicAccess(enabled=True, addresses=hosts, ports={2: 9096}))
