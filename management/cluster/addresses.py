@@ -178,7 +178,7 @@ def _check_apart(configs: Configs, ports: Mapping[int, int]) -> None:
     """Raise ConfigError if brokers of one machine, as in an instance, would listen at one port."""
     owners: dict[tuple[str, int], int] = {}
     for broker, port in sorted(ports.items()):
-        host = configs[broker].get_str("host.name")
+        host = configs[broker].listeners[0].host
         other = owners.setdefault((host, port), broker)
         if other != broker and host not in ("", "0.0.0.0", "::"):
             raise ConfigError(

@@ -3,10 +3,13 @@
 import ssl
 from pathlib import Path
 
+import pytest
+
 from kavka.management.instances import requests
 from kavka.management.instances.home import Home
 from kavka.management.instances.login import Login
 from tests.broker_process import free_port, wait_for
+from tests.cluster.zookeeper import needs_zookeeper
 from tests.console.browser import Browser
 from tests.console.test_certificates import upload
 from tests.console.test_listeners import API, task_of
@@ -19,6 +22,8 @@ def served(port: int) -> str:
     return ssl.get_server_certificate(("127.0.0.1", port))
 
 
+@pytest.mark.cluster
+@needs_zookeeper
 def test_new_listeners_and_brokers_are_like_the_others(tmp_path: Path) -> None:
     certs = tmp_path / "certs"
     generate(certs, "--host", "127.0.0.1")
