@@ -52,7 +52,12 @@ async def _all(
         found=found,
         public=public,
         brokers=sorted({each.broker for one in found.listeners for each in one.addresses}),
-        has_cross=any(each.name == CROSS_VPC for each in found.listeners),
+        crossed={
+            each.broker: each.advertised
+            for one in found.listeners
+            if one.name == CROSS_VPC
+            for each in one.addresses
+        },
         told={each.broker: each.advertised for one in public for each in one.addresses},
         sets=settings.get(SETS, ""),
         mbits=settings.get(PUBLIC_BANDWIDTH, "0"),

@@ -43,6 +43,7 @@ def test_new_listeners_and_brokers_are_like_the_others(tmp_path: Path) -> None:
         wait_for("the other certificate", lambda: served(port) != built_in)
         for path, body in (
             ("public-access", {"enabled": True, "addresses": {1: f"127.0.0.1:{public[0]}"}}),
+            ("listeners/CROSS_VPC/addresses", {"addresses": {1: f"127.0.0.1:{free_port()}"}}),
             ("listeners/PUBLIC_SASL_SSL/users", {"users": ["bob"]}),
         ):
             assert task_of(alice, alice.send("PUT", f"{API}/{path}", body).json)["error"] is None
@@ -52,5 +53,6 @@ def test_new_listeners_and_brokers_are_like_the_others(tmp_path: Path) -> None:
         ports = (port, folder.read().nodes[1].clients, *public)
         wait_for("one certificate", lambda: len(set(map(served, ports))) == 1)
         assert "User:bob" in alice.get(f"{API}/brokers/2/configs").text
+        assert 'value="cross"' in alice.get("/access/listeners").text
     finally:
         end_all(home)
