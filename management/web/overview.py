@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Final
 from starlette.responses import Response
 
 from kavka.config.flavours import FLAVOURS
+from kavka.config.profiles import REPLICATION
 from kavka.management.api.alarms import alarms
 from kavka.management.api.capacity import full_in
 from kavka.management.cluster.brokers import Broker, describe_with_topics
@@ -67,7 +68,9 @@ async def _for_clients(call: Call, brokers: list[Broker]) -> list[Listener]:
     """Where clients connect: by the brokers' own listener only if there is no other."""
     found, _ = await described(call.house.brokers, [each.id for each in brokers if each.alive])
     listeners = by_name(found)
-    return [each for each in listeners if not each.of_brokers] or listeners
+    return [
+        each for each in listeners if not each.of_brokers and each.name != REPLICATION
+    ] or listeners
 
 
 async def row_of(call: Call, broker: Broker, values: "Values") -> BrokerRow:

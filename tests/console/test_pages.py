@@ -205,9 +205,9 @@ def test_the_manager_gets_a_password_by_the_page(closed_broker: BrokerProcess) -
 
 def test_the_first_page_has_the_address_for_clients(tmp_path: Path) -> None:
     settings = {
-        "listeners": f"OWN://127.0.0.1:{free_port()},PLAINTEXT://127.0.0.1:{free_port()}",
-        "listener.security.protocol.map": "OWN:PLAINTEXT,PLAINTEXT:PLAINTEXT",
-        "inter.broker.listener.name": "OWN",
+        "listeners": f"REPLICATION://127.0.0.1:{free_port()},PLAINTEXT://127.0.0.1:{free_port()}",
+        "listener.security.protocol.map": "REPLICATION:PLAINTEXT,PLAINTEXT:PLAINTEXT",
+        "inter.broker.listener.name": "REPLICATION",
     }
     with running_broker(tmp_path / "data", settings | ANYWHERE) as broker:
         shown = Browser(broker.console).get("/").text
