@@ -50,6 +50,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Home]:
     monkeypatch.setattr(site, "held_by", lambda topics, broker: [])
     monkeypatch.setattr(site, "list_topics", nothing)
     monkeypatch.setattr(site, "alter_configs", nothing)
+    monkeypatch.setattr(site, "inherit", nothing)
     monkeypatch.setattr(site.Site, "configure", nothing)
     monkeypatch.setattr(requests, "addresses_of", lambda *arguments: {})
     monkeypatch.setattr(requests, "wake", lambda folder: None)
