@@ -387,7 +387,7 @@ def _on_transactions(found: Look) -> Answer:
             False,
             f"Consumers with isolation.level=read_committed cannot go on in "
             f"{some(map(_name, waiting))}: a transaction is open there",
-            "It is aborted after its transaction.timeout.ms; kafka-transactions.sh find-hanging "
+            "It is aborted after its transaction.timeout.ms; kavka transactions find-hanging "
             "and abort end one that stays",
         )
     if held:
