@@ -106,6 +106,7 @@ class Assembly:
         self._teardown.push_async_callback(broker.tls.stop)
         await broker.tls.prepare(config)
         network = self._network(world.between(broker, dispatcher))
+        network.hub.passable = dispatcher
         broker.logs = LogManager(
             config, world.disk, world.clock, rng=world.chance, workers=world.workers
         )

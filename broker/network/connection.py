@@ -180,7 +180,7 @@ class Connection:
     @property
     def takes_lanes(self) -> bool:
         """Whether its requests may go past :attr:`service`, which adds nothing of its own."""
-        return self._service is self.hub.service and bool(self.client_id_bytes)
+        return self._service is self.hub.passable and bool(self.client_id_bytes)
 
     @property
     def muted(self) -> bool:

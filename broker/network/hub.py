@@ -87,6 +87,8 @@ class Hub:
     ) -> None:
         self.loop = loop
         self.service = service
+        self.passable = service
+        """The service that lanes do the work of. What stands before it sees every request."""
         self.bounds = bounds
         self.buffers = buffers
         self.received = memoryview(bytearray(receive_buffer_size))

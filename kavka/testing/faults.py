@@ -212,11 +212,8 @@ class Unreliable:
         client_id = _client_id(frame)
         rule = self._rules.choose(key, client_id, node_id, lambda: self._topics(frame))
         if rule is None:
-            answer = self._service.serve(connection, frame)
-        else:
-            answer = self._fail(rule, connection, frame)
-        connection.lane = None  # the short way would go past this
-        return answer
+            return self._service.serve(connection, frame)
+        return self._fail(rule, connection, frame)
 
     def encode(self, pending: Pending) -> "Answer":
         """See ``hub.Service``."""
