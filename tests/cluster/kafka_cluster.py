@@ -28,6 +28,8 @@ SETTINGS: Mapping[str, str] = {
     "replica.fetch.wait.max.ms": "100",
     "replica.fetch.backoff.ms": "100",
     "controlled.shutdown.retry.backoff.ms": "500",
+    # Leaders would move 5 s after a controller has begun, wherever the test is then.
+    "auto.leader.rebalance.enable": "false",
 }
 
 

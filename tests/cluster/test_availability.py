@@ -138,6 +138,19 @@ def test_a_preferred_leader_that_is_away_is_not_elected(cluster: Cluster) -> Non
     wait_for("all to hear of it", lambda: cluster.leader("t").broker_id == 2)
 
 
+def test_a_preferred_leader_that_is_back_leads_again(zookeeper: ZooKeeper, tmp_path: Path) -> None:
+    settings = {
+        "auto.leader.rebalance.enable": "true",
+        "leader.imbalance.check.interval.seconds": "1",
+    }
+    with running_cluster(zookeeper, tmp_path, 2, settings) as cluster:
+        cluster.create("t", replica_assignment=[[2, 1]])
+        cluster[2].stop()
+        wait_for("the other to lead", lambda: cluster.leader("t").broker_id == 1)
+        cluster[2].start()
+        wait_for("it to lead again", lambda: cluster.leader("t").broker_id == 2)
+
+
 @pytest.mark.parametrize("racks", [("a", "b", "c"), ("a", "a", "b")])
 def test_replicas_are_spread_over_racks(
     zookeeper: ZooKeeper, tmp_path: Path, racks: tuple[str, ...]
