@@ -37,12 +37,13 @@ WRONG_IN_AIOKAFKA = {"OffsetRequest_v4", "OffsetRequest_v5"}
 def theirs(schema: Any) -> list[Any]:
     """The kinds of fields in wire order; arrays are lists, structs leave no trace."""
     if isinstance(schema, types.Schema):
-        return [kind for field in schema.fields for kind in theirs(field)]
+        fields = zip(schema.fields, schema.tags, strict=True)
+        return [kind for field, tag in fields if tag < 0 for kind in theirs(field)]
     if isinstance(schema, types.Array):
         return [theirs(schema.array_of)]
     if isinstance(schema, types.String):
         return ["string"]
-    return [] if schema is types.TaggedFields else [PRIMITIVES[schema]]
+    return [PRIMITIVES[schema]]
 
 
 def ours(declared: type[Struct] | Field | None, version: int) -> list[Any]:
