@@ -268,6 +268,7 @@ class KavkaCluster(Controlled):
             "default.replication.factor": replicas,
             "offsets.topic.replication.factor": replicas,
             "transaction.state.log.replication.factor": replicas,
+            "auto.leader.rebalance.enable": "false",  # leaders move when the test moves them
             # What takes seconds in production shall not take them here.
             "replica.lag.time.max.ms": "1000",
             "replica.fetch.backoff.ms": "50",

@@ -153,7 +153,7 @@ class Faults:
 @contextmanager
 def proxied_cluster(zookeeper: ZooKeeper, directory: Path) -> Iterator[tuple[Cluster, Proxies]]:
     """Three brokers that clients and other brokers reach by proxies only."""
-    cluster = Cluster(zookeeper, directory)
+    cluster = Cluster(zookeeper, directory, settings={"auto.leader.rebalance.enable": "true"})
     proxies = Proxies({member.broker_id: member.port for member in cluster.members.values()})
     for member in cluster.members.values():
         port = proxies.ports[member.broker_id]
