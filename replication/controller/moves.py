@@ -22,16 +22,19 @@ logger = logging.getLogger("kavka.controller")
 
 
 def target_problem(
-    target: Sequence[int], origin: Sequence[int], live: Iterable[int]
+    target: Sequence[int], present: Sequence[int], live: Iterable[int]
 ) -> KafkaError | None:
-    """Why a partition cannot be moved to these replicas; None if it can."""
+    """Why a partition cannot be moved to these replicas; None if it can.
+
+    Those that are ``present`` may be away: a new controller is asked again for moves under way.
+    """
     if not target:
         problem = "Empty replica list specified in partition reassignment."
     elif min(target) < 0:
         problem = f"Replica assignment has negative broker ids: {list(target)}."
     elif len(set(target)) < len(target):
         problem = f"Replica assignment has duplicate broker ids: {list(target)}."
-    elif dead := sorted(set(target) - set(origin) - set(live)):
+    elif dead := sorted(set(target) - set(present) - set(live)):
         problem = f"Replica assignment has brokers that are not alive: {dead}."
     else:
         return None
@@ -91,7 +94,7 @@ class Moves:
                     ErrorCode.NO_REASSIGNMENT_IN_PROGRESS.name,
                 )
             target = origin
-        problem = target_problem(target, origin, self._cluster.brokers)
+        problem = target_problem(target, partition.replicas, self._cluster.brokers)
         if problem is not None:
             raise problem
         if not partition.being_reassigned and tuple(target) == partition.replicas:

@@ -58,6 +58,22 @@ def test_moves_asked_for_by_a_node_leave_it_as_they_are_done(tmp_path: Path) -> 
     run(harness, scenario, 2, 3)
 
 
+def test_a_move_stays_in_its_node_while_its_new_broker_is_away(tmp_path: Path) -> None:
+    harness = Harness(tmp_path)
+
+    async def scenario() -> None:
+        await create(harness, [1])
+        body = znodes.encode_reassignment({T0: (2,)})
+        await harness.store.create(znodes.REASSIGN_PARTITIONS, body)
+        await harness.settle()
+        await harness.broker_goes(2)
+        await harness.store.delete(znodes.CONTROLLER)
+        await harness.settle()
+        assert await requested(harness) == {T0: (2,)}
+
+    run(harness, scenario, 2)
+
+
 def test_a_request_for_moves_that_cannot_be_read_is_removed(tmp_path: Path) -> None:
     harness = Harness(tmp_path)
 
