@@ -4,13 +4,13 @@ import asyncio
 import os
 import sys
 import threading
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 import click
 
 from kavka.cli.asking import Access, connected, pairs
-from kavka.cli.showing import clean_bytes
+from kavka.cli.formatting import LineReader
 
 if TYPE_CHECKING:
     from kavka.management.cluster.connection import Cluster
@@ -122,86 +122,6 @@ produce.params += _without_effect(
     "max-memory-bytes",
     "socket-buffer-size",
 )
-
-
-class LineReader:
-    """Makes messages of lines, as Kafka's class of (almost) this name."""
-
-    def __init__(self, properties: Mapping[str, str]) -> None:
-        def wanted(name: str) -> bool:
-            return properties.get(name, "false").strip().lower() == "true"
-
-        def text(name: str, default: str) -> bytes:
-            return properties.get(name, default).encode()
-
-        self._with_key = wanted("parse.key")
-        self._with_headers = wanted("parse.headers")
-        self._lenient = wanted("ignore.error")
-        self._after_key = text("key.separator", "\t")
-        self._after_headers = text("headers.delimiter", "\t")
-        self._between = text("headers.separator", ",")
-        self._after_name = text("headers.key.separator", ":")
-        null = properties.get("null.marker")
-        self._null = None if null is None else null.encode()
-        separators = {
-            "key.separator": self._after_key,
-            "headers.delimiter": self._after_headers,
-            "headers.separator": self._between,
-            "headers.key.separator": self._after_name,
-        }
-        for name, separator in separators.items():
-            if not separator:
-                raise click.UsageError(f"{name} must not be empty")
-            if separator == self._null:
-                raise click.UsageError(f"null.marker and {name} may not be equal")
-        if len({self._after_headers, self._between, self._after_name}) < 3:
-            raise click.UsageError(
-                "headers.delimiter, headers.separator and headers.key.separator may not be equal"
-            )
-
-    def message(self, line: bytes, number: int) -> "Message":
-        """What a line says. ClickException when it does not say it."""
-        from kavka.management.cluster.producing import Message
-
-        headers, rest = self._cut(
-            self._with_headers, line, self._after_headers, "headers delimiter", number
-        )
-        key, value = self._cut(self._with_key, rest, self._after_key, "key separator", number)
-        found = []
-        if headers is not None and headers != self._null:
-            found = [self._header(each, number) for each in headers.split(self._between)]
-        return Message(self._value(value), self._value(key), tuple(found))
-
-    def _cut(
-        self, wanted: bool, text: bytes, separator: bytes, name: str, number: int
-    ) -> tuple[bytes | None, bytes]:
-        if not wanted:
-            return None, text
-        before, found, after = text.partition(separator)
-        if found:
-            return before, after
-        if self._lenient:
-            return None, text
-        raise click.ClickException(
-            f"No {name} found on line number {number}: '{clean_bytes(text[:200])}'"
-        )
-
-    def _header(self, pair: bytes, number: int) -> tuple[str, bytes | None]:
-        name, found, value = pair.partition(self._after_name)
-        if not found and not self._lenient:
-            raise click.ClickException(
-                f"No header key separator found in pair '{clean_bytes(pair[:200])}' on line number "
-                f"{number}"
-            )
-        if name == self._null:
-            raise click.ClickException(
-                f"A header on line number {number} has the null marker as its name"
-            )
-        text = name.decode("utf-8", "surrogateescape")
-        return text, self._value(value) if found else None
-
-    def _value(self, data: bytes | None) -> bytes | None:
-        return None if data == self._null else data
 
 
 class _Sending:
