@@ -4,8 +4,8 @@ from typing import Final
 
 import click
 
-from kavka.cli.asking import Access, connected, pairs
-from kavka.cli.formatting import Formatter
+from kavka.cli.asking import JSON, Access, connected, pairs, refuse
+from kavka.cli.formatting import Formatter, JsonFormatter
 from kavka.cli.reading import Printer, Reading, Wanted
 
 _FORMATTER: Final = "org.apache.kafka.tools.consumer.DefaultMessageFormatter"
@@ -61,6 +61,7 @@ _FORMATTER: Final = "org.apache.kafka.tools.consumer.DefaultMessageFormatter"
 @click.option("--consumer.config", "old_config", hidden=True)
 @click.option("--formatter", default=_FORMATTER, hidden=True)
 @click.option("--skip-message-on-error", is_flag=True, hidden=True)  # there are none to skip
+@JSON
 @connected
 def consume(
     access: Access,
@@ -79,10 +80,12 @@ def consume(
     old_config: str | None,
     formatter: str,
     skip_message_on_error: bool,
+    as_json: bool,
 ) -> int:
     """Print messages as they come, until Ctrl-C.
 
-    With the options of kafka-console-consumer.sh.
+    With the options of kafka-console-consumer.sh. With --json each message is an object on a line
+    of its own, whose key and values are base64.
     """
     from kavka.management.cluster.client_settings import read_file
     from kavka.management.cluster.offsets import EARLIEST, LATEST
@@ -99,6 +102,11 @@ def consume(
         raise click.UsageError("Options from-beginning and offset cannot be specified together.")
     if group is not None and partition is not None:
         raise click.UsageError("Options group and partition cannot be specified together.")
+    if as_json:
+        refuse(
+            "json",
+            {"formatter-property": formatter_properties, "formatter-config": formatter_config},
+        )
     lines = read_file(formatter_config) if formatter_config is not None else {}
     lines |= pairs(formatter_properties, "formatter-property")
     access = access._replace(
@@ -120,7 +128,7 @@ def consume(
         committed=settings.get("isolation.level", isolation_level) == "read_committed",
         patience=None if timeout_ms is None else timeout_ms / 1000,
     )
-    printer = Printer(Formatter(lines), max_messages)
+    printer = Printer(JsonFormatter() if as_json else Formatter(lines), max_messages)
     try:
         access.run(lambda cluster: Reading(cluster, wanted, printer).run())
     finally:

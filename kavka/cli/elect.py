@@ -4,7 +4,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kavka.cli.asking import Access, connected
+from kavka.cli.asking import JSON, Access, connected
+from kavka.cli.showing import print_json
 
 if TYPE_CHECKING:
     from kavka.protocol.topics import TopicPartition
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
     help='Partitions: {"partitions": [{"topic": "t", "partition": 1}]}',
 )
 @click.option("--admin.config", "old_config", hidden=True)
+@JSON
 @connected
 def elect(
     access: Access,
@@ -37,6 +39,7 @@ def elect(
     all_topic_partitions: bool,
     path: str | None,
     old_config: str | None,
+    as_json: bool,
 ) -> int:
     """Elect leaders of partitions.
 
@@ -72,12 +75,23 @@ def elect(
     ]
     failed = {p: e for p, e in results.items() if e is not None and p not in unneeded}
     elected = [place for place, error in results.items() if error is None]
-    if elected:
+    if as_json:
+        print_json(
+            {
+                "elected": [place._asdict() for place in elected],
+                "not_needed": [place._asdict() for place in unneeded],
+                "failed": [
+                    {**place._asdict(), "code": error.code.name, "message": str(error)}
+                    for place, error in failed.items()
+                ],
+            }
+        )
+    if elected and not as_json:
         click.echo(
             f"Successfully completed leader election ({kind.name}) for partitions "
             f"{_listed(elected)}"
         )
-    if unneeded:
+    if unneeded and not as_json:
         click.echo(f"Valid replica already elected for partitions {_listed(unneeded)}")
     for place, error in failed.items():
         click.echo(

@@ -8,11 +8,12 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from kavka.cli.showing import clean_bytes
+from kavka.cli.showing import clean_bytes, json_line
 
 if TYPE_CHECKING:
     from kavka.management.cluster.producing import Message
     from kavka.protocol.records.record import Record
+    from kavka.protocol.topics import TopicPartition
 
 _TYPES: Final = ("CreateTime", "LogAppendTime")
 
@@ -60,14 +61,14 @@ class Formatter:
         self._read_value = _deserializer(properties, "value.deserializer")
         self._read_header = _deserializer(properties, "headers.deserializer")
 
-    def line(self, partition: int, record: "Record", timestamp_type: int = 0) -> bytes:
+    def line(self, place: "TopicPartition", record: "Record", timestamp_type: int) -> bytes:
         """One record with its line's end."""
         parts = []
         if self._timestamp:
             time = f"{_TYPES[timestamp_type]}:{record.timestamp}"
             parts.append((time if record.timestamp >= 0 else "NO_TIMESTAMP").encode())
         if self._partition:
-            parts.append(b"Partition:%d" % partition)
+            parts.append(b"Partition:%d" % place.partition)
         if self._offset:
             parts.append(b"Offset:%d" % record.offset)
         if self._headers:
@@ -88,6 +89,23 @@ class Formatter:
         if data is None:
             return self._null
         return data if read is None else read(data).encode()
+
+
+class JsonFormatter:
+    """Makes an object of each record: that of ``kavka records find --json``, with its topic."""
+
+    def line(self, place: "TopicPartition", record: "Record", timestamp_type: int) -> bytes:
+        """One record with its line's end."""
+        fields = {
+            "topic": place.topic,
+            "partition": place.partition,
+            "offset": record.offset,
+            "timestamp": record.timestamp,
+            "key": record.key,
+            "value": record.value,
+            "headers": record.headers,
+        }
+        return json_line(fields).encode()
 
 
 def _deserializer(properties: Mapping[str, str], name: str) -> Callable[[bytes], str] | None:

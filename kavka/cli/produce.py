@@ -9,12 +9,15 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from kavka.cli.asking import Access, connected, pairs
+from kavka.cli.asking import JSON, Access, connected, pairs
 from kavka.cli.formatting import LineReader
+from kavka.cli.showing import json_line
 
 if TYPE_CHECKING:
     from kavka.management.cluster.connection import Cluster
     from kavka.management.cluster.producing import Message
+    from kavka.protocol.errors import KafkaError
+    from kavka.protocol.topics import TopicPartition
 
 _CHUNK: Final = 128 << 10
 _CODECS: Final = ("none", "gzip", "snappy", "lz4", "zstd")
@@ -75,6 +78,7 @@ def _without_effect(*names: str) -> "Iterable[click.Option]":
 )
 @click.option("--producer.config", "old_config", hidden=True)
 @click.option("--line-reader", default=_READER, hidden=True)
+@JSON
 @connected
 def produce(
     access: Access,
@@ -88,10 +92,12 @@ def produce(
     client_properties: tuple[str, ...],
     old_config: str | None,
     line_reader: str,
+    as_json: bool,
 ) -> int:
     """Send lines of standard input as messages.
 
-    The end of the input, or Ctrl-C, ends it. With the options of kafka-console-producer.sh.
+    The end of the input, or Ctrl-C, ends it. With the options of kafka-console-producer.sh. With
+    --json it prints for each message that is written its line, partition and offset.
     """
     from kavka.management.cluster.client_settings import read_file
 
@@ -105,9 +111,8 @@ def produce(
     codec = compression_codec or access.settings().values.get("compression.type", "none")
     if codec not in _CODECS:
         raise click.UsageError(f"compression.type={codec} is none of {', '.join(_CODECS)}")
-    sending = _Sending(
-        topic, reader, _CODECS.index(codec), _ACKS[request_required_acks], 1 if sync else batch_size
-    )
+    acks, most = _ACKS[request_required_acks], 1 if sync else batch_size
+    sending = _Sending(topic, reader, _CODECS.index(codec), acks, most, as_json)
     access.run(sending.run)
     return 0
 
@@ -127,12 +132,15 @@ produce.params += _without_effect(
 class _Sending:
     """One run of the command."""
 
-    def __init__(self, topic: str, reader: LineReader, codec: int, acks: int, most: int) -> None:
+    def __init__(
+        self, topic: str, reader: LineReader, codec: int, acks: int, most: int, as_json: bool
+    ) -> None:
         self._topic = topic
         self._reader = reader
         self._codec = codec
         self._acks = acks
         self._most = most
+        self._as_json = as_json
         self._number = 0  # of lines that were read
         self._written = 0
 
@@ -144,7 +152,7 @@ class _Sending:
         self._partitioner = Partitioner(await partitions_to_write(cluster, self._topic))
         self._producer = Producer(cluster, codec=self._codec, acks=self._acks)
         chunks: asyncio.Queue[bytes] = asyncio.Queue(4)
-        prompts = sys.stdin.isatty() and sys.stdout.isatty()
+        prompts = sys.stdin.isatty() and sys.stdout.isatty() and not self._as_json
         with until_stopped() as stopped:
             _read_in_background(chunks)
             stopping = asyncio.ensure_future(stopped.wait())
@@ -195,16 +203,40 @@ class _Sending:
 
         self._partitioner.turn()
         parts: dict[TopicPartition, list[Message]] = {}
+        places = []  # of each message its partition, and how many come before it there
         for message in messages:
             place = TopicPartition(self._topic, self._partitioner.partition_of(message.key))
-            parts.setdefault(place, []).append(message)
-        for place, result in (await self._producer.write(parts)).items():
+            part = parts.setdefault(place, [])
+            places.append((place, len(part)))
+            part.append(message)
+        results = await self._producer.write(parts)
+        if self._as_json:
+            self._tell(places, results)
+        for place, result in results.items():
             if isinstance(result, KafkaError):
                 raise click.ClickException(
                     f"Messages up to line {self._number} were not all written: {result} "
                     f"({self._written} were sent before)"
                 )
             self._written += len(parts[place])
+
+    def _tell(
+        self,
+        places: "list[tuple[TopicPartition, int]]",
+        results: "dict[TopicPartition, int | KafkaError]",
+    ) -> None:
+        """Print where the messages are that were written, in the order of their lines."""
+        lines = []
+        for line, (place, before) in enumerate(places, self._written + 1):
+            if isinstance(first := results[place], int):
+                # Of a batch that it has had before, a broker may not know the offset any more.
+                offset = first + before if first >= 0 else None
+                where = {"topic": place.topic, "partition": place.partition, "offset": offset}
+                lines.append(json_line({"line": line, **where}))
+        try:
+            click.echo("".join(lines), nl=False)
+        except BrokenPipeError:  # nobody reads it any more, but the rest has to be sent
+            sys.stdout = open(os.devnull, "w")  # noqa: SIM115 - for the flush at the end
 
 
 def _read_in_background(chunks: "asyncio.Queue[bytes]") -> None:

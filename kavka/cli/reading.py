@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from kavka.cli.formatting import Formatter
+from kavka.cli.formatting import Formatter, JsonFormatter
 from kavka.cli.showing import clean_bytes
 from kavka.named import NamedTuple
 
@@ -38,7 +38,7 @@ class Wanted(NamedTuple):
 class Printer:
     """Writes lines, counts them, and knows when it is enough."""
 
-    def __init__(self, formatter: Formatter, most: int | None) -> None:
+    def __init__(self, formatter: Formatter | JsonFormatter, most: int | None) -> None:
         self._formatter = formatter
         self._most = most
         self._on_terminal = sys.stdout.isatty()
@@ -56,8 +56,7 @@ class Printer:
         if not records:
             return None
         text = b"".join(
-            self._formatter.line(place.partition, record, fetched.timestamp_type)
-            for record in records
+            self._formatter.line(place, record, fetched.timestamp_type) for record in records
         )
         try:
             if self._on_terminal:

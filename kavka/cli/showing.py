@@ -4,8 +4,10 @@ What people and programs have written into a cluster stays text here: control ch
 could move the cursor or worse, are shown as escapes.
 """
 
+import json
 import re
 import sys
+from binascii import b2a_base64
 from collections.abc import Iterable, Sequence
 from typing import Final
 
@@ -13,6 +15,8 @@ import click
 
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]")
 _CONTROL_BUT_LAYOUT: Final = re.compile(r"(?![\t\n])" + _CONTROL.pattern)
+# Surrogates stand for bytes that are no UTF-8, as the name of a header may have them.
+_NOT_IN_JSON: Final = re.compile(_CONTROL_BUT_LAYOUT.pattern + r"|[\ud800-\udfff]")
 
 
 def clean(text: str) -> str:
@@ -48,11 +52,19 @@ def dash(value: object) -> str:
 
 def print_json(value: object) -> None:
     """Typed results as indented JSON; bytes are base64."""
-    import json
-
     import msgspec
 
-    click.echo(json.dumps(msgspec.to_builtins(value), indent=2, ensure_ascii=False))
+    text = json.dumps(msgspec.to_builtins(value), indent=2, ensure_ascii=False)
+    click.echo(_NOT_IN_JSON.sub(lambda match: f"\\u{ord(match[0]):04x}", text))
+
+
+def json_line(value: object) -> str:
+    """One of many, with its line's end; bytes are base64. All ASCII: no terminal obeys it."""
+    return json.dumps(value, separators=(",", ":"), default=_base64) + "\n"
+
+
+def _base64(data: bytes) -> str:
+    return b2a_base64(data, newline=False).decode()
 
 
 class Progress:

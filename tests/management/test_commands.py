@@ -4,6 +4,7 @@ import json
 import signal
 import subprocess
 import sys
+from base64 import b64decode
 from pathlib import Path
 
 import pytest
@@ -55,6 +56,7 @@ def test_a_name_with_a_dot_stands_for_itself(broker: BrokerProcess, topic: str) 
         ("groups --reset-offsets --group g --all-topics --by-duration 1h", "PnDTnHnMnS"),
         ("consume --topic t --offset 5", "The partition is required when offset is specified"),
         ("consume --topic t --partition 0 --offset five", "The provided offset value 'five'"),
+        ("consume --topic t --json --property print.key=true", 'be used with option "--json"'),
         ("produce --topic t --reader-property parse.key", "must have the form NAME=VALUE"),
         ("topics --list --bootstrap-server nowhere", "nowhere is no address: write HOST:PORT"),
         ("topics --list --command-config /none", "The file /none cannot be read"),
@@ -228,3 +230,53 @@ def test_a_file_of_kafkas_scripts_lets_us_in(
 def test_nothing_that_people_wrote_steers_a_terminal() -> None:
     assert clean("a\x1b[2J\r\n\u202eb") == r"a\x1b[2J\r\n\u202eb"
     assert clean_bytes(b"\xff\x1b]0;x\x07\ttab\n") == "\\xff\\x1b]0;x\\x07\ttab\n"
+
+
+def test_json_tells_where_messages_go_and_what_they_are(broker: BrokerProcess, topic: str) -> None:
+    named = ("--topic", topic)
+    kavka(broker, "topics", "--create", *named, "--partitions", "3")
+    lines = b"".join(b"h\xff:\x1b\t%d\tvalue %d\n" % (n % 5, n) for n in range(1, 11))
+    parse = ("--property", "parse.key=true", "--property", "parse.headers=true")
+    sent = kavka(broker, "produce", *named, *parse, "--batch-size", "60", "--json", stdin=lines)
+    places = [json.loads(line) for line in sent.stdout.splitlines()]
+    assert [each["line"] for each in places] == list(range(1, 11))
+    assert len({each["partition"] for each in places}) > 1
+
+    read = kavka(broker, "consume", *named, "--from-beginning", "--max-messages", "10", "--json")
+    assert read.stdout.isascii()
+    records = [json.loads(line) for line in read.stdout.splitlines()]
+    assert {(e["topic"], e["partition"], e["offset"]): b64decode(e["value"]) for e in records} == {
+        (topic, e["partition"], e["offset"]): b"value %d" % e["line"] for e in places
+    }
+    [found] = json.loads(
+        kavka(broker, "records find", *named, "--contains", "value 7", "--json").stdout
+    )
+    assert {"topic": topic, **found} in records
+
+
+def test_all_is_sent_though_nobody_reads_where_it_went(broker: BrokerProcess, topic: str) -> None:
+    kavka(broker, "topics", "--create", "--topic", topic, "--partitions", "1")
+    line = ("produce", "--topic", topic, "--bootstrap-server", broker.bootstrap, "--sync", "--json")
+    pipe = subprocess.PIPE
+    with subprocess.Popen(
+        [sys.executable, "-m", "kavka", *line], stdin=pipe, stdout=pipe
+    ) as sender:
+        assert sender.stdin is not None and sender.stdout is not None
+        sender.stdout.close()
+        sender.stdin.write(b"1\n2\n3\n")
+    assert sender.returncode == 0
+    assert kavka(broker, "records offsets", "--topic", topic).stdout == f"{topic}:0:3\n"
+
+
+def test_an_election_as_json(broker: BrokerProcess, topic: str) -> None:
+    kavka(broker, "topics", "--create", "--topic", topic, "--partitions", "1")
+    line = ("--election-type", "preferred", "--topic", topic, "--json", "--partition")
+    assert json.loads(kavka(broker, "elect", *line, "0").stdout) == {
+        "elected": [],
+        "not_needed": [{"topic": topic, "partition": 0}],
+        "failed": [],
+    }
+    refused = kavka(broker, "elect", *line, "7")
+    [failed] = json.loads(refused.stdout)["failed"]
+    assert (refused.returncode, failed["partition"]) == (1, 7)
+    assert failed["code"] == "UNKNOWN_TOPIC_OR_PARTITION"
