@@ -276,6 +276,13 @@ def unfreeze(names: tuple[str, ...], home: "Home", no_wait: bool) -> int:
     multiple=True,
     help="Where the public finds a new broker, if it may come; once for each.",
 )
+@click.option(
+    "--cross-vpc-address",
+    "cross",
+    metavar="HOST:PORT",
+    multiple=True,
+    help="Where other networks find a new broker, if there is CROSS_VPC; once for each.",
+)
 @click.option("--retry", is_flag=True, help="Go on with an extension that has failed.")
 @click.option("--undo", is_flag=True, help="Take such an extension back.")
 @NO_WAIT
@@ -287,6 +294,7 @@ def extend(
     storage: int | None,
     brokers: int | None,
     public: tuple[str, ...],
+    cross: tuple[str, ...],
     retry: bool,
     undo: bool,
     no_wait: bool,
@@ -303,7 +311,13 @@ def extend(
         begun = requests.go_on(folder, Operation.RETRY if retry else Operation.UNDO, person)
     else:
         begun = requests.extend(
-            folder, person, flavour=flavour, storage=storage, brokers=brokers, public=public
+            folder,
+            person,
+            flavour=flavour,
+            storage=storage,
+            brokers=brokers,
+            public=public,
+            cross=cross,
         )
     if not no_wait:
         follow(folder, begun)

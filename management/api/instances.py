@@ -284,13 +284,14 @@ async def edit(call: Call, instance: str, body: requests.Edits) -> InstanceShown
 
 class Larger(msgspec.Struct, forbid_unknown_fields=True):
     """Either a larger flavour, more storage or more brokers; or, for an extension that has failed,
-    whether to finish it or to take it back. ``public_addresses`` are where the public finds new
-    brokers, one for each, if it may come."""
+    whether to finish it or to take it back. ``public_addresses`` and ``cross_vpc_addresses`` are
+    where the public and other networks find new brokers, one for each, if they may come."""
 
     flavour: requests.FlavourName | None = None
     storage: Annotated[int, msgspec.Meta(ge=1)] | None = None
     brokers: Annotated[int, msgspec.Meta(ge=2, le=50)] | None = None
     public_addresses: list[str] = []
+    cross_vpc_addresses: list[str] = []
     failed: Literal["retry", "undo"] | None = None
 
 
@@ -314,6 +315,7 @@ async def extend(call: Call, instance: str, body: Larger) -> InstanceShown:
             storage=body.storage,
             brokers=body.brokers,
             public=body.public_addresses,
+            cross=body.cross_vpc_addresses,
         )
     _audit(call, Operation.EXTEND, changed.id)
     return shown(changed)

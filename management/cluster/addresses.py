@@ -6,6 +6,7 @@ be there when addresses change, and each must get one of its own.
 
 import re
 from collections.abc import Iterable, Mapping
+from ipaddress import ip_address
 from typing import Annotated, Final
 
 import msgspec
@@ -30,10 +31,10 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 
 PUBLIC_BANDWIDTH: Final = "public.bandwidth.mbits"
 _MAP: Final = "listener.security.protocol.map"
-_READ: Final = (
-    "profile", "listeners", "advertised.listeners", _MAP, "host.name", "ssl.keystore.location",
-    PUBLIC_BANDWIDTH,
-)  # fmt: skip
+LISTENING: Final = ("listeners", "advertised.listeners", _MAP)
+"""The settings that change when a listener is opened."""
+_READ: Final = (*LISTENING, "profile", "host.name", "ssl.keystore.location", PUBLIC_BANDWIDTH)
+_NUMERIC: Final = re.compile(r"[0-9.]+|.*:.*")  # hosts that cannot be names
 _PROTOCOLS: Final = {PUBLIC_PLAIN: "PLAINTEXT", PUBLIC_SASL_SSL: "SASL_SSL"}
 _UPLOADED: Final = re.compile(r".*/tls-\w+\.(key|trust)store\.pem")
 _STORES: Final = ("ssl.keystore.location", "ssl.truststore.location")
@@ -97,10 +98,32 @@ def advertised(configs: Configs, listener: str, addresses: Mapping[int, str]) ->
         _check_apart(configs, opening)
     protocol = "SASL_SSL" if _secured(configs) else "PLAINTEXT"
     return {
-        broker: _opened(config, listener, protocol, told[broker])
+        broker: dict(_opened(config, listener, protocol, told[broker]))
         if own[broker] is None
         else dict(with_listeners(config, {}, advertised={listener: told[broker]}))
         for broker, config in configs.items()
+    }
+
+
+def joined(
+    configs: Configs, new: Configs, listener: str, addresses: Mapping[int, str]
+) -> dict[int, tuple[int, dict[str, str]]]:
+    """Have new brokers open a listener that others have: for each the port that it listens at, and
+    its settings. Raises ConfigError."""
+    others = {
+        broker: each
+        for broker, config in configs.items()
+        for each in config.advertised_listeners
+        if each.name == listener
+    }
+    everybody = {**{broker: configs[broker] for broker in others}, **new}
+    places = {broker: place_of(each.host, each.port) for broker, each in others.items()}
+    usual = dict.fromkeys(new, PORTS[listener])
+    told = _checked(everybody, {**places, **addresses}, usual, public=listener in PUBLIC)
+    protocol = next(iter(everybody.values())).security_protocols[listener]
+    return {
+        broker: (told[broker][1], _opened(config, listener, protocol, told[broker]))
+        for broker, config in new.items()
     }
 
 
@@ -118,7 +141,7 @@ def _opened(
     told: tuple[str, int],
     port: int | None = None,
     closed: Iterable[str] = (),
-) -> dict[str, str | None]:
+) -> dict[str, str]:
     """A broker with one listener more, at the ``port`` that clients are told unless it has another
     one."""
     endpoint = Endpoint(name, protocol, config.get_str("host.name"), port or told[1])
@@ -152,8 +175,8 @@ def public_access(configs: Configs, wanted: PublicAccess) -> Settings:
     _check_apart(configs, {b: wanted.ports.get(b) or port for b, (_, port) in told.items()})
     others = [each for each in PUBLIC if each != name]
     return {
-        broker: _opened(
-            *(config, name, _PROTOCOLS[name], told[broker]), wanted.ports.get(broker), others
+        broker: dict(
+            _opened(config, name, _PROTOCOLS[name], told[broker], wanted.ports.get(broker), others)
         )
         for broker, config in configs.items()
     }
@@ -196,7 +219,9 @@ def _parsed(address: str) -> tuple[str, int]:
         whole = place_of(address.strip("[]"), 0)
     try:
         [endpoint] = parse_endpoints("advertised.listeners", f"X://{whole}", {"X": "PLAINTEXT"})
-    except ConfigError as error:
+        if _NUMERIC.fullmatch(endpoint.host):
+            ip_address(endpoint.host)
+    except (ConfigError, ValueError):
         message = f"{address!r} is no address: write HOST or HOST:PORT"
-        raise ConfigError(error.name, message) from None
+        raise ConfigError("advertised.listeners", message) from None
     return endpoint.host, endpoint.port

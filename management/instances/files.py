@@ -66,9 +66,7 @@ def write_broker(folder: Path, instance: Instance, node: Node, size: Size) -> No
     if path.exists():
         return
     settings = {
-        **_membership(instance, node, len(size.nodes)),
-        "profile": instance.profile,
-        "host.name": instance.host,  # of listeners that are opened later
+        **place_settings(instance, node, len(size.nodes)),
         "management.listener": f"{_HERE}:{node.console}",
         "log.dirs": str(folder / node.name),
         **caps(instance, size),
@@ -76,6 +74,15 @@ def write_broker(folder: Path, instance: Instance, node: Node, size: Size) -> No
         **instance.settings,
     }
     write_whole(path, render(settings).encode())
+
+
+def place_settings(instance: Instance, node: Node, brokers: int) -> dict[str, str]:
+    """What decides where a broker listens, and among whom."""
+    return {
+        **_membership(instance, node, brokers),
+        "profile": instance.profile,
+        "host.name": instance.host,  # of listeners that are opened later
+    }
 
 
 def _membership(instance: Instance, node: Node, brokers: int) -> dict[str, str]:

@@ -1,5 +1,5 @@
 """What the console sets at each broker for itself, and new brokers must have as well: replaced
-certificates, and the users that a listener is for.
+certificates, listeners for clients outside, and the users that a listener is for.
 
 They are written to the metadata store, where a broker finds them at its start. By a request they
 would come too late: a broker that takes requests takes clients. And in its file they would stay in
@@ -7,11 +7,12 @@ force when the console takes them back.
 """
 
 import asyncio
+from collections.abc import Mapping
 from pathlib import Path
 
 from kavka.broker.cluster.zookeeper import open_store
 from kavka.config.load import load
-from kavka.management.cluster.addresses import is_uploaded
+from kavka.management.cluster.addresses import LISTENING, is_uploaded
 from kavka.management.instances.failures import InstanceError
 from kavka.management.instances.home import write_whole
 from kavka.management.instances.instance import Node
@@ -20,29 +21,31 @@ from kavka.replication.store.base import StoreError
 from kavka.storage.clock import SystemClock
 
 
-async def inherit(folder: Path, first: Node, new: Node) -> None:
-    """Give a new broker those of the first one; neither has to run. Raises InstanceError and
-    OSError."""
+async def inherit(folder: Path, first: Node, new: Node, listeners: Mapping[str, str]) -> None:
+    """Give a new broker those of the first one, and the settings for its own ``listeners``; neither
+    has to run. Raises InstanceError and OSError."""
     try:
         store = await open_store(load(str(folder / f"{first.name}.properties"), {}, ()))
         try:
-            await _hand_on(OverrideStore(store, SystemClock()), folder, first, new)
+            await _hand_on(OverrideStore(store, SystemClock()), folder, first, new, listeners)
         finally:
             await store.close()
     except StoreError as error:
         raise InstanceError(f"{new.name} cannot be made like {first.name}: {error}") from None
 
 
-async def _hand_on(store: OverrideStore, folder: Path, first: Node, new: Node) -> None:
+async def _hand_on(
+    store: OverrideStore, folder: Path, first: Node, new: Node, listeners: Mapping[str, str]
+) -> None:
     wanted = _inherited(await store.read("brokers", str(first.id)))
     for name, value in wanted.items():
         if is_uploaded(value):  # a copy, since each broker sweeps the files that it does not use
             wanted[name] = await asyncio.to_thread(_copied, Path(value), folder / new.name)
 
     def change(own: dict[str, str]) -> None:
-        for name in _inherited(own):  # an extension that was undone may have left some
-            del own[name]
-        own.update(wanted)
+        for name in (*_inherited(own), *LISTENING):  # an extension that was undone leaves some
+            own.pop(name, None)
+        own.update({**wanted, **listeners})
 
     await store.update("brokers", str(new.id), change)
 

@@ -66,7 +66,7 @@ class Work(msgspec.Struct, frozen=True, kw_only=True):
     tries: int = 0  # that were in vain before
     size: Size | None = None  # that an extension leads to …
     before: Size | None = None  # … and from
-    public: dict[int, str] = {}  # where the public finds new brokers, if it may come
+    listeners: dict[int, dict[str, str]] = {}  # settings of new brokers, for clients outside
     zookeeper: int | None = None  # port of the one that the only broker needs to get company
     settings: dict[str, str] = {}  # that the brokers are to have
 

@@ -17,6 +17,11 @@ _ZOOKEEPERS: Final = 300  # … and to ZooKeeper, where the first port is chosen
 _HERE: Final = "127.0.0.1"
 
 
+def of(brokers: Iterable[Node]) -> set[int]:
+    """All ports of some brokers."""
+    return {port for node in brokers for port in (node.clients, node.brokers, node.console)}
+
+
 def taken_by(instances: Iterable[Instance]) -> set[int]:
     """The ports of instances, whether they run or not, and those that they are about to have."""
     found: set[int] = set()
@@ -26,7 +31,7 @@ def taken_by(instances: Iterable[Instance]) -> set[int]:
             if work is not None and work.size is not None:
                 brokers += work.size.nodes
                 servers.append(work.zookeeper)
-        found.update(p for node in brokers for p in (node.clients, node.brokers, node.console))
+        found |= of(brokers)
         found.update(port for port in servers if port is not None)
     return found
 

@@ -23,8 +23,8 @@ from kavka.management.instances.instance import Instance, Name, Tags, Text, Time
 from kavka.management.instances.login import Login
 from kavka.management.instances.login import check as check_login
 from kavka.management.instances.login import keep as keep_login
+from kavka.management.instances.outside import configs_of, listeners_of
 from kavka.management.instances.planning import begun, now_ms, require_idle
-from kavka.management.instances.public import addresses_of
 from kavka.management.instances.sizing import larger, storage_of
 from kavka.management.instances.states import Operation, State, check
 from kavka.management.instances.watching import wake
@@ -194,9 +194,11 @@ def extend(
     storage: int | None = None,
     brokers: int | None = None,
     public: Sequence[str] = (),
+    cross: Sequence[str] = (),
 ) -> Instance:
-    """Have an instance grow: by its flavour, its storage or its brokers. ``public`` are the
-    addresses by which the public finds new brokers, if it may come. Raises as :func:`ask`."""
+    """Have an instance grow: by its flavour, its storage or its brokers. ``public`` and ``cross``
+    are the addresses by which the public and other networks find new brokers, if they may come.
+    Raises as :func:`ask`."""
     before = folder.read()
     require_idle(before, Operation.EXTEND)
     size, count = larger(before, flavour, storage, brokers)
@@ -205,19 +207,23 @@ def extend(
     founds_cluster = len(new) > 0 and before.zookeeper is None
     if founds_cluster:
         require_zookeeper()
-    addresses = addresses_of(folder.path, before, new, public)
+    configs = configs_of(folder.path, before) if new else {}
 
     def sized(now: Instance, work: Work) -> Work:
         if now.size != before.size:
             raise NotNow(f"{now.name} has grown meanwhile")
         taken = ports.taken_by(folder.home.all())
-        nodes = [*now.nodes, *ports.more_nodes(new, taken, now.nodes[-1])]
+        nodes = ports.more_nodes(new, taken, now.nodes[-1])
+        taken |= ports.of(nodes)
+        zookeeper = ports.first_zookeeper(taken, now) if founds_cluster else None
+        if zookeeper is not None:
+            taken.add(zookeeper)
         return replace(
             work,
             before=now.size,
-            size=replace(size, nodes=nodes),
-            public=addresses,
-            zookeeper=ports.first_zookeeper(taken, now) if founds_cluster else None,
+            size=replace(size, nodes=[*now.nodes, *nodes]),
+            listeners=listeners_of(now, configs, nodes, taken, public=public, cross=cross),
+            zookeeper=zookeeper,
         )
 
     return ask(folder, Operation.EXTEND, person, sized)
@@ -245,7 +251,7 @@ def go_on(folder: Folder, operation: Operation, person: str) -> Instance:
             work,
             size=failed.size,
             before=failed.before,
-            public=failed.public,
+            listeners=failed.listeners,
             zookeeper=port,
         )
 

@@ -18,7 +18,6 @@ from kavka.management.instances.home import Folder
 from kavka.management.instances.inheritance import inherit
 from kavka.management.instances.instance import Instance, Node
 from kavka.management.instances.keeper import Keeper, Program
-from kavka.management.instances.public import let_in
 from kavka.management.instances.reaching import absent, reach
 from kavka.management.instances.spare import held_by, hindrance
 from kavka.management.instances.states import State
@@ -197,8 +196,9 @@ class Site:
         """Have one broker more. It is known before it starts: from then on it may have data."""
         assert instance.work is not None and instance.work.size is not None
         files.write_broker(self.folder.path, instance, node, instance.work.size)
+        listeners = instance.work.listeners.get(node.id, {})
         # Before it is known: a supervisor that takes over starts all that are.
-        await inherit(self.folder.path, instance.nodes[0], node)
+        await inherit(self.folder.path, instance.nodes[0], node, listeners)
 
         def with_it(now: Instance) -> Instance:
             nodes = now.nodes if node in now.nodes else [*now.nodes, node]
@@ -207,11 +207,7 @@ class Site:
         self.folder.change(with_it)
         await self._keeper.start(files.broker(self.folder.path, node))
         # Consoles tell only brokers that run of a change, and there may have been one meanwhile.
-        await inherit(self.folder.path, instance.nodes[0], node)
-
-    async def let_public_in(self, instance: Instance, addresses: Mapping[int, str]) -> None:
-        """Have the public find new brokers."""
-        await let_in(self.folder.path, instance, addresses)
+        await inherit(self.folder.path, instance.nodes[0], node, listeners)
 
     async def take_away(self, instance: Instance, node: Node) -> None:
         """Have one broker less. Raises InstanceError while it has partitions."""

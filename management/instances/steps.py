@@ -56,7 +56,6 @@ def steps_of(site: Site, instance: Instance, work: Work) -> list[Step]:
             before, size = _sizes(work)
             new = [node for node in size.nodes if node not in before.nodes]
             caps = files.caps(instance, size)
-            public = partial(site.let_public_in, addresses=work.public)
             first = []
             if work.zookeeper is not None:
                 company = partial(site.prepare_for_company, port=work.zookeeper)
@@ -64,7 +63,6 @@ def steps_of(site: Site, instance: Instance, work: Work) -> list[Step]:
             return [
                 *first,
                 *(Step(f"add {node.name}", partial(site.add, node=node)) for node in new),
-                *([Step("let the public in", public)] if work.public else []),
                 Step("raise the caps", partial(site.configure, settings=caps)),
             ]
         case Operation.UNDO:

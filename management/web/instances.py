@@ -161,9 +161,11 @@ async def change(call: Call, instance: str) -> Response:
                 note = "changed" if changed.busy_with is None else "task"
                 return done(f"{_LIST}/{changed.id}", note)
             case "flavour" | "storage" | "brokers" | "failed" as way:
-                text = fields.get(way, "").strip()
-                public = fields.get("public", "").replace(",", " ").split()
-                given = {way: text, "public_addresses": public}
+                given = {
+                    way: fields.get(way, "").strip(),
+                    "public_addresses": _words(fields, "public"),
+                    "cross_vpc_addresses": _words(fields, "cross"),
+                }
                 wanted = msgspec.convert(given, Larger, strict=False)
                 await extend(call, instance, wanted)
             case "restart" | "roll" | "freeze" | "unfreeze" as action:
@@ -179,6 +181,10 @@ async def change(call: Call, instance: str) -> Response:
     except Exception as wrong:
         return await _shown(call, instance, complaint(wrong))
     return done(f"{_LIST}/{instance}", "task")
+
+
+def _words(fields: dict[str, str], name: str) -> list[str]:
+    return fields.get(name, "").replace(",", " ").split()
 
 
 async def _edits(call: Call, instance: str, fields: dict[str, str]) -> Edits:

@@ -167,11 +167,14 @@ def test_scaling(way, instance, alice, client) -> None:
     before = instance.read()
     flavour = {"100": "300", "300": "600"}[before.flavour]
     for name, value in (("storage", before.storage + 600), ("flavour", flavour)):
+        # The fourth broker needs an address for the other networks, if they were let in before.
+        crossed = value == "600" and "CROSS_VPC" in str(alice.api("GET", "/listeners"))
+        cross = [f"localhost:{free_port()}"] if crossed else []
         if way == "page":
             alice.follow("Instances", "shop")
-            alice.press(f"={name}", **{name: value})
+            alice.press(f"={name}", **{name: value}, **({"cross": cross[0]} if cross else {}))
         else:
-            alice.api("POST", "/instances/shop:extend", {name: value})
+            alice.api("POST", "/instances/shop:extend", {name: value, "cross_vpc_addresses": cross})
         finish(instance)
         assert getattr(instance.read(), name) == value
     assert len(sends(client)) == {"300": 3, "600": 4}[flavour]

@@ -32,6 +32,7 @@ def test_new_listeners_and_brokers_are_like_the_others(tmp_path: Path) -> None:
         "key_store_password": values(certs / "server.tls.properties")["ssl.keystore.password"],
     }
     home, port, public = Home(tmp_path / "home"), free_ports(2), (free_port(), free_port())
+    cross = free_port(), free_port()
     wishes = requests.Wishes(name="safe", brokers=1, login=Login("alice", PASSWORD))
     folder = requests.create(home, wishes, "me", port=port)
     try:
@@ -43,16 +44,18 @@ def test_new_listeners_and_brokers_are_like_the_others(tmp_path: Path) -> None:
         wait_for("the other certificate", lambda: served(port) != built_in)
         for path, body in (
             ("public-access", {"enabled": True, "addresses": {1: f"127.0.0.1:{public[0]}"}}),
-            ("listeners/CROSS_VPC/addresses", {"addresses": {1: f"127.0.0.1:{free_port()}"}}),
+            ("listeners/CROSS_VPC/addresses", {"addresses": {1: f"127.0.0.1:{cross[0]}"}}),
             ("listeners/PUBLIC_SASL_SSL/users", {"users": ["bob"]}),
         ):
             assert task_of(alice, alice.send("PUT", f"{API}/{path}", body).json)["error"] is None
         larger = {"brokers": 2, "public_addresses": [f"127.0.0.1:{public[1]}"]}
+        assert alice.send("POST", f"{API}/instances/safe:extend", larger).status == 400
+        larger["cross_vpc_addresses"] = [f"127.0.0.1:{cross[1]}"]
         assert alice.send("POST", f"{API}/instances/safe:extend", larger).status == 200
         finish(folder)
-        ports = (port, folder.read().nodes[1].clients, *public)
+        ports = (port, folder.read().nodes[1].clients, *public, *cross)
         wait_for("one certificate", lambda: len(set(map(served, ports))) == 1)
         assert "User:bob" in alice.get(f"{API}/brokers/2/configs").text
-        assert 'value="cross"' in alice.get("/access/listeners").text
+        assert f"127.0.0.1:{cross[1]}" in alice.get("/access/listeners").text
     finally:
         end_all(home)

@@ -74,7 +74,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Home]:
     monkeypatch.setattr(site, "list_topics", nothing)
     monkeypatch.setattr(site, "alter_configs", nothing)
     monkeypatch.setattr(site.Site, "configure", nothing)
-    monkeypatch.setattr(requests, "addresses_of", lambda *arguments: {})
+    monkeypatch.setattr(requests, "configs_of", lambda *arguments: {})
     monkeypatch.setattr(requests, "wake", lambda folder: None)
     found = Home(tmp_path)
     yield found
@@ -274,7 +274,8 @@ def test_a_single_broker_gets_company(home: Home) -> None:
     at_each_change(begin, check)
 
 
-def test_a_broker_has_inherited_before_its_first_start(home: Home) -> None:
+def test_a_broker_has_inherited_before_its_first_start(home: Home, monkeypatch) -> None:
+    monkeypatch.setattr(requests, "listeners_of", lambda *_, **__: {3: {"listeners": "own"}})
     keys, users = "listener.name.a.ssl.keystore.location", "listener.name.a.allowed.principals"
     folder = created(home, 2)
     uploaded, copy = (folder.path / f"broker-{n}" / "tls-1.keystore.pem" for n in (1, 3))
@@ -284,12 +285,14 @@ def test_a_broker_has_inherited_before_its_first_start(home: Home) -> None:
 
     def begin() -> Folder:
         stale = {users: "User:old", "listener.name.b.allowed.principals": "User:old"}
+        stale["advertised.listeners"] = "CROSS_VPC://old:1"
         asyncio.run(settings_of(folder, 3, **stale))
         requests.extend(folder, "me", brokers=3)
         return folder
 
     def check(folder: Folder) -> None:
-        assert asyncio.run(settings_of(folder, 3)) == {keys: str(copy), users: "User:b"}
+        wanted = {keys: str(copy), users: "User:b", "listeners": "own"}
+        assert asyncio.run(settings_of(folder, 3)) == wanted
         assert (copy.read_text(), copy.stat().st_mode & 0o077) == ("key", 0)
         requests.go_on(folder, Operation.UNDO, "me")
         supervise(folder, 0)

@@ -1,0 +1,76 @@
+"""Listeners for the public and for other networks, in an instance that gets more brokers."""
+
+import pytest
+
+from kavka.config.broker import BrokerConfig
+from kavka.config.option import ConfigError
+from kavka.management.cluster.addresses import PublicAccess, advertised, public_access
+from kavka.management.instances import outside, ports
+from kavka.management.instances.failures import InstanceError
+from kavka.management.instances.instance import Node
+from kavka.management.instances.states import State
+from tests.instances.test_states import instance
+
+PLAIN = "PLAINTEXT://127.0.0.1:9092"
+NEW = [Node(4, 51, 52, 53), Node(5, 61, 62, 63)]
+BUSY = 7
+
+
+@pytest.fixture(autouse=True)
+def one_port_is_busy(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ports, "is_free", lambda port, host: port != BUSY)
+
+
+def listeners(public: str, cross: str, *, opened: bool = True) -> dict[int, dict[str, str]]:
+    outer = ",PUBLIC_PLAIN://{0}:9094,CROSS_VPC://{1}:9011" if opened else ""
+    config = {
+        "profile": "managed",
+        "listeners": PLAIN + outer.format("127.0.0.1", "127.0.0.1"),
+        "advertised.listeners": PLAIN + outer.format("p", "c"),
+    }
+    return outside.listeners_of(
+        *(instance(State.RUNNING), {1: BrokerConfig(config)}, NEW, ports.of(NEW)),
+        public=public.split(),
+        cross=cross.split(),
+    )
+
+
+def test_new_brokers_open_what_the_others_have_open() -> None:
+    config = BrokerConfig(listeners("p:1 p:2", "c:3 c:4")[5])
+    assert [each.port for each in config.listeners] == [61, 62, 2, 4]
+    told = [str(each) for each in config.advertised_listeners]
+    assert told[2:] == ["PUBLIC_PLAIN://p:2", "CROSS_VPC://c:4"]
+    assert listeners("", "", opened=False) == {}
+    with pytest.raises(InstanceError, match="of an instance with cross-network access"):
+        listeners("", "c:3 c:4", opened=False)
+
+
+@pytest.mark.parametrize(
+    ("public", "cross", "complaint"),
+    [
+        ("p:1", "c:3 c:4", "Public access is on: give an address for each of the 2"),
+        ("p:1 p:2", "", "Cross-network access is on: give an address for each of the 2"),
+        ("p:1 p:x", "c:3 c:4", "'p:x' is no address"),
+        ("p:1 p:2", "c:3 300.0.0.1:4", "is no address"),
+        ("p:1 0.0.0.0:2", "c:3 c:4", "none that can be reached"),
+        ("p:1 p:1", "c:3 c:4", "Brokers 4 and 5 have the same address"),
+        ("p:1 p:2", "c:3 c:9011", "Brokers 1 and 5 have the same address"),
+        ("p:1 q", "c:3 c:4", "Broker 5 cannot listen at port 9094"),
+        ("p:1 p:2", "c:3 c:1", "Broker 5 cannot listen at port 1,"),
+        ("p:1 p:53", "c:3 c:4", "cannot listen at port 53"),
+        (f"p:1 p:{BUSY}", "c:3 c:4", f"cannot listen at port {BUSY}"),
+    ],
+)
+def test_each_new_broker_needs_addresses_of_its_own(public, cross, complaint) -> None:
+    with pytest.raises(InstanceError, match=complaint):
+        listeners(public, cross)
+
+
+def test_brokers_of_one_machine_need_ports_of_their_own() -> None:
+    configs = dict.fromkeys((1, 2), BrokerConfig({"listeners": PLAIN, "host.name": "127.0.0.1"}))
+    hosts = {1: "a", 2: "b"}
+    with pytest.raises(ConfigError, match="a port of its own"):
+        public_access(configs, PublicAccess(enabled=True, addresses=hosts))
+    with pytest.raises(ConfigError, match="a port of its own"):
+        advertised(configs, "CROSS_VPC", hosts)
+    assert public_access(configs, PublicAccess(enabled=True, addresses=hosts, ports={2: 9096}))
