@@ -53,9 +53,19 @@ def nodes(ids: Iterable[int], taken: set[int], port: int | None = None) -> list[
 
 def more_nodes(ids: Iterable[int], taken: set[int], last: Node) -> list[Node]:
     """Brokers with the next free ports after those of another one."""
-    clients, brokers = free(last.clients + 1, taken), free(last.brokers + 1, taken)
-    consoles = free(last.console + 1, taken)
-    return [Node(number, next(clients), next(brokers), next(consoles)) for number in ids]
+    taken = set(taken)
+
+    def pick(after: int) -> int:
+        # With many instances the three kinds of ports run into each other.
+        port = next(free(after + 1, taken))
+        taken.add(port)
+        return port
+
+    found = []
+    for number in ids:
+        last = Node(number, pick(last.clients), pick(last.brokers), pick(last.console))
+        found.append(last)
+    return found
 
 
 def zookeeper(taken: set[int], port: int | None = None) -> int:

@@ -86,6 +86,7 @@ def create(
         _require_room(len(others))
         _require_new(wishes.name, others)
         taken = ports.taken_by(others)
+        nodes = ports.nodes(range(1, count + 1), taken, port)
         instance = Instance(
             id=wishes.name,
             name=wishes.name,
@@ -97,9 +98,9 @@ def create(
             unit=wishes.unit,
             host=wishes.host,
             user=None if wishes.login is None else wishes.login.user,
-            nodes=ports.nodes(range(1, count + 1), taken, port),
+            nodes=nodes,
             ports_given=port is not None,
-            zookeeper=None if count == 1 else ports.zookeeper(taken, port),
+            zookeeper=None if count == 1 else ports.zookeeper(taken | ports.of(nodes), port),
             settings={
                 **settings_of(wishes.retention_policy, wishes.enable_auto_topic),
                 **(settings or {}),

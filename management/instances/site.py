@@ -96,11 +96,9 @@ class Site:
 
     def _with_other_ports(self, now: Instance) -> Instance:
         taken = ports.taken_by(each for each in self.folder.home.all() if each.id != now.id)
-        return replace(
-            now,
-            nodes=ports.nodes([node.id for node in now.nodes], taken),
-            zookeeper=None if now.zookeeper is None else ports.zookeeper(taken),
-        )
+        nodes = ports.nodes([node.id for node in now.nodes], taken)
+        zookeeper = None if now.zookeeper is None else ports.zookeeper(taken | ports.of(nodes))
+        return replace(now, nodes=nodes, zookeeper=zookeeper)
 
     async def write(self, instance: Instance) -> None:
         """Have settings for every broker, and a unit file for those who want one."""
