@@ -1,6 +1,7 @@
 """Instances as people see them."""
 
 from collections.abc import Mapping
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -9,11 +10,14 @@ from kavka.management.instances.instance import Instance
 from kavka.management.instances.states import State
 from kavka.management.instances.watching import is_run
 
+_STILL: Final = (State.FROZEN, State.CREATEFAILED)
+
 
 def shown(folder: Folder) -> Instance:
-    """An instance as it is now. What its file says is true only while somebody runs it."""
+    """An instance as it is now. What its file says is true only while somebody runs it, or
+    while there is nothing to run."""
     found = folder.read()
-    if found.state is State.CREATEFAILED or is_run(folder):
+    if found.state in _STILL or is_run(folder):
         return found
     found = folder.read()  # it may have ended well meanwhile
     why = f"Nobody runs it: kavka instance run {found.id} --detach"

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from kavka.management.instances import requests
+from kavka.management.instances import looking, requests
 from kavka.management.instances.failures import NotNow
 from kavka.management.instances.home import Folder, Home
 from kavka.management.instances.instance import Instance, Node, Work
@@ -111,3 +111,9 @@ def test_an_instance_does_one_thing_at_a_time(folder: Folder, operation: Operati
         return
     with pytest.raises(NotNow, match="configure is not finished"):
         ask(folder, operation)
+
+
+def test_a_frozen_instance_needs_nobody_to_run_it(folder: Folder) -> None:
+    for state, told in ((State.RUNNING, State.ERROR), (State.FROZEN, State.FROZEN)):
+        folder.write(instance(state))
+        assert looking.shown(folder).state is told
