@@ -30,7 +30,7 @@ def begun(now: Instance, work: Work) -> Instance:
     require_idle(now, work.operation)
     state = WAYS[work.operation].meanwhile
     assert state is not None, work.operation
-    return replace(now, work=work, planned=None, failed=None, state=state, error=None)
+    return replace(now, work=work, failed=None, state=state, error=None)
 
 
 def ended(now: Instance, work: Work, error: str | None) -> Instance:
@@ -53,9 +53,11 @@ def within(instance: Instance, moment: datetime) -> bool:
 
 def begin_planned(now: Instance) -> Instance:
     """Begin what was planned; if the state does not allow it any more, that is remembered."""
-    assert now.planned is not None
+    if now.planned is None or now.work is not None:  # people were faster
+        return now
     work = replace(now.planned, began_ms=now_ms())
+    now = replace(now, planned=None)
     try:
         return begun(now, work)
     except NotNow as refusal:
-        return replace(ended(now, work, str(refusal)), planned=None, error=now.error)
+        return replace(ended(now, work, str(refusal)), error=now.error)

@@ -168,12 +168,15 @@ async def change(call: Call, instance: str) -> Response:
                 }
                 wanted = msgspec.convert(given, Larger, strict=False)
                 await extend(call, instance, wanted)
-            case "restart" | "roll" | "freeze" | "unfreeze" as action:
-                if ask := await _question(call, action, [instance]):
+            case "restart" | "roll" | "freeze" | "unfreeze" | "cancel" as action:
+                later = "in_window" in fields
+                if not later and (ask := await _question(call, action, [instance])):
                     return ask
-                result = (await act(call, Action(action, [instance]))).results[0]
+                result = (await act(call, Action(action, [instance], in_window=later))).results[0]
                 if result.error is not None:
                     return await _shown(call, instance, result.error.message)
+                if later or action == "cancel":
+                    return done(f"{_LIST}/{instance}", "changed")
             case _:
                 raise Problem(400, "INVALID_REQUEST", "The page does not ask for this")
     except msgspec.ValidationError as wrong:

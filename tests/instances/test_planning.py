@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from kavka.management.instances.instance import Work
-from kavka.management.instances.planning import begin_planned, within
+from kavka.management.instances.planning import begin_planned, begun, within
 from kavka.management.instances.states import Operation, State
 from tests.instances.test_states import instance
 
@@ -36,3 +36,11 @@ def test_what_is_planned_begins_if_the_state_still_allows_it() -> None:
     frozen = begin_planned(replace(instance(State.FROZEN), planned=work))
     assert (frozen.state, frozen.planned, frozen.work) == (State.FROZEN, None, None)
     assert "FROZEN" in (frozen.past[0].error or "")
+
+
+@pytest.mark.parametrize("operation", [Operation.FREEZE, Operation.EXTEND])
+def test_a_plan_and_other_work_leave_each_other_alone(operation: Operation) -> None:
+    plan = Work(operation=Operation.RESTART, person="me", began_ms=1)
+    busy = begun(replace(instance(State.RUNNING), planned=plan), replace(plan, operation=operation))
+    assert busy.planned == plan
+    assert begin_planned(busy) == busy
