@@ -8,7 +8,6 @@ own people: others see that it is there, and change nothing.
 import asyncio
 import os
 from collections.abc import Callable
-from pathlib import Path
 from typing import Annotated, Any, Final, Literal, TypeVar
 
 import msgspec
@@ -22,11 +21,10 @@ from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, delete, get, patch, post
 from kavka.management.instances import looking, requests
 from kavka.management.instances.failures import InstanceError, NoInstance, NotNow
-from kavka.management.instances.files import OWN
 from kavka.management.instances.home import Folder, Home, own_name
 from kavka.management.instances.instance import Instance, Past, Tags, Unit
 from kavka.management.instances.reaching import usage
-from kavka.management.instances.states import Operation, State
+from kavka.management.instances.states import Operation, State, check
 from kavka.protocol.errors import ErrorCode
 
 T = TypeVar("T")
@@ -158,11 +156,11 @@ async def home_of(call: Call) -> Home:
     if _ALTER not in await cluster_operations(call.cluster):
         code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED.name
         raise Problem(403, code, "Instances are for those who may alter the cluster")
-    own = os.environ.get(OWN)
+    own = looking.own_folder()
     if own is None:
         message = "This broker belongs to no instance: kavka instance create makes some that do"
         raise Problem(404, NO_INSTANCE, message)
-    return Home(Path(own).parent)
+    return own.home
 
 
 async def hindrance(call: Call, found: InstanceShown | None = None) -> str | None:
@@ -188,7 +186,8 @@ async def _require_right(call: Call, found: InstanceShown | None = None) -> None
 
 
 def _is_own(instance: Instance) -> bool:
-    return Path(os.environ.get(OWN, "")).name == instance.id
+    own = looking.own_folder()
+    return own is not None and own.path.name == instance.id
 
 
 async def _done(function: Callable[..., T], *arguments: Any, **options: Any) -> T:
@@ -207,6 +206,13 @@ def problem_of(error: InstanceError) -> Problem:
         case NotNow():
             return Problem(409, "STATE_NOT_ALLOWED", str(error))
     return Problem(400, "INVALID_REQUEST", str(error))
+
+
+async def require_running() -> None:
+    """Raise Problem while the instance of this console, if it has one, takes no other settings."""
+    if (folder := looking.own_folder()) is not None:
+        found = await _done(folder.read)
+        await _done(check, Operation.CONFIGURE, found.name, found.state)
 
 
 async def _to_change(call: Call, name: str) -> Folder:

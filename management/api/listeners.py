@@ -7,6 +7,7 @@ import msgspec
 
 from kavka.config.listeners import Endpoint
 from kavka.config.sources import ALLOW, DENY, SETS
+from kavka.management.api.instances import require_running
 from kavka.management.api.tasks import TaskShown, begun
 from kavka.management.cluster import addresses as planning
 from kavka.management.cluster import listeners as listening
@@ -155,18 +156,26 @@ class Addresses(msgspec.Struct, forbid_unknown_fields=True):
 async def advertise(call: Call, listener: str, body: Addresses) -> TaskShown:
     """Have clients of a listener told other addresses, as a task. Other listeners keep theirs.
     ``CROSS_VPC``, which is for other networks, is opened if it is not there."""
-    configs = await _configs(call)
-    changes = planning.advertised(configs, listener, body.addresses)
+    changes = planning.advertised(await _movable(call), listener, body.addresses)
     return await begin_change(call, f"addresses of {listener}", [changes])
 
 
 @put("/public-access")
 async def public_access(call: Call, body: planning.PublicAccess) -> TaskShown:
     """Open the public listeners, or close them, as a task. Other connections go on."""
-    changes = planning.public_access(await _configs(call), body)
+    changes = planning.public_access(await _movable(call), body)
+    await _try_out(call, changes)  # first: a request that is refused changes nothing
     if body.mbits is not None:
         await _change_all(call, {planning.PUBLIC_BANDWIDTH: str(body.mbits)})
-    return await begin_change(call, f"public access {'on' if body.enabled else 'off'}", [changes])
+    purpose = f"public access {'on' if body.enabled else 'off'}"
+    return await begun(call, BROKER_SETTINGS, NewSettings(purpose, [changes]))
+
+
+async def _movable(call: Call) -> planning.Configs:
+    """Where brokers listen, if that may change now: an extension goes by what it has found."""
+    configs = await _configs(call)
+    await require_running()
+    return configs
 
 
 async def _configs(call: Call) -> planning.Configs:
@@ -201,9 +210,13 @@ async def begin_change(
     call: Call, purpose: str, steps: list[Changes], *, restart: bool = False
 ) -> TaskShown:
     """Begin to change settings of brokers, if each of them takes its first ones."""
-    for broker, values in steps[0].items():
-        await change(call.cluster, broker, values, dry_run=True)
+    await _try_out(call, steps[0])
     return await begun(call, BROKER_SETTINGS, NewSettings(purpose, steps, restart))
+
+
+async def _try_out(call: Call, changes: Changes) -> None:
+    for broker, values in changes.items():
+        await change(call.cluster, broker, values, dry_run=True)
 
 
 class Probes(msgspec.Struct):

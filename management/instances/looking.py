@@ -1,16 +1,25 @@
 """Instances as people see them."""
 
+import os
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
+from kavka.management.instances.files import OWN
 from kavka.management.instances.home import Folder, Home
 from kavka.management.instances.instance import Instance
 from kavka.management.instances.states import State
 from kavka.management.instances.watching import is_run
 
 _STILL: Final = (State.FROZEN, State.CREATEFAILED)
+
+
+def own_folder() -> Folder | None:
+    """That of the instance whose console this process is; None where it is of none."""
+    own = os.environ.get(OWN)
+    return None if own is None else Home(Path(own).parent).folder(Path(own).name)
 
 
 def shown(folder: Folder) -> Instance:

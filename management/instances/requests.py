@@ -8,7 +8,6 @@ does.
 import ipaddress
 import os
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import Annotated, Final, Literal
 
 import msgspec
@@ -17,12 +16,12 @@ from msgspec.structs import asdict, replace
 from kavka.config.flavours import FLAVOURS
 from kavka.management.instances import ports
 from kavka.management.instances.failures import InstanceError, NotNow
-from kavka.management.instances.files import OWN
 from kavka.management.instances.home import Folder, Home
 from kavka.management.instances.instance import Instance, Name, Tags, Text, Time, Unit, Work
 from kavka.management.instances.login import Login
 from kavka.management.instances.login import check as check_login
 from kavka.management.instances.login import keep as keep_login
+from kavka.management.instances.looking import own_folder
 from kavka.management.instances.outside import configs_of, listeners_of
 from kavka.management.instances.planning import begun, now_ms, require_idle
 from kavka.management.instances.sizing import larger, storage_of
@@ -165,9 +164,7 @@ def ask(
 def restart_own(person: str) -> None:
     """Restart the instance of this console, if there is one: a broker after the other where there
     are several. Raises as :func:`ask`."""
-    own = os.environ.get(OWN)
-    if own is not None:
-        folder = Home(Path(own).parent).folder(Path(own).name)
+    if (folder := own_folder()) is not None:
         several = len(folder.read().nodes) > 1
         ask(folder, Operation.ROLL if several else Operation.RESTART, person)
 

@@ -5,10 +5,12 @@ import subprocess
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from msgspec.structs import replace
 
 from kavka.management.instances import requests, watching
 from kavka.management.instances.home import Folder
 from kavka.management.instances.instance import Instance
+from kavka.management.instances.states import State
 from tests.broker_process import free_port, wait_for
 from tests.console.browser import Answer, Browser
 from tests.instances.conftest import finish
@@ -19,6 +21,11 @@ INSTANCES = "/api/v1/instances"
 def results(answer: Answer) -> list[tuple[str, str | None]]:
     assert answer.status == 200, answer.text
     return [(e["name"], e["error"] and e["error"]["code"]) for e in answer.json["results"]]
+
+
+def setting(browser: Browser, name: str) -> str:
+    settings = browser.get("/api/v1/brokers/1/configs").json["settings"]
+    return next(each["value"] for each in settings if each["name"] == name)
 
 
 def test_products_are_the_flavours(browser: Browser) -> None:
@@ -58,6 +65,21 @@ def test_public_access_is_told_while_it_is_on(browser: Browser, instance: Folder
     assert wanted["addresses"]["1"] in browser.get("/instances/orders").text
     browser.send("PUT", "/api/v1/public-access", {"enabled": False, "mbits": 0})
     wait_for("the end of it", lambda: not told())
+
+
+def test_a_refused_request_for_access_changes_nothing(browser: Browser, instance: Folder) -> None:
+    def ask(path: str, port: int, **more: object) -> int:
+        body = {"addresses": {"1": f"203.0.113.1:{port}"}, **more}
+        return browser.send("PUT", f"/api/v1/{path}", body).status
+
+    assert ask("public-access", instance.read().nodes[0].clients, enabled=True, mbits=9) == 400
+    instance.change(lambda now: replace(now, state=State.EXTENDEDFAILED))
+    try:
+        assert ask("public-access", free_port(), enabled=True, mbits=9) == 409
+        assert ask("listeners/CROSS_VPC/addresses", free_port()) == 409
+    finally:
+        instance.change(lambda now: replace(now, state=State.RUNNING))
+    assert setting(browser, "public.bandwidth.mbits") == "0"
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can be somebody else")
@@ -145,8 +167,6 @@ def test_storage_grows_twenty_times(browser: Browser, instance: Folder) -> None:
     assert ("capacity.budget.bytes", budget) in [(e["name"], e["value"]) for e in settings]
 
     def aged(now: Instance) -> Instance:
-        from msgspec.structs import replace
-
         return replace(now, extended=20)
 
     instance.change(aged)
