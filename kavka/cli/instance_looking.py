@@ -70,6 +70,8 @@ def show(name: str, home: "Home", as_json: bool) -> int:
         "Storage": f"{found.storage} {found.unit}",
         "Public": held and ",".join(held.public.addresses.values()),
         "Holds": held and f"{held.partitions} partitions, {held.size} bytes with all replicas",
+        "When full": held and held.policy,
+        "Auto-create": held and {True: "yes", False: "no", None: None}[held.auto_create],
         "Description": found.description.replace("\n", " "),
         "Tags": " ".join(f"{key}={value}" for key, value in found.tags.items()),
         "Maintenance": f"{found.maintain_begin}-{found.maintain_end} UTC",

@@ -83,8 +83,9 @@ async def products(call: Call) -> Products:
 
 class InstanceShown(msgspec.Struct, kw_only=True):
     """An instance. ``connect_address`` can be used as ``bootstrap.servers``; ``own``: it is that of
-    this console. The last four are told of one instance, not in lists, and while it runs; the
-    public ones if there is public access, the bandwidth in Mbit/s, 0 for any."""
+    this console. The last six are what its brokers say: of one instance, not in lists, and while
+    it runs; settings if all have the same; the public ones if there is public access, the bandwidth
+    in Mbit/s, 0 for any."""
 
     id: str
     name: str
@@ -104,12 +105,12 @@ class InstanceShown(msgspec.Struct, kw_only=True):
     connect_address: str
     management_connect_address: list[str]
     ssl_enable: bool
-    retention_policy: str
-    enable_auto_topic: bool
     maintain_begin: str
     maintain_end: str
     created_ms: int
     past: list[Past]
+    retention_policy: str | None = None
+    enable_auto_topic: bool | None = None
     partition_num: int | None = None
     used_storage_bytes: int | None = None
     public_connect_address: str | msgspec.UnsetType = msgspec.UNSET
@@ -138,8 +139,6 @@ def shown(found: Instance) -> InstanceShown:
         connect_address=found.addresses,
         management_connect_address=found.consoles,
         ssl_enable=found.user is not None,
-        retention_policy=found.settings.get("capacity.policy", ""),
-        enable_auto_topic=found.settings.get("auto.create.topics.enable") != "false",
         maintain_begin=found.maintain_begin,
         maintain_end=found.maintain_end,
         created_ms=found.created_ms,
@@ -260,6 +259,7 @@ async def one(call: Call, instance: str) -> InstanceShown:
     told = shown(found)
     if held is not None:
         told.partition_num, told.used_storage_bytes = held.partitions, held.size
+        told.retention_policy, told.enable_auto_topic = held.policy, held.auto_create
         if held.public.listener:
             told.public_connect_address = ",".join(held.public.addresses.values())
             told.public_bandwidth = held.public.mbits

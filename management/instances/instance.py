@@ -97,7 +97,7 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True):
     ports_given: bool = False  # by people; else others are taken if somebody is faster
     zookeeper: int | None = None  # its port; None: the only broker needs none
     user: str | None = None  # the first one; None: clients do not log in
-    settings: dict[str, str] = {}  # of all its brokers, beside those that follow from the rest
+    settings: dict[str, str] = {}  # for the files of brokers; what holds now, only they know
     description: Text = ""
     tags: Tags = {}
     maintain_begin: Time = "02:00"

@@ -8,8 +8,11 @@ from typing import Final
 from kavka.config.profiles import PUBLIC
 from kavka.management.cluster.addresses import PUBLIC_BANDWIDTH, read_configs
 from kavka.management.cluster.brokers import log_directories
+from kavka.management.cluster.capacity import POLICY
 from kavka.management.cluster.client_settings import open_cluster, settings_of
+from kavka.management.cluster.configs import Kind, describe_configs
 from kavka.management.cluster.connection import TIMEOUT, Cluster, place_of
+from kavka.management.cluster.failures import known
 from kavka.management.cluster.topics import list_topics
 from kavka.management.instances import login
 from kavka.management.instances.instance import Instance
@@ -17,6 +20,8 @@ from kavka.management.instances.states import State
 from kavka.named import NamedTuple
 from kavka.protocol.errors import KafkaError
 from kavka.replication.client import BrokerUnavailable
+
+AUTO_CREATE: Final = "auto.create.topics.enable"
 
 _HERE: Final = "127.0.0.1"
 _GLANCE_SECONDS: Final = 5.0
@@ -52,12 +57,24 @@ async def public_places(cluster: Cluster, brokers: Sequence[int]) -> PublicPlace
     return PublicPlaces(name, told, mbits)
 
 
+async def _agreed(cluster: Cluster, brokers: Sequence[int]) -> dict[str, str | None]:
+    """The settings that people choose for an instance, where all brokers have the same. Raises
+    KafkaError."""
+    names = [str(each) for each in brokers]
+    found = await describe_configs(cluster, Kind.BROKER, names, only=[POLICY, AUTO_CREATE])
+    each_has = [{(each.name, each.value) for each in known(found, name)} for name in names]
+    return dict(set.intersection(*each_has)) if each_has else {}
+
+
 class Usage(NamedTuple):
-    """What an instance holds, and how the public comes to it."""
+    """What an instance holds, how the public comes to it, and what its brokers are set to: that can
+    be changed without the instance, so only they know. None: they differ."""
 
     partitions: int  # of users' topics, without replicas
     size: int  # bytes, with all replicas
     public: PublicPlaces
+    policy: str | None
+    auto_create: bool | None
 
 
 async def usage(folder: Path, instance: Instance) -> Usage | None:
@@ -69,13 +86,17 @@ async def usage(folder: Path, instance: Instance) -> Usage | None:
             cluster.patience = 0  # a list of instances does not wait for a dead broker
             topics = await list_topics(cluster)
             found = (await log_directories(cluster)).values()
-            public = await public_places(cluster, list(await cluster.persist(cluster.brokers)))
+            alive = list(await cluster.persist(cluster.brokers))
+            public = await public_places(cluster, alive)
+            chosen = await _agreed(cluster, alive)
     except (KafkaError, BrokerUnavailable):
         return None
     return Usage(
         sum(len(topic.partitions) for topic in topics if not topic.internal),
         sum(each.size for places in found if isinstance(places, list) for each in places),
         public,
+        chosen.get(POLICY),
+        chosen[AUTO_CREATE] == "true" if AUTO_CREATE in chosen else None,
     )
 
 

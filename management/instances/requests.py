@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from kavka.config.flavours import FLAVOURS
+from kavka.management.cluster.capacity import POLICY
 from kavka.management.instances import ports
 from kavka.management.instances.failures import InstanceError, NotNow
 from kavka.management.instances.home import Folder, Home
@@ -24,6 +25,7 @@ from kavka.management.instances.login import keep as keep_login
 from kavka.management.instances.looking import own_folder
 from kavka.management.instances.outside import configs_of, listeners_of
 from kavka.management.instances.planning import begun, now_ms, require_idle
+from kavka.management.instances.reaching import AUTO_CREATE
 from kavka.management.instances.sizing import larger, storage_of
 from kavka.management.instances.states import Operation, State, check
 from kavka.management.instances.watching import wake
@@ -300,7 +302,7 @@ def edit(folder: Folder, edits: Edits, person: str) -> Instance:
 
 def settings_of(policy: str | None, auto_topic: bool | None) -> dict[str, str]:
     """The settings of brokers that people choose for an instance."""
-    found = {"capacity.policy": policy, "auto.create.topics.enable": auto_topic}
+    found = {POLICY: policy, AUTO_CREATE: auto_topic}
     return {name: str(value).lower() for name, value in found.items() if value is not None}
 
 

@@ -225,8 +225,17 @@ class Site:
     async def configure(self, instance: Instance, settings: Mapping[str, str]) -> None:
         """Change settings of all brokers while they run."""
         changes = [Change(name, value, Operation.SET) for name, value in settings.items()]
+        await self._alter(instance, {"": changes})
+
+    async def choose(self, instance: Instance, settings: Mapping[str, str]) -> None:
+        """The same, also where a broker has been given a value of its own."""
+        await self.configure(instance, settings)
+        changes = [Change(name, None, Operation.DELETE) for name in settings]
+        await self._alter(instance, {str(node.id): changes for node in instance.nodes})
+
+    async def _alter(self, instance: Instance, changes: Mapping[str, list[Change]]) -> None:
         async with reach(self.folder.path, instance) as cluster:
-            for error in (await alter_configs(cluster, Kind.BROKER, {"": changes})).values():
+            for error in (await alter_configs(cluster, Kind.BROKER, changes)).values():
                 if error is not None:
                     raise error
 

@@ -74,7 +74,7 @@ def steps_of(site: Site, instance: Instance, work: Work) -> list[Step]:
                 Step("lower the caps", partial(site.configure, settings=caps)),
             ]
         case Operation.CONFIGURE:
-            return [Step("change settings", partial(site.configure, settings=work.settings))]
+            return [Step("change settings", partial(site.choose, settings=work.settings))]
         case Operation.DELETE:
             return [Step("stop", site.stop), Step("delete", site.clear)]
     raise ValueError(f"{work.operation} has no steps")
@@ -96,6 +96,4 @@ def as_done(instance: Instance, work: Work) -> Instance:
             storage=size.storage,
             extended=instance.extended + more,
         )
-    if work.operation is Operation.CONFIGURE:
-        return replace(instance, settings={**instance.settings, **work.settings})
     return instance

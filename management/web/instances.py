@@ -194,15 +194,19 @@ async def _edits(call: Call, instance: str, fields: dict[str, str]) -> Edits:
     """What differs from before: what stays as it is begins no work."""
     before = msgspec.to_builtins(await one(call, instance))
     pairs = (line.partition("=") for line in fields.get("tags", "").splitlines() if line.strip())
-    given = {
+    given: dict[str, object] = {
         **{name: fields.get(name, "").strip() for name in _TEXTS},
         "description": fields.get("description", "").replace("\r\n", "\n"),
         "tags": {key.strip(): value.strip() for key, _, value in pairs},
-        "enable_auto_topic": "enable_auto_topic" in fields,
     }
+    # Empty where the page could not tell what the brokers have.
+    if policy := fields.get("retention_policy"):
+        given["retention_policy"] = policy
+    if auto := fields.get("enable_auto_topic"):
+        given["enable_auto_topic"] = auto == "true"
     return msgspec.convert({n: v for n, v in given.items() if v != before[n]}, Edits)
 
 
-_TEXTS = ("name", "maintain_begin", "maintain_end", "retention_policy")
+_TEXTS = ("name", "maintain_begin", "maintain_end")
 
 ROUTES = (instances, several, show, change)

@@ -23,7 +23,12 @@ def test_an_instance_is_made_changed_and_deleted(browser: Browser, instance: Fol
     )
 
     before = {"name": "made-here", "maintain_begin": "02:00", "maintain_end": "06:00"}
-    same = {**before, "retention_policy": "produce_reject", "tags": "a=b"}
+    same = {
+        **before,
+        "retention_policy": "produce_reject",
+        "enable_auto_topic": "false",
+        "tags": "a=b",
+    }
     edited = submit(browser, page, do="edit", description=MARKUP, **same)
     assert "<script>alert" not in edited.text
     assert MARKUP in unescape(edited.text)
@@ -31,7 +36,7 @@ def test_an_instance_is_made_changed_and_deleted(browser: Browser, instance: Fol
     finish(folder)
     found = folder.read()
     assert (found.description, found.tags) == (MARKUP, {"a": "b"})
-    assert found.settings["auto.create.topics.enable"] == "false"  # its box was not ticked
+    assert '<option value="false" selected>' in browser.get(page).text
 
     def listed(query: str) -> bool:
         return f'href="{page}"' in browser.get(f"/instances?{query}").text
@@ -61,3 +66,21 @@ def test_a_restart_is_planned_and_cancelled(browser: Browser, instance: Folder) 
     assert f"Restart, {begin}–{end} UTC" in planned and 'value="cancel"' in planned
     assert "Planned" not in submit(browser, "/instances/orders", do="cancel").text
     assert (instance.read().planned, instance.read().work) == (None, None)
+
+
+def test_settings_are_shown_as_the_brokers_have_them(browser: Browser, instance: Folder) -> None:
+    def told() -> tuple[str, bool]:
+        found = browser.get("/api/v1/instances/orders").json
+        return found["retention_policy"], found["enable_auto_topic"]
+
+    behind_its_back = {"capacity.policy": "time_base", "auto.create.topics.enable": "false"}
+    answer = browser.send("PATCH", "/api/v1/brokers/1/configs", {"configs": behind_its_back})
+    assert answer.status < 300, answer.text
+    assert told() == ("time_base", False)
+    assert '<option value="time_base" selected>' in browser.get("/instances/orders").text
+    known = instance.read()
+    same = {name: getattr(known, name) for name in ("name", "maintain_begin", "maintain_end")}
+    chosen = {"retention_policy": "produce_reject", "enable_auto_topic": "true"}
+    submit(browser, "/instances/orders", do="edit", **same, **chosen)
+    finish(instance)
+    assert told() == ("produce_reject", True)
