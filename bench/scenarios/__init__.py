@@ -14,6 +14,7 @@ SCENARIOS: Final = (
     "tls",
     "sasl_ssl",
     "encryption",
+    "managed",
     "partitions",
     "connections",
     "long_polling",

@@ -9,6 +9,8 @@ partitions, it waits like the one before, without being read.
 from struct import Struct
 from typing import TYPE_CHECKING, Final, Protocol
 
+from kavka.broker.fetch.reader import may_still_read
+from kavka.broker.requests.metering import Metered
 from kavka.broker.security.authorization import Guarded
 from kavka.config.limits import AWAITED_PARTITIONS_MAX
 from kavka.protocol import headers
@@ -32,15 +34,11 @@ _EPOCH_AT: Final = 21
 _EPOCH_AT_V15: Final = 17
 
 
-class Polled(Guarded, Protocol):
+class Polled(Guarded, Metered, Protocol):
     """What a broker lets polls wait by, and what keeps them from it."""
 
     fetch_sessions: "FetchSessions"
     waiting: "WaitingRoom"
-
-    @property
-    def quotas(self) -> object | None:
-        """None: nobody is limited."""
 
 
 class Repeatable(Protocol):
@@ -70,6 +68,7 @@ class Poll:
         "_broker",
         "_epoch",
         "_read",
+        "_request",
         "_same",
         "_seen",
         "_session",
@@ -93,6 +92,7 @@ class Poll:
     ) -> None:
         """``reads`` are those of all its partitions, and have no records."""
         self._broker = broker
+        self._request = request
         self._waiter = waiter
         self._session = session
         self.wait_seconds = max_wait_ms / 1000
@@ -133,12 +133,12 @@ class Poll:
     def _waits_again(self, view: memoryview, at: int) -> bool:
         size, start, correlation_id, before, epoch, after = self._read(view, at)
         broker = self._broker
+        is_watched = broker.quotas is not None or broker.authorizer is not None
         if (
             (size, start, before, after) != self._same
             or self._waiter.poll is not self  # something happened, though it left no trace
             or self._waiter.parked
-            or broker.quotas is not None
-            or broker.authorizer is not None
+            or (is_watched and not self._may_still_ask())
             or not self._nothing_happened()
             or broker.waiting.awaited + len(self.partitions) > AWAITED_PARTITIONS_MAX
         ):
@@ -148,8 +148,20 @@ class Poll:
                 return False
         elif not broker.fetch_sessions.is_next(self._session, int.from_bytes(epoch, "big")):
             return False
+        if broker.quotas is not None:
+            broker.quotas.arrived(self._request, size)
         self._waiter.wait_again(correlation_id)
         return True
+
+    def _may_still_ask(self) -> bool:
+        """Limits and rights may have changed since the request was read."""
+        quotas, authorizer = self._broker.quotas, self._broker.authorizer
+        connection = self._request.connection
+        if quotas is not None and not quotas.lets_pass(connection):
+            return False
+        return authorizer is None or all(
+            may_still_read(authorizer, connection, each.topic) for each in self.partitions
+        )
 
     def run(self) -> None:
         """Nothing is ever left to do."""
@@ -182,6 +194,5 @@ def may_be_kept(broker: Polled, request: "Request") -> bool:
         request.connection.takes_lanes
         and request.version >= FIRST_VERSION
         and len(request.body) <= _BODY_BYTES_MAX
-        and broker.quotas is None
-        and broker.authorizer is None
+        and (broker.quotas is None or broker.quotas.lets_pass(request.connection))
     )

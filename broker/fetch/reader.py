@@ -7,7 +7,7 @@ get it cut off).
 """
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.broker.fetch.followers import is_held_back, lacks_deletion
 from kavka.broker.fetch.near import NO_PREFERRED_REPLICA, NearReplicas
@@ -17,7 +17,9 @@ from kavka.broker.security.authorization import (
     Guarded,
     Operation,
     Resource,
+    connection_may,
     is_allowed,
+    would_allow,
 )
 from kavka.config.limits import CONVERTED_FETCH_BYTES_MAX, DOWN_CONVERTED_BYTES_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -27,7 +29,9 @@ from kavka.storage.log.log import Log
 from kavka.storage.log.queries import aborted_transactions
 
 if TYPE_CHECKING:
+    from kavka.broker.network.connection import Connection
     from kavka.broker.requests.request import Part, Request
+    from kavka.broker.security.acl.authorizer import Authorizer
     from kavka.protocol.schema import Buffer
     from kavka.replication.metadata import MetadataCache
     from kavka.replication.replica_manager import ReplicaManager
@@ -35,6 +39,10 @@ if TYPE_CHECKING:
     from kavka.storage.log.txn_index import AbortedTxn
 
 NO_ABORTED: Sequence["AbortedTxn"] = ()
+
+# What a consumer needs of a topic, and a follower of the cluster.
+_TO_CONSUME: Final = (Operation.READ, Resource.TOPIC)
+_TO_FOLLOW: Final = (Operation.CLUSTER_ACTION, Resource.CLUSTER, CLUSTER_NAME)
 
 
 class Readable(Guarded, Protocol):
@@ -152,7 +160,9 @@ def read_partitions(
     now = None
     if resting is not None:
         resting.clear()
-        if options.arriving:
+        if options.asker is not None and not would_allow(broker, options.asker, *_TO_FOLLOW):
+            resting = None  # each partition says that it is refused
+        elif options.arriving:
             now = broker.clock.monotonic()
     for entry in entries:
         if resting is not None:
@@ -242,14 +252,19 @@ def _require_access(
     Asked again whenever the fetch reads again: a right that is taken away ends a waiting fetch.
     """
     if replica_id >= 0:
-        what = Operation.CLUSTER_ACTION, Resource.CLUSTER, CLUSTER_NAME
+        what = _TO_FOLLOW
     else:
         topic = entry.topic or broker.metadata.topic_name(entry.topic_id)
         if topic is None:
             return  # there is no such id, and whoever asks may know
-        what = Operation.READ, Resource.TOPIC, topic
+        what = *_TO_CONSUME, topic
     if not is_allowed(broker, asker, *what):
         raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+
+
+def may_still_read(authorizer: "Authorizer", connection: "Connection", topic: str) -> bool:
+    """Whether a consumer that was allowed to read a topic may do so now."""
+    return connection_may(authorizer, connection, *_TO_CONSUME, topic)
 
 
 def _resolve(broker: Readable, entry: FetchPartition) -> Partition:

@@ -85,7 +85,7 @@ def handle(broker: "Broker", request: "Request", body: FetchRequest) -> Raw | by
         options.asker = request
     if broker.quotas is not None:
         broker.quotas.prepare_fetch(request, options)
-    if replica_id >= 0 and context.incremental and options.asker is None:
+    if replica_id >= 0 and context.incremental:
         options.resting = []
     reads = read_partitions(broker, context.partitions, options)
     options.arriving = False
@@ -133,7 +133,7 @@ def _park(
 ) -> Pending:
     pending = Pending(exclusive=options.magic < 2)
     waiter = FetchWaiter(broker, context, options, pending)
-    if options.replica_id < 0 and options.asker is None:
+    if options.replica_id < 0:
         news = [read for read in reads if read.has_news] if context.incremental else reads
         if len(news) <= _READS_KEPT:
             waiter.reads = news
@@ -207,15 +207,13 @@ class FetchWaiter(Waiter):
             request = self._pending.request
             assert reads is not None
             assert request is not None
-            if poll.answer is None:
-                answer = _respond(self._broker, self._context, self._options, reads)
-                if answer.__class__ is bytes:
-                    poll.answer = answer
-            if poll.answer is not None:
+            answer = poll.answer or _respond(self._broker, self._context, self._options, reads)
+            if answer.__class__ is bytes:  # else a limit has come meanwhile
+                poll.answer = answer
                 if request.connection.takes_lanes:
                     request.connection.lane = poll
-                self._pending.complete(poll.answer)
-                return
+            self._pending.complete(answer)
+            return
         if reads is None:
             reads = read_partitions(self._broker, self._context.partitions, self._options)
         self._finish(reads)
@@ -299,7 +297,7 @@ def _respond(
             read.mark_sent()
             if read.size:
                 session.move_to_end(read.entry)
-    if len(parts) == 1 and broker.quotas is None:
+    if len(parts) == 1:
         return bytes(cast("bytearray", parts[0]))  # nothing new: sent together with others
     return Raw(parts)
 

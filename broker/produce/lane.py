@@ -21,6 +21,7 @@ from kavka.broker.produce.decision import NO_ACKS, may_still_write
 from kavka.broker.produce.transactions import is_included
 from kavka.broker.produce.waiters import SingleWaiter
 from kavka.broker.produce.write import Write
+from kavka.broker.requests.metering import Metered
 from kavka.broker.requests.parking import park
 from kavka.broker.requests.request import Pending, Request
 from kavka.broker.security.authorization import Guarded
@@ -56,17 +57,13 @@ _NOBODY: Final = memoryview(b"")  # of a request that has been read already
 _REFUSED: Final = -1
 
 
-class Passable(Guarded, Protocol):
+class Passable(Guarded, Metered, Protocol):
     """What lanes take of a broker, and what closes them."""
 
     apis: "defaultdict[int, ApiCounter]"
     clock: "Clock"
     replicas: "ReplicaManager"
     waiting: "WaitingRoom"
-
-    @property
-    def quotas(self) -> object | None:
-        """None: nobody is limited."""
 
 
 @lru_cache(256)
@@ -267,6 +264,9 @@ class ProduceLane:
             self._now_ms = self._broker.clock.wall_ms()
         if len(taken) + most > PRODUCE_REQUESTS_TOGETHER_MAX:
             most = PRODUCE_REQUESTS_TOGETHER_MAX - len(taken)
+        quotas, first = self._broker.quotas, at
+        if quotas is not None:
+            end = min(end, at + quotas.room(self._connection))
         count = 0
         while count < most and end - at > _SIZE.size:
             size = _SIZE.unpack_from(view, at)[0]
@@ -306,6 +306,8 @@ class ProduceLane:
             at = stop
             count += 1
         self._latest = latest
+        if quotas is not None and count:
+            quotas.passed(self._connection, at - first)
         return count, at
 
     def _may_have(self, size: int, head: Head) -> bool:
@@ -329,8 +331,6 @@ class ProduceLane:
         """Whether requests with this head may be taken now; settings do not change before
         :meth:`run`."""
         broker = self._broker
-        if broker.quotas is not None:
-            return False
         partition = head.partition
         if partition.log.config is not head.config:
             head.config, head.rules = partition.log.config, partition.append_rules
@@ -416,8 +416,8 @@ def open_for(broker: Passable, request: Request, writes: Sequence[Write]) -> Non
         or writes[0].error is not None
         or not writes[0].partition.append_rules.settled_by_header
         or version < FIRST_VERSION
-        or broker.quotas is not None
         or not connection.takes_lanes
+        or (broker.quotas is not None and not broker.quotas.lets_pass(connection))
     ):
         return
     asked = single.parse(request.body, version)

@@ -43,14 +43,18 @@ class Bandwidth:
         self._bytes = self._squares = 0.0  # of what was taken lately: their ratio is the mean
         self._flows: dict[Hashable, _Flow] = {}
 
+    def room(self, now: float) -> float:
+        """Bytes that can be taken without a wait; less than none while it is overdrawn."""
+        return min(self.rate * (now - self._at) - self._debt, self.rate * BURST_SECONDS)
+
     def take(self, who: Hashable, size: int, now: float) -> float:
         """Count ``size`` bytes; how many seconds ``who`` must take nothing more."""
         if size <= 0:
             return 0.0
+        self._debt = debt = size - self.room(now)
         elapsed = now - self._at
         self._at = now
         rate = self.rate
-        self._debt = debt = max(self._debt - rate * elapsed, -rate * BURST_SECONDS) + size
         flow = self._flows.get(who)
         before = 0.0 if flow is None or flow.due <= now else flow.taken
         taken = before + size

@@ -4,6 +4,7 @@ What comes by a public listener counts for both.
 """
 
 from collections.abc import Callable, Collection
+from math import inf
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.quotas.bandwidth import Bandwidth
@@ -33,6 +34,9 @@ class _Duplex:
             self._limited = True
             self._ingress, self._egress = Bandwidth(rate, now), Bandwidth(rate, now)
 
+    def room(self, now: float) -> float:
+        return self._ingress.room(now) if self._limited else inf
+
     def take(self, who: int, received: int, sent: int, now: float) -> float:
         if not self._limited:
             return 0.0
@@ -58,15 +62,26 @@ class InstanceBandwidth:
         self._public = _Duplex()
         self._asked: float | None = None
 
+    def room(self, connection: "Connection", now: float) -> float:
+        """Bytes that a connection can send without having to wait."""
+        self._follow_rates(now)
+        room = self._all.room(now)
+        if connection.endpoint.name in self._public_listeners:
+            return min(room, self._public.room(now))
+        return room
+
     def take(self, connection: "Connection", received: int, sent: int, now: float) -> float:
         """Count the bytes of a request and its answer; seconds for its connection to wait."""
-        if self._asked is None or now - self._asked >= _ASK_SECONDS:
-            self._asked = now
-            rate, public_rate = self._rates()
-            self._all.set_rate(rate, now)
-            self._public.set_rate(public_rate, now)
+        self._follow_rates(now)
         who = id(connection)  # may be given anew, but a closed one must not be kept
         wait = self._all.take(who, received, sent, now)
         if connection.endpoint.name in self._public_listeners:
             wait = max(wait, self._public.take(who, received, sent, now))
         return wait
+
+    def _follow_rates(self, now: float) -> None:
+        if self._asked is None or now - self._asked >= _ASK_SECONDS:
+            self._asked = now
+            rate, public_rate = self._rates()
+            self._all.set_rate(rate, now)
+            self._public.set_rate(public_rate, now)

@@ -4,6 +4,9 @@ The way of a request: :meth:`Quotas.arrived` when it does, its handler (Fetch an
 change partitions ask here what they may), :meth:`Quotas.answered` when its answer is ready. Who is
 over a quota gets the answer at once with the time to wait in it, and for that time nothing more is
 read from the connection (KIP-219).
+
+Requests that nothing would make wait may take a lane (:meth:`Quotas.room`): else one limit,
+such as the bandwidth that every managed instance has, would slow everybody down.
 """
 
 from collections.abc import Callable, Sequence
@@ -28,6 +31,7 @@ from kavka.replication.rate import Rate
 
 if TYPE_CHECKING:
     from kavka.broker.fetch.reader import FetchOptions
+    from kavka.broker.network.connection import Connection
     from kavka.broker.quotas.instance import InstanceBandwidth
     from kavka.broker.requests.request import Part, Request, Response
     from kavka.storage.clock import Clock
@@ -39,6 +43,7 @@ FREE: Final = -1.0
 """The throttle of a request that is exempt by what it is: a replica's Fetch."""
 
 PERCENT_OF_SECOND: Final = 100.0  # of one thread: there is one
+_ANY: Final = 1 << 30  # bytes: more than is received at once
 _SHORTEST: Final = 0.0005  # seconds: what is told is in milliseconds
 
 
@@ -148,6 +153,30 @@ class Quotas:
         if meter is None:
             return 0.0
         return min(meter.counted.by.excess(meter.limit, now), self._window.seconds)
+
+    # -- lanes ----------------------------------------------------------------------------------
+
+    def lets_pass(self, connection: "Connection") -> bool:
+        """Whether a client has no limit of its own."""
+        for quota in (self.producing, self.consuming):
+            if quota.limits_anybody and (
+                quota.meter(connection.principal, connection.client_id, self._now()) is not None
+            ):
+                return False
+        return not self._timing
+
+    def room(self, connection: "Connection") -> int:
+        """Bytes of requests that a lane may take now: nobody would have to wait for them."""
+        if not self.lets_pass(connection):
+            return 0
+        if self.instance is None:
+            return _ANY
+        return int(min(self.instance.room(connection, self._now()), _ANY))
+
+    def passed(self, connection: "Connection", size: int) -> None:
+        """Count the bytes that it has taken."""
+        if self.instance is not None:
+            self.instance.take(connection, size, 0, self._now())
 
     # -- Fetch ----------------------------------------------------------------------------------
 

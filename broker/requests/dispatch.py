@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 from kavka.broker.network.output import size_of
 from kavka.broker.requests import turns
 from kavka.broker.requests.answer_later import Busy, answer_later
+from kavka.broker.requests.metering import Metered
 from kavka.broker.requests.request import Disconnect, Pending, Raw, Request, RequestFailed
 from kavka.broker.statistics.errors import has_error
 from kavka.config.limits import REQUEST_BYTES_MAX
@@ -265,25 +266,11 @@ class _Encoded(Raw):
         self.frame = frame
 
 
-class Meter(Protocol):
-    """What counts requests towards quotas; see ``quotas.Quotas``."""
-
-    def arrived(self, request: Request, size: int) -> None: ...
-
-    def parked(self, request: Request) -> None: ...
-
-    def answered(self, request: Request, response: "Response") -> "Response": ...
-
-
-class Served(Busy, Protocol):
+class Served(Busy, Metered, Protocol):
     """What the dispatcher itself takes of the broker that it hands to the handlers."""
 
     apis: "defaultdict[int, ApiCounter]"
     clock: "Clock"
-
-    @property
-    def quotas(self) -> Meter | None:
-        """None: nobody is limited."""
 
 
 class Dispatcher:

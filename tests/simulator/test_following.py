@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from kavka.broker.fetch import reader
 from kavka.config import topic as topic_settings
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k00_produce import (
@@ -466,3 +467,24 @@ def test_a_broker_that_never_reaches_zookeeper_again_stops_all_the_same() -> Non
     stopping = stop_without_zookeeper(cluster)
     cluster.wait(stopping.done, 60)
     cluster.wait(lambda: cluster.leads(2))
+
+
+def test_partitions_rest_only_for_followers_that_have_the_right(monkeypatch) -> None:
+    cluster = Cluster(
+        partitions=20,
+        authorizer_class_name="kafka.security.authorizer.AclAuthorizer",
+        super_users="User:ANONYMOUS",
+    )
+    cluster.world.run(cluster.world.now + 2)
+    read, looked_at = reader._read, set()
+
+    def counted(broker, entry, *more, **named):
+        looked_at.add(entry.index)
+        return read(broker, entry, *more, **named)
+
+    monkeypatch.setattr(reader, "_read", counted)
+    assert cluster.produce(b"one") is ErrorCode.NONE
+    cluster.world.run(cluster.world.now + 2)
+    assert looked_at == {0}
+    cluster.nodes[1].process.broker.authorizer.restrict_listeners({"PLAINTEXT": frozenset()})
+    cluster.wait(lambda: len(looked_at) == len(cluster.tps))

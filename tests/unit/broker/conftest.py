@@ -2,6 +2,7 @@
 
 import pytest
 
+from kavka.broker.handlers.k01_fetch import FetchWaiter
 from kavka.broker.produce.lane import ProduceLane
 
 from .tls.certificates import Certificates
@@ -25,3 +26,17 @@ def runs(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 
     monkeypatch.setattr(ProduceLane, "run", counted)
     return sizes
+
+
+@pytest.fixture
+def again(monkeypatch: pytest.MonkeyPatch) -> list[FetchWaiter]:
+    """The polls that waited again without being read."""
+    seen: list[FetchWaiter] = []
+    wait_again = FetchWaiter.wait_again
+
+    def counted(self: FetchWaiter, correlation_id: int) -> None:
+        seen.append(self)
+        wait_again(self, correlation_id)
+
+    monkeypatch.setattr(FetchWaiter, "wait_again", counted)
+    return seen

@@ -46,20 +46,6 @@ def broker() -> Iterator[EmbeddedBroker]:
         yield broker
 
 
-@pytest.fixture
-def again(monkeypatch: pytest.MonkeyPatch) -> list[FetchWaiter]:
-    """The polls that waited again without being read."""
-    seen: list[FetchWaiter] = []
-    wait_again = FetchWaiter.wait_again
-
-    def counted(self: FetchWaiter, correlation_id: int) -> None:
-        seen.append(self)
-        wait_again(self, correlation_id)
-
-    monkeypatch.setattr(FetchWaiter, "wait_again", counted)
-    return seen
-
-
 def connect(broker: EmbeddedBroker) -> WireClient:
     return WireClient(int(broker.bootstrap.rpartition(":")[2]))
 
