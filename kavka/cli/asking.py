@@ -8,6 +8,7 @@ import functools
 import os
 import sys
 from collections.abc import Awaitable, Callable, Mapping
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
@@ -102,24 +103,27 @@ def unreachable(settings: "ClientSettings", error: Exception) -> str:
 
 
 def connected(command: Callable[..., int]) -> Callable[..., int]:
-    """Give a command the two options, and an ``access`` made of them.
-
-    When nobody reads its output any more (``| head``) it ends, and that is no error.
-    """
+    """Give a command the two options, and an ``access`` made of them."""
 
     @SERVER
     @CONFIG
     @functools.wraps(command)
     def wrapper(*arguments: Any, servers: str | None, file: str | None, **options: Any) -> int:
-        try:
-            status = command(*arguments, access=Access(servers, file, {}), **options)
-            sys.stdout.flush()
-        except BrokenPipeError:
-            sys.stdout = open(os.devnull, "w")  # noqa: SIM115 - for the flush at the end
-            return 0
-        return status
+        access = Access(servers, file, {})
+        return until_unread(lambda: command(*arguments, access=access, **options))
 
     return wrapper
+
+
+def until_unread(command: Callable[[], int]) -> int:
+    """Run a command. It ends when nobody reads its output any more (``| head``): no error."""
+    try:
+        status = command()
+        sys.stdout.flush()
+    except BrokenPipeError:
+        sys.stdout = open(os.devnull, "w")  # noqa: SIM115 - for the flush at the end
+        return 0
+    return status
 
 
 def one_of(actions: dict[str, bool], sentence: str) -> str:
@@ -146,3 +150,14 @@ def pairs(texts: tuple[str, ...], option: str) -> dict[str, str]:
             raise click.UsageError(f"--{option} {text} must have the form NAME=VALUE")
         found[name.strip()] = value
     return found
+
+
+def milliseconds(text: str | None) -> int | None:
+    """A time of the command line, in ms since 1970."""
+    if text is None or text.isdecimal():
+        return None if text is None else int(text)
+    try:
+        time = datetime.fromisoformat(text)
+    except ValueError:
+        raise click.UsageError(f"{text} is no time: write 2020-09-13T12:26:40") from None
+    return round((time if time.tzinfo else time.replace(tzinfo=UTC)).timestamp() * 1000)

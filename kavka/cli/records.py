@@ -2,13 +2,12 @@
 kafka-delete-records.sh."""
 
 import re
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
 import click
 
-from kavka.cli.asking import JSON, Access, connected
-from kavka.cli.showing import Progress, clean, clean_bytes, print_json
+from kavka.cli.asking import JSON, Access, connected, milliseconds
+from kavka.cli.showing import Progress, clean, clean_bytes, print_json, time_text
 
 if TYPE_CHECKING:
     from kavka.management.cluster.connection import Cluster
@@ -257,8 +256,8 @@ def find(
         topic=topic,
         partitions=list(partitions) or None,
         offset=offset,
-        since=_milliseconds(since),
-        until=_milliseconds(until),
+        since=milliseconds(since),
+        until=milliseconds(until),
         key=None if key is None else key.encode(),
         contains=None if contains is None else contains.encode(),
         newest_first=newest,
@@ -301,18 +300,8 @@ async def _find(cluster: "Cluster", query: "Query", where: str) -> "tuple[list[F
         query = msgspec.structs.replace(query, cursor=page.cursor, limit=left)
 
 
-def _milliseconds(text: str | None) -> int | None:
-    if text is None or text.isdecimal():
-        return None if text is None else int(text)
-    try:
-        time = datetime.fromisoformat(text)
-    except ValueError:
-        raise click.UsageError(f"{text} is no time: write 2020-09-13T12:26:40") from None
-    return round((time if time.tzinfo else time.replace(tzinfo=UTC)).timestamp() * 1000)
-
-
 def _line(record: "FoundRecord") -> str:
-    parts = [f"{record.partition}:{record.offset}", _time(record.timestamp)]
+    parts = [f"{record.partition}:{record.offset}", time_text(record.timestamp)]
     parts += [_short(record.key), _short(record.value)]
     parts += [f"{clean(name)}={_short(value)}" for name, value in record.headers]
     return "\t".join(parts)
@@ -325,17 +314,9 @@ def _short(data: bytes | None) -> str:
     return text if len(text) <= _SHOWN_CHARACTERS else f"{text[:_SHOWN_CHARACTERS]}…"
 
 
-def _time(timestamp: int | None) -> str:
-    try:
-        time = datetime.fromtimestamp((timestamp or 0) / 1000, UTC)
-    except (ValueError, OverflowError, OSError):
-        return f"{timestamp} ms"
-    return time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
-
-
 def _explained(page: "Page") -> str:
     """Why there is nothing, in a sentence."""
-    span = f"{_time(page.oldest)} to {_time(page.newest)}"
+    span = f"{time_text(page.oldest)} to {time_text(page.newest)}"
     reasons = {
         "empty": "The topic is empty: nothing was ever written there",
         "deleted": "The topic is empty: all its records have been deleted",

@@ -9,6 +9,7 @@ import re
 import sys
 from binascii import b2a_base64
 from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime
 from typing import Final
 
 import click
@@ -48,6 +49,31 @@ def widest(least: int, cells: Iterable[object]) -> int:
 def dash(value: object) -> str:
     """A value, or what stands for none."""
     return "-" if value is None else str(value)
+
+
+def time_text(timestamp: int | None) -> str:
+    """Milliseconds since 1970 as a time in UTC."""
+    try:
+        time = datetime.fromtimestamp((timestamp or 0) / 1000, UTC)
+    except (ValueError, OverflowError, OSError):
+        return f"{timestamp} ms"
+    return time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def print_table(head: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
+    """Columns that are as wide as what is in them."""
+    lines = [head, *([dash(cell) for cell in each] for each in rows)]
+    widths = [widest(0, column) + 1 for column in zip(*lines, strict=True)]
+    for line in lines:
+        click.echo(row(widths, line).rstrip())
+
+
+def print_check(good: bool | None, text: str, advice: str | None) -> None:
+    """What was found of one of several things that were looked at, and what to do about it."""
+    word = {True: "ok  ", False: "FAIL", None: "?   "}[good]
+    click.echo(f"{word} {clean(text)}")
+    if advice is not None:
+        click.echo(f"     {clean(advice)}")
 
 
 def print_json(value: object) -> None:
