@@ -1,0 +1,102 @@
+"""``kavka capacity``: how full the brokers' disks are, and what happens when they are."""
+
+from typing import TYPE_CHECKING
+
+import click
+
+from kavka.cli.asking import JSON
+from kavka.cli.console import Console, at_console, tell_missing
+from kavka.cli.showing import print_json, print_table, time_text
+from kavka.cli.tasks import change
+
+if TYPE_CHECKING:
+    from kavka.management.api.capacity import Capacity
+
+
+@click.group()
+def capacity() -> None:
+    """See how full the disks are, and say what happens when they are full."""
+
+
+@capacity.command()
+@JSON
+@at_console
+def show(console: Console, as_json: bool) -> int:
+    """Show policy, budget and disks of each broker, and what was deleted to make room.
+
+    ROOM is what may be added before the policy acts, RESERVE what the threshold keeps free. FULL-ON
+    is the day on which it is reached if all goes on as lately, where that is within a year.
+    """
+    from kavka.management.api.capacity import Capacity
+
+    found = console.get("/capacity", Capacity)
+    if as_json:
+        print_json(found)
+    else:
+        _print(found)
+    silent = {each.broker: each.error for each in found.brokers if each.error is not None}
+    return tell_missing(silent | found.missing)
+
+
+def _print(found: "Capacity") -> None:
+    from kavka.management.web.formats import share, size
+
+    days = {broker: time_text(ms).partition("T")[0] for broker, ms in found.full_ms.items()}
+    print_table(
+        ("BROKER", "POLICY", "THRESHOLD", "DATA", "BUDGET", "FULL-ON"),
+        [
+            (
+                *(each.broker, each.policy, f"{each.threshold_percent} %", size(each.data_bytes)),
+                *(each.budget_bytes and size(each.budget_bytes), days.get(each.broker)),
+            )
+            for each in found.brokers
+            if each.error is None
+        ],
+    )
+    click.echo()
+    print_table(
+        ("BROKER", "USED", "OF", "SHARE", "ROOM", "RESERVE", "VOLUME"),
+        [
+            (
+                *(each.broker, size(volume.used), size(volume.total), share(volume.percent)),
+                *(size(volume.room), size(volume.reserve), volume.name),
+            )
+            for each in found.brokers
+            for volume in each.volumes
+        ],
+    )
+    if found.deletions:
+        click.echo()
+        print_table(
+            ("DELETED", "BROKER", "TOPIC", "PARTITION", "OFFSETS", "SIZE"),
+            [
+                (
+                    *(time_text(each.time_ms), each.broker, each.topic, each.partition),
+                    *(f"{each.first_offset}-{each.last_offset}", size(each.bytes)),
+                )
+                for each in found.deletions
+            ],
+        )
+
+
+# One at a time: between two changes the brokers might delete what neither was meant to.
+@capacity.command()
+@click.argument("name", metavar="produce_reject|time_base")
+@JSON
+@at_console
+def policy(console: Console, name: str, as_json: bool) -> int:
+    """Have full brokers refuse producers, or delete their oldest records."""
+    from kavka.management.cluster.capacity import POLICY
+
+    return change(console, "POST", "/tasks", {"name": POLICY, "value": name}, as_json)
+
+
+@capacity.command()
+@click.argument("percent", type=int)
+@JSON
+@at_console
+def threshold(console: Console, percent: int, as_json: bool) -> int:
+    """Say how full a disk or a budget is when the policy acts."""
+    from kavka.management.cluster.capacity import THRESHOLD
+
+    return change(console, "POST", "/tasks", {"name": THRESHOLD, "value": str(percent)}, as_json)

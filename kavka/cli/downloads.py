@@ -1,0 +1,60 @@
+"""Files that a console gives out: saved whole, or not at all."""
+
+import os
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import IO, Final
+
+import click
+
+from kavka.cli.showing import Progress
+
+OUTPUT: Final = click.option(
+    "--output",
+    required=True,
+    type=click.Path(dir_okay=False, readable=False, path_type=Path),
+    help="The file to write.",
+)
+OVERWRITE: Final = click.option("--overwrite", is_flag=True, help="Replace it, if it exists.")
+
+
+@contextmanager
+def new_file(path: Path, overwrite: bool) -> Iterator[IO[bytes]]:
+    """A file for its owner alone, which gets its name when all is in it."""
+    import tempfile
+
+    try:
+        # A link or a device, such as /dev/stdout, would be replaced and not written to.
+        if path.is_symlink() or (path.exists() and not path.is_file()):
+            raise click.UsageError(f"{path} is no plain file: choose another --output")
+        if path.exists() and not overwrite:
+            raise click.ClickException(
+                f"{path} would be overwritten: choose another --output, or say --overwrite"
+            )
+        descriptor, draft = tempfile.mkstemp(".part", ".kavka-", path.parent)
+        try:
+            with open(descriptor, "wb") as file:
+                yield file
+                file.flush()
+                os.fsync(descriptor)  # the console's copy may be deleted next
+            Path(draft).replace(path)
+        finally:
+            Path(draft).unlink(missing_ok=True)
+    except OSError as error:
+        raise click.ClickException(
+            f"{path} cannot be written ({error.strerror}): choose another --output"
+        ) from None
+
+
+def save(pieces: Iterable[tuple[bytes, int]], file: IO[bytes]) -> None:
+    """Write a download, and tell how far it is."""
+    from kavka.management.web.formats import size
+
+    progress = Progress()
+    try:
+        for piece, left in pieces:
+            file.write(piece)
+            progress.tell(f"{size(file.tell())} of {size(file.tell() + left)} downloaded")
+    finally:
+        progress.end()
