@@ -1,29 +1,109 @@
-"""``kavka audit``: whether the audit log is as it was written."""
+"""``kavka audit``: who has done what, and whether the audit log is as it was written."""
 
 import os
+from typing import TYPE_CHECKING
 
 import click
 
+from kavka.cli.asking import JSON, milliseconds, refuse
+from kavka.cli.console import Console, at_console, tell_missing
+from kavka.cli.showing import clean, print_json, print_table, time_text
 from kavka.config.option import ConfigError
+
+if TYPE_CHECKING:
+    from kavka.broker.logging.audit_chain import Verdict
+    from kavka.management.cluster.audit import LogVerdict
 
 
 @click.group()
 def audit() -> None:
-    """The audit log of a broker."""
+    """Read and verify the audit log."""
+
+
+@audit.command(name="list")
+@click.option("--since", metavar="TIME", help="Not older than 2020-09-13T12:26:40 (UTC), or ms.")
+@click.option("--until", metavar="TIME", help="Not younger.")
+@click.option("--user", metavar="TEXT", help="Of users with this in their name.")
+@click.option("--result", metavar="RESULT", help="done, failed or denied.")
+@click.option("--contains", metavar="TEXT", help="With this text anywhere.")
+@click.option("--limit", type=int, default=100, show_default=True, help="So many of the newest.")
+@JSON
+@at_console
+def list_(
+    console: Console, since: str | None, until: str | None, as_json: bool, **wanted: object
+) -> int:
+    """List what was done and what was refused at all running brokers, the newest first."""
+    from kavka.management.api.audit import Found
+
+    query = {"from": milliseconds(since), "to": milliseconds(until), **wanted}
+    found = console.get("/audit", Found, query)
+    if as_json:
+        print_json(found)
+        return tell_missing(found.missing)
+    rows = [
+        (
+            *(time_text(each.time_ms), each.broker, each.user or None, each.host or None),
+            *(each.action, each.result, each.resource or None),
+            " ".join(f"{name}={value}" for name, value in each.details.items()),
+        )
+        for each in found.entries
+    ]
+    print_table(("TIME", "BROKER", "USER", "HOST", "ACTION", "RESULT", "RESOURCE", ""), rows)
+    if found.older is not None:
+        click.echo(f"There may be older lines: --until {time_text(found.older)}", err=True)
+    return tell_missing(found.missing)
 
 
 @audit.command()
 @click.argument("directory", required=False, type=click.Path(exists=True, file_okay=False))
 @click.option("--config", "path", metavar="FILE", help="Or that of a server.properties.")
 @click.option("--noted", metavar="HASH", default="", help="Look for the line with this hash, too.")
-def verify(directory: str | None, path: str | None, noted: str) -> int:
+@click.option("--json", "as_json", is_flag=True, help="With --console: print JSON, for scripts.")
+@at_console
+def verify(
+    console: Console, directory: str | None, path: str | None, noted: str, as_json: bool
+) -> int:
     """Say whether a line was changed, removed or added since it was written.
 
-    DIRECTORY is the first of the broker's log.dirs. Exit code: 0 all is well, 1 something is not.
+    DIRECTORY is the first of the broker's log.dirs. With --console the logs of all running brokers
+    are verified instead. Exit code: 0 all is well, 1 something is not.
     """
-    from kavka.broker.logging.audit_chain import Verdict, verify
+    if not console.named:
+        if as_json:
+            raise click.UsageError("--json goes with --console")
+        return _verify_files(directory, path, noted)
+    if directory is not None:
+        raise click.UsageError("Give a directory or --console, not both")
+    refuse("console", {"config": path, "noted": noted or None})
+    return _verify_cluster(console, as_json)
+
+
+def _verify_cluster(console: Console, as_json: bool) -> int:
+    from kavka.management.api.audit import Verified
+
+    found = console.get("/audit:verify", Verified)
+    if as_json:
+        print_json(found)
+    for each in () if as_json else found.logs:
+        _print(f"broker {each.broker} {each.log}", each)
+    if not found.logs and not found.missing:
+        click.echo("The brokers have no audit log yet", err=True)
+        return 1
+    return tell_missing(found.missing) or int(any(each.faults for each in found.logs))
+
+
+def _print(name: str, told: "Verdict | LogVerdict") -> None:
+    state = "whole" if not told.faults else f"{len(told.faults)} faults"
+    click.echo(clean(f"{name}: {state}, {told.lines} lines, the last has the hash {told.head}"))
+    if told.older:
+        click.echo(f"  {told.older} lines are from a release without hashes")
+    for fault in told.faults:
+        click.echo(clean(f"  line {fault.line}: {fault.reason}: {fault.text}"))
+
+
+def _verify_files(directory: str | None, path: str | None, noted: str) -> int:
+    from kavka.broker.logging.audit_chain import verify
     from kavka.broker.logging.audit_file import OF_BROKER, OF_CONSOLE, OLDER
-    from kavka.cli.showing import clean
     from kavka.config import load
 
     if directory is None:
@@ -38,12 +118,7 @@ def verify(directory: str | None, path: str | None, noted: str) -> int:
     if not found:
         raise ConfigError("", f"There is no audit log in {directory}")
     for name, told in found.items():
-        state = "whole" if not told.faults else f"{len(told.faults)} faults"
-        click.echo(f"{name}: {state}, {told.lines} lines, the last has the hash {told.head}")
-        if told.older:
-            click.echo(f"  {told.older} lines are from a release without hashes")
-        for fault in told.faults:
-            click.echo(f"  line {fault.line}: {fault.reason}: {clean(fault.text)}")
+        _print(name, told)
     kept = [(name, told.noted) for name, told in found.items() if told.noted is not None]
     if noted:
         click.echo(

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from kavka.cli import certs_in_use
 from kavka.cli.asking import JSON
 from kavka.config import load as sources
 from kavka.config.broker import BrokerConfig
@@ -24,7 +25,7 @@ _CLIENT_SETTINGS: Final = "client.keystore.properties"
 _CA_KEY, _CA_CERT = "ca-key", "ca-cert"
 
 
-@click.group()
+@click.group(commands=[certs_in_use.list_, certs_in_use.replace, certs_in_use.download])
 def certs() -> None:
     """Keys and certificates for listeners with TLS."""
 
@@ -152,10 +153,9 @@ def show(source: str, password_file: str | None, as_json: bool) -> int:
 
     Exit code: 0 all are valid, 1 one has expired.
     """
-    from datetime import UTC, datetime
     from pathlib import Path
 
-    from kavka.cli.showing import clean, print_json
+    from kavka.cli.showing import print_json
     from kavka.management.cluster.certificates import describe
 
     path = Path(source)
@@ -167,11 +167,7 @@ def show(source: str, password_file: str | None, as_json: bool) -> int:
     if as_json:
         print_json(shown)
     for each in () if as_json else shown:
-        end = datetime.fromtimestamp(each.until_ms / 1000, UTC)
-        left = f"{each.days_left} days left" if each.days_left >= 0 else "EXPIRED"
-        click.echo(f"{clean(each.subject)}\n  issuer   {clean(each.issuer)}")
-        click.echo(f"  names    {clean(', '.join(each.names)) or '-'}\n  key      {each.key}")
-        click.echo(f"  until    {end:%Y-%m-%d} ({left})\n  SHA-256  {each.sha256}")
+        certs_in_use.print_certificate(each)
     return 1 if any(each.days_left < 0 for each in shown) else 0
 
 

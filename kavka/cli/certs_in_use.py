@@ -1,0 +1,116 @@
+"""``kavka certs list``, ``replace`` and ``download``: the certificates of a running cluster."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from kavka.cli.asking import JSON
+from kavka.cli.console import READABLE, Console, at_console
+from kavka.cli.downloads import OUTPUT, OVERWRITE, new_file, save
+from kavka.cli.showing import clean, print_json, print_table, time_text
+from kavka.cli.tasks import finished, tell_end
+
+if TYPE_CHECKING:
+    from kavka.management.cluster.certificates import Certificate
+
+
+def print_certificate(certificate: "Certificate") -> None:
+    """All that is worth knowing of one."""
+    click.echo(f"{clean(certificate.subject)}\n  issuer   {clean(certificate.issuer)}")
+    click.echo(f"  names    {clean(', '.join(certificate.names)) or '-'}")
+    click.echo(f"  key      {clean(certificate.key)}\n  until    {_until(certificate)}")
+    click.echo(f"  SHA-256  {clean(certificate.sha256)}")
+
+
+def _until(certificate: "Certificate") -> str:
+    left = f"{certificate.days_left} days left" if certificate.days_left >= 0 else "EXPIRED"
+    return f"{time_text(certificate.until_ms).partition('T')[0]} ({left})"
+
+
+@click.command(name="list")
+@JSON
+@at_console
+def list_(console: Console, as_json: bool) -> int:
+    """List the certificates that the running brokers show.
+
+    Exit code: 0 all are valid, 1 one has expired.
+    """
+    from kavka.management.api.certificates import Certificates
+
+    found = console.get("/certificates", Certificates)
+    shown = [(listener, each) for listener in found.listeners for each in listener.certificates]
+    if as_json:
+        print_json(found)
+    else:
+        rows = [
+            (
+                *(listener.broker, listener.listener, "yes" if listener.replaced else "no"),
+                *(each.key, _until(each), each.issuer, ",".join(each.names) or None),
+            )
+            for listener, each in shown
+        ]
+        print_table(("BROKER", "LISTENER", "REPLACED", "KEY", "UNTIL", "ISSUER", "NAMES"), rows)
+    return 1 if any(each.days_left < 0 for _, each in shown) else 0
+
+
+@click.command()
+@click.option("--key-store", required=True, type=READABLE, help="JKS, PKCS12 or PEM.")
+@click.option("--password-file", type=READABLE, help="Its first line is the store's password.")
+@click.option("--key-password-file", type=READABLE, help="The key's, if it has another one.")
+@click.option("--trust-store", type=READABLE, help="Whom brokers trust; by default whom they did.")
+@click.option("--trust-password-file", type=READABLE, help="The password of that store.")
+@click.option("--dry-run", is_flag=True, help="Have all brokers check them, and change nothing.")
+@JSON
+@at_console
+def replace(
+    console: Console,
+    key_store: Path,
+    password_file: Path | None,
+    key_password_file: Path | None,
+    trust_store: Path | None,
+    trust_password_file: Path | None,
+    dry_run: bool,
+    as_json: bool,
+) -> int:
+    """Replace key and certificate of all listeners with TLS, while the brokers run."""
+    from kavka.management.api.certificates import Replacement
+
+    stores = {"key_store": key_store, "trust_store": trust_store}
+    passwords = {
+        "key_store_password": password_file,
+        "key_password": key_password_file,
+        "trust_store_password": trust_password_file,
+    }
+    files = {name: path.read_bytes() for name, path in stores.items() if path}
+    files |= {name: path.read_bytes().split(b"\n")[0] for name, path in passwords.items() if path}
+    plan = console.upload("/certificates", Replacement, files, {"dry_run": dry_run})
+    for each in () if as_json else plan.certificates:
+        print_certificate(each)
+    for warning in plan.warnings:
+        click.echo(f"Warning: {clean(warning)}", err=True)
+    if plan.task is not None:
+        plan.task = finished(console, plan.task)
+    if as_json:
+        print_json(plan)
+    elif plan.task is None:
+        click.echo("All brokers would take it; nothing was changed")
+    else:
+        tell_end(plan.task, as_json=False)
+    return 0
+
+
+@click.command()
+@OUTPUT
+@OVERWRITE
+@click.option("--built-in", is_flag=True, help="For the certificates of the brokers' own files.")
+@at_console
+def download(console: Console, output: Path, overwrite: bool, built_in: bool) -> int:
+    """Save what clients trust the running brokers by: a ZIP with JKS, PKCS12 and PEM."""
+    from kavka.broker.security.tls.generate import PUBLIC_TRUST_PASSWORD
+
+    query = {"which": "built-in" if built_in else None}
+    with new_file(output, overwrite) as file:
+        save(console.download("/certificates/client.zip", query), file)
+    click.echo(f"Saved as {output}; its stores have the password {PUBLIC_TRUST_PASSWORD}")
+    return 0
