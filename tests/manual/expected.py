@@ -91,6 +91,16 @@ seq 30 | kavka produce --topic payments
 kavka consume --topic payments --group billing --from-beginning --max-messages 30 > /dev/null
 """
 
+# A console with TLS and a login, and the token of an admin.
+WITH_TOKEN = f"""
+kavka users set admin --config server.properties
+systemctl start kavka
+seq 30 | kavka produce --topic orders
+ask() {{ curl -s --cacert certs/ca.crt -b jar -c jar -H 'Content-Type: application/json' "$@"; }}
+ask https://localhost:9999/api/v1/session -d '{{"name": "admin", "password": "{PASSWORD}"}}'
+ask https://localhost:9999/api/v1/tokens -d '{{}}' | cut -d '"' -f 4 > token.txt
+"""
+
 # What the page on encryption writes into the settings.
 ENCRYPTED = """
 mkdir /var/lib/kavka
@@ -112,6 +122,7 @@ USERS = "docs/authentication.md has the same, with a stopped broker"
 CLUSTER = "needs several brokers; tests/management has the same with them"
 FAULTS = "tests/cluster/test_faults.py does it, for half a minute"
 LONG = "takes long on purpose"
+WATCHES = "watches a broker for seconds; tests/management asks the same"
 DOWNLOADS = "downloads packages"
 
 EXPECTED = {
@@ -164,6 +175,18 @@ EXPECTED = {
         },
     ),
     "docs/configuration.md": Expected(RUNNING),
+    "docs/console-commands.md": Expected(
+        f"{SECURED}{STORE_PASSWORD}\n{WITH_TOKEN}",
+        by_hand={"kavka capacity show": "grep '^export ' docs/console-commands.md > .exported"},
+        shows={
+            "kavka capacity show": "produce_reject",
+            "kavka certs replace --key-store certs/server.keystore.jks"
+            " --password-file password.txt": "Done: certificates",
+            "kavka export --topic orders --output orders.jsonl": "30 records",
+            "kavka audit list --result denied --since 2026-01-31T08:00:00": "audit.log: whole",
+        },
+        not_run={"kavka doctor --console --group billing": WATCHES},
+    ),
     "docs/containers.md": Expected(
         not_run={
             "podman build -t kavka .": CONTAINERS,

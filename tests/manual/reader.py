@@ -38,6 +38,8 @@ class Reader:
         (directory / ".typed").write_text(f"{PASSWORD}\n")
         self._home = {
             "HOME": str(directory),
+            # Each block has a shell of its own: what shall hold for later ones is put here.
+            "BASH_ENV": str(directory / ".exported"),
             # The tests' own plugins for pytest take seconds to load.
             "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
             "PATH": f"{directory}/.venv/bin:{STAND_INS}:{os.environ['PATH']}",
