@@ -109,7 +109,7 @@ def failed(home: "Home", clean: tuple[str, ...], clean_all: bool) -> int:
     from kavka.management.instances.looking import failures
 
     for name in [each.id for each in failures(home)] if clean_all else clean:
-        requests.forget(home.find(name))
+        requests.forget(home.find(name), home.person)
     found = failures(home)
     _print_table(("NAME", "REASON"), [(each.name, each.error or "") for each in found])
     return 0

@@ -12,10 +12,10 @@ from typing import Annotated, Any, Final, Literal, TypeVar
 
 import msgspec
 
-from kavka.broker.logging.audit import audit_person
 from kavka.config.flavours import FLAVOURS
 from kavka.management.api.shapes import Failure, Listing, Page, Result, Results, page_of
 from kavka.management.cluster.roles import cluster_operations
+from kavka.management.http import auditing
 from kavka.management.http.peer import user_of
 from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, delete, get, patch, post
@@ -176,12 +176,9 @@ async def hindrance(call: Call, found: InstanceShown | None = None) -> str | Non
 
 
 async def _require_right(call: Call, found: InstanceShown | None = None) -> None:
-    """Raise Problem for people who may only look; the audit log tells of it."""
+    """Raise Problem for people who may only look."""
     if (why := await hindrance(call, found)) is not None:
-        code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
-        asked = f"{call.request.method} {call.request.url.path}"
-        audit_person(call.someone.name, call.address, "Console", asked, code)
-        raise Problem(403, code.name, why)
+        raise Problem(403, ErrorCode.CLUSTER_AUTHORIZATION_FAILED.name, why)
 
 
 def _is_own(instance: Instance) -> bool:
@@ -221,10 +218,9 @@ async def _to_change(call: Call, name: str) -> Folder:
     return folder
 
 
-def _audit(call: Call, operation: str, instance: str) -> None:
-    audit_person(
-        call.someone.name, call.address, f"{operation.capitalize()}Instance", f"Instance:{instance}"
-    )
+def _words(operation: str, instance: str) -> tuple[str, str]:
+    """An action and its resource, for the audit log."""
+    return f"{operation.capitalize()}Instance", f"Instance:{instance}"
 
 
 # -- looking --------------------------------------------------------------------------------
@@ -272,19 +268,19 @@ async def one(call: Call, instance: str) -> InstanceShown:
 @post("/instances")
 async def create(call: Call, body: requests.Wishes) -> InstanceShown:
     """Begin to create an instance; its ``status`` tells when it is there."""
+    auditing.about(*_words(Operation.CREATE, body.name))
     home = await home_of(call)
     await _require_right(call)
     folder = await _done(requests.create, home, body, call.someone.name)
-    _audit(call, Operation.CREATE, body.name)
     return shown(await _done(folder.read))
 
 
 @patch("/instances/{instance}")
 async def edit(call: Call, instance: str, body: requests.Edits) -> InstanceShown:
     """Change an instance. Where ``busy_with`` says configure, brokers are taking it over."""
+    auditing.about(*_words(Operation.EDIT, instance))
     folder = await _to_change(call, instance)
     changed = await _done(requests.edit, folder, body, call.someone.name)
-    _audit(call, Operation.EDIT, changed.id)
     return shown(changed)
 
 
@@ -304,6 +300,7 @@ class Larger(msgspec.Struct, forbid_unknown_fields=True):
 @post("/instances/{instance}:extend")
 async def extend(call: Call, instance: str, body: Larger) -> InstanceShown:
     """Let an instance grow while it is used."""
+    auditing.about(*_words(body.failed or Operation.EXTEND, instance))
     ways = (body.flavour, body.storage, body.brokers, body.failed)
     if sum(each is not None for each in ways) != 1:
         message = "Give one of flavour, storage and brokers, or what becomes of one that has failed"
@@ -323,7 +320,6 @@ async def extend(call: Call, instance: str, body: Larger) -> InstanceShown:
             public=body.public_addresses,
             cross=body.cross_vpc_addresses,
         )
-    _audit(call, Operation.EXTEND, changed.id)
     return shown(changed)
 
 
@@ -350,11 +346,12 @@ async def act(call: Call, body: Action) -> Results:
                 message = f"All data of {name} would be lost: name it in confirm as well"
                 raise Problem(400, "NOT_CONFIRMED", message)
             folder = await _to_change(call, name)
-            changed = await _done(_begin, folder, body, call.someone.name)
+            await _done(_begin, folder, body, call.someone.name)
         except Problem as problem:
+            auditing.part(*_words(body.action, name), problem)
             results.append(Result(name, False, Failure(problem.code, problem.message)))
         else:
-            _audit(call, body.action, changed.id)
+            auditing.part(*_words(body.action, name), None)
             results.append(Result(name, True))
     return Results(results)
 
@@ -394,18 +391,20 @@ async def failed(call: Call) -> AllFailed:
 @delete("/failed-instances")
 async def forget_all(call: Call) -> None:
     """Forget all creations that have failed."""
+    auditing.about(*_words(Operation.FORGET, "*"))
     home = await home_of(call)
     await _require_right(call)
     for each in await _done(looking.failures, home):
-        await _done(requests.forget, home.folder(each.id))
+        await _done(requests.forget, home.folder(each.id), call.someone.name)
 
 
 @delete("/failed-instances/{instance}")
 async def forget(call: Call, instance: str) -> None:
     """Forget one of them."""
+    auditing.about(*_words(Operation.FORGET, instance))
     folder = await _done((await home_of(call)).find, instance)
     await _require_right(call)
-    await _done(requests.forget, folder)
+    await _done(requests.forget, folder, call.someone.name)
 
 
 ROUTES = (

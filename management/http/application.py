@@ -10,6 +10,7 @@ brokers in that person's name. Whoever has not is sent to the login page, or tol
 """
 
 import logging
+from contextlib import nullcontext
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
@@ -20,11 +21,14 @@ from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route as Path
 from starlette.routing import Router
 
+from kavka.management.api.shapes import Results
+from kavka.management.http.auditing import Record, recorded
 from kavka.management.http.guards import Guards, own_names
 from kavka.management.http.house import House
 from kavka.management.http.people import ANYBODY, Person
 from kavka.management.http.problems import Problem, problem_of, problem_response
 from kavka.management.http.routes import Call, Route, address_of, route_of
+from kavka.management.http.signature import arguments
 from kavka.management.web.page import problem_page
 
 if TYPE_CHECKING:
@@ -86,6 +90,9 @@ BASE: Final = "/api/v1"
 _PROXIED: Final = frozenset(("forwarded", "x-forwarded-for", "x-real-ip", "via"))
 _AT_THE_ROOT: Final = frozenset(("/livez", "/readyz", "/metrics", "/openapi.json"))
 """Paths of the API that others expect just there."""
+_ONLY_ASKING: Final = (":plan", ":progress")
+"""Ends of paths that take a POST for the sake of its body, and change nothing."""
+_NOT_LOGGED_IN: Final = "NOT_LOGGED_IN"
 
 
 def application(house: House) -> "ASGIApp":
@@ -159,19 +166,28 @@ def _nowhere(house: House) -> "ASGIApp":
 
 
 def _path(house: House, route: Route, path: str, *, api: bool) -> _Path:
+    writes = route.method != "GET" and not route.path.endswith(_ONLY_ASKING)
+
     async def endpoint(request: Request) -> Response:
+        record = Record(request)
+        with recorded(record) if writes else nullcontext():
+            return await answer(request, record)
+
+    async def answer(request: Request, record: Record) -> Response:
         call: Call | None = None
         try:
             call = await _admit(house, request, needs_login=route.needs_login)
             if call is None:
-                if not api:
-                    return _to_login(request)
-                raise Problem(401, "NOT_LOGGED_IN", "Log in first, or send a token")
+                raise Problem(401, _NOT_LOGGED_IN, "Log in first, or send a token")
             call.of_page = not api
+            record.person = ANYBODY if call.person is None else call.person.name
             # A page says what it lacks; a script would take a part for the whole.
             if call.of_page and route.method == "GET" and route.needs_login:
                 await call.do_without_the_absent()
-            result = await route.handle(call)
+            given = await arguments(call, route.signature)
+            if any(getattr(each, "dry_run", False) for each in given.values()):
+                record.action = "DryRun"
+            result = await route.handler(call, **given)
         except ClientDisconnect:
             return Response(status_code=400)  # nobody is there to read it
         except Exception as error:
@@ -179,9 +195,16 @@ def _path(house: House, route: Route, path: str, *, api: bool) -> _Path:
             if problem is None:
                 log.exception("a request of the console has failed path=%s", path)
                 problem = Problem(500, "UNKNOWN_SERVER_ERROR", "This has failed: see the log")
-            if api or call is None:
-                return problem_response(problem) if api else _page_of(problem)
-            return problem_page(call, problem)
+            record.problem = problem
+            if api:
+                return problem_response(problem)
+            if call is not None:
+                return problem_page(call, problem)
+            return _to_login(request) if problem.code == _NOT_LOGGED_IN else _page_of(problem)
+        record.done = api or isinstance(result, RedirectResponse)
+        if isinstance(result, Results):
+            failures = (each.error for each in result.results if each.error is not None)
+            record.problem = next((Problem(400, e.code, e.message) for e in failures), None)
         return result if isinstance(result, Response) else _json(result)
 
     return _Path(path, endpoint, methods=[route.method])

@@ -13,17 +13,19 @@ from typing import Final
 
 from starlette.requests import Request
 
-from kavka.broker.logging.audit import DENIED, AuditLog, Source, log, shown
-from kavka.config.listeners import MANAGEMENT
+from kavka.broker.logging.audit import audit_person, log
 from kavka.management.http.people import ANYBODY
 from kavka.management.http.problems import Problem
 from kavka.management.http.routes import address_of
-from kavka.storage.clock import SystemClock
+from kavka.protocol.errors import ErrorCode
 
 _DONE: Final = "done"
-_NOT_KNOWN: Final = 401
-_DENIED: Final = frozenset(each.name for each in DENIED)
-_lines: Final = AuditLog(SystemClock())
+_BY_STATUS: Final = {
+    401: ErrorCode.SASL_AUTHENTICATION_FAILED,
+    404: ErrorCode.RESOURCE_NOT_FOUND,
+    409: ErrorCode.OPERATION_NOT_ATTEMPTED,
+}
+"""The log knows Kafka's errors only: these stand for those of the console."""
 
 
 class Record:
@@ -34,21 +36,17 @@ class Record:
         self.address = address_of(request)
         self.action = "Console"
         self.resource = f"{request.method} {request.url.path}"
-        self.dry_run = False
         self.done = False  # a page may only have asked whether it should
         self.problem: Problem | None = None
         self.told: set[bool] = set()  # of the lines that it has already: whether they say done
 
     def write(self, action: str, resource: str, problem: Problem | None) -> None:
         """Write a line for it."""
-        outcome, facts = _DONE, f"resource={shown(resource)}"
+        code = ErrorCode.NONE
         if problem is not None:
-            denied = problem.status == _NOT_KNOWN or problem.code in _DENIED
-            outcome, facts = "denied" if denied else "failed", f"{facts} error={problem.code}"
-        if self.dry_run:
-            facts += " dry_run=true"
-        source = Source(f"User:{self.person}", self.address, MANAGEMENT, "")
-        _lines.write(source, action, outcome, facts)
+            like = _BY_STATUS.get(problem.status, ErrorCode.INVALID_REQUEST)
+            code = ErrorCode.__members__.get(problem.code, like)
+        audit_person(self.person, self.address, action, resource, code)
 
 
 _current: Final[ContextVar[Record]] = ContextVar("record")

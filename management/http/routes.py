@@ -27,7 +27,7 @@ import msgspec
 
 from kavka.management.http.delegate import cluster_for
 from kavka.management.http.problems import Problem
-from kavka.management.http.signature import Handler, Signature, arguments, signature_of
+from kavka.management.http.signature import Handler, Signature, signature_of
 from kavka.named import NamedTuple
 
 if TYPE_CHECKING:
@@ -166,10 +166,6 @@ class Route(NamedTuple):
     handler: Handler
     needs_login: bool
     signature: Signature
-
-    async def handle(self, call: Call) -> object:
-        """Have the handler answer a request."""
-        return await self.handler(call, **await arguments(call, self.signature))
 
 
 H = TypeVar("H", bound=Handler)

@@ -10,11 +10,14 @@ import os
 import shutil
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from kavka.broker.logging.audit import shown
+from kavka.config.limits import INSTANCE_LOG_BYTES_MAX
 from kavka.management.instances.failures import InstanceError, NoInstance
 from kavka.management.instances.instance import Instance
 from kavka.management.instances.states import State
@@ -25,6 +28,8 @@ HOME: Final = "KAVKA_INSTANCES"
 _USUAL: Final = "~/.kavka/instances"
 _FILE: Final = "instance.json"
 _LOCK: Final = ".lock"
+JOURNAL: Final = "requests.log"
+"""What people have asked for, a line each. It outlives the instances."""
 SUPERVISOR: Final = "supervisor"
 """Of the files in a folder that belong to its supervisor."""
 
@@ -76,6 +81,16 @@ class Home:
         with (self.path / _LOCK).open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             yield
+
+    def note(self, person: str, instance: str, what: str) -> None:
+        """Write into the journal that a request was accepted."""
+        path = self.path / JOURNAL
+        now = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
+        with self.locked():
+            if path.exists() and path.stat().st_size > INSTANCE_LOG_BYTES_MAX:
+                path.replace(path.with_suffix(".log.1"))
+            with path.open("a", encoding="utf-8") as journal:
+                journal.write(f"{now} {shown(person)} {instance} {what}\n")
 
     def all(self) -> list[Instance]:
         """Every instance, by name; those included whose creation has failed."""

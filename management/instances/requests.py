@@ -117,6 +117,7 @@ def create(
         if wishes.login is not None:
             keep_login(folder.path, wishes.login)
     wake(folder)
+    home.note(person, instance.id, Operation.CREATE)
     return folder
 
 
@@ -160,6 +161,7 @@ def ask(
 
     changed = folder.change(with_work)
     wake(folder)
+    folder.home.note(person, changed.id, operation)
     return changed
 
 
@@ -183,6 +185,7 @@ def plan(folder: Folder, operation: Operation | None, person: str) -> Instance:
 
     changed = folder.change(planned)
     wake(folder)
+    folder.home.note(person, changed.id, "cancel" if operation is None else f"plan {operation}")
     return changed
 
 
@@ -297,6 +300,7 @@ def edit(folder: Folder, edits: Edits, person: str) -> Instance:
     changed = folder.change(edited)
     if settings:
         wake(folder)
+    folder.home.note(person, changed.id, " ".join((Operation.EDIT, *given, *settings)))
     return changed
 
 
@@ -306,7 +310,8 @@ def settings_of(policy: str | None, auto_topic: bool | None) -> dict[str, str]:
     return {name: str(value).lower() for name, value in found.items() if value is not None}
 
 
-def forget(folder: Folder) -> None:
+def forget(folder: Folder, person: str) -> None:
     """Clean away a creation that has failed. Raises NotNow."""
     check(Operation.FORGET, folder.read().name, folder.read().state)
     folder.forget()
+    folder.home.note(person, folder.path.name, Operation.FORGET)

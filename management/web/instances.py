@@ -106,10 +106,13 @@ async def several(call: Call) -> Response:
         wanted = {"action": action.replace("deleted", "delete"), "instances": names}
         body = msgspec.convert({**wanted, "confirm": names}, Action)
         return await _listed(call, results=await act(call, body))
-    except msgspec.ValidationError as wrong:
-        return await _listed(call, explained(wrong))
     except Exception as wrong:
-        return await _listed(call, complaint(wrong))
+        return await _listed(call, _complaint(wrong))
+
+
+def _complaint(wrong: Exception) -> str:
+    said = complaint(wrong)
+    return explained(wrong) if isinstance(wrong, msgspec.ValidationError) else said
 
 
 async def _question(call: Call, action: str, names: list[str]) -> Response | None:
@@ -179,10 +182,8 @@ async def change(call: Call, instance: str) -> Response:
                     return done(f"{_LIST}/{instance}", "changed")
             case _:
                 raise Problem(400, "INVALID_REQUEST", "The page does not ask for this")
-    except msgspec.ValidationError as wrong:
-        return await _shown(call, instance, explained(wrong))
     except Exception as wrong:
-        return await _shown(call, instance, complaint(wrong))
+        return await _shown(call, instance, _complaint(wrong))
     return done(f"{_LIST}/{instance}", "task")
 
 

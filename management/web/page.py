@@ -17,6 +17,7 @@ from markupsafe import Markup
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
 from kavka import __version__
+from kavka.management.http import auditing
 from kavka.management.http.problems import Problem
 from kavka.management.http.routes import FORM_TOKEN, Call, get
 from kavka.management.http.signature import segment
@@ -113,6 +114,7 @@ def complaint(error: Exception) -> str:
     problem = problem_of(error)
     if problem is None or problem.status >= 500:
         raise error
+    auditing.failed(problem)
     return problem.message
 
 

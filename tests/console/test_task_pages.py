@@ -141,10 +141,11 @@ def test_the_audit_log_outlives_the_broker(broker: BrokerProcess, browser: Brows
     browser.ask("DELETE", f"/api/v1/topics/{name}.missing")
     found = browser.get(f"/api/v1/audit?contains={name}").json["entries"]
     told = [(each["action"], each["result"], each["host"]) for each in found]
+    told.remove(("Console", "failed", "127.0.0.1"))  # of the request; the others are the broker's
     assert told == [("DeleteTopics", "failed", "127.0.0.1"), ("CreateTopics", "done", "127.0.0.1")]
     assert f"Topic:{name}" in browser.get(f"/audit?contains={name}&result=done").text
     rows = browser.get(f"/api/v1/audit.csv?contains={name}&result=failed").text.splitlines()
-    assert len(rows) == 2 and "UNKNOWN_TOPIC_OR_PARTITION" in rows[1]
+    assert len(rows) == 3 and all("UNKNOWN_TOPIC_OR_PARTITION" in row for row in rows[1:])
     logs = browser.get("/api/v1/audit:verify").json["logs"]
     assert [each["log"] for each in logs if each["faults"]] == []
     assert "none is missing" in browser.get("/audit:verify").text

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from kavka.management.instances import requests, watching
-from kavka.management.instances.home import Folder, Home
+from kavka.management.instances.home import JOURNAL, Folder, Home
 from kavka.management.instances.process import find
 from kavka.management.instances.states import Operation, State
 from tests.broker_process import free_port, wait_for
@@ -39,7 +39,7 @@ def end_all(home: Home) -> None:
     for each in home.all():
         folder = home.folder(each.id)
         if each.state is State.CREATEFAILED:
-            requests.forget(folder)
+            requests.forget(folder, "me")
         else:
             finish(folder)
             if each.state is State.EXTENDEDFAILED:
@@ -47,7 +47,9 @@ def end_all(home: Home) -> None:
             list(watching.progress(folder, requests.ask(folder, Operation.DELETE, "me")))
     for life in lives:
         asyncio.run(asyncio.wait_for(life.ended(), 60))
-    wait_for("an empty home", lambda: [path.name for path in home.path.iterdir()] == [".lock"])
+    wait_for(
+        "an empty home", lambda: {path.name for path in home.path.iterdir()} <= {".lock", JOURNAL}
+    )
 
 
 @pytest.fixture(scope="package")

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from kavka.management.instances import files, inheritance, ports, requests, site, supervisor
-from kavka.management.instances.home import Folder, Home
+from kavka.management.instances.home import JOURNAL, Folder, Home
 from kavka.management.instances.keeper import Program
 from kavka.management.instances.process import find
 from kavka.management.instances.states import Operation, State
@@ -311,7 +311,7 @@ def test_a_deletion_goes_on(home: Home) -> None:
         assert not running(folder)
 
     at_each_change(begin, check)
-    assert [path.name for path in home.path.iterdir()] == [".lock"]
+    assert {path.name for path in home.path.iterdir()} == {".lock", JOURNAL}
 
 
 def test_a_broker_that_does_not_come_back_is_tried_again(home: Home) -> None:

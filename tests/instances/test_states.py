@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from kavka.management.instances import looking, requests
 from kavka.management.instances.failures import NotNow
-from kavka.management.instances.home import Folder, Home
+from kavka.management.instances.home import JOURNAL, Folder, Home
 from kavka.management.instances.instance import Instance, Node, Work
 from kavka.management.instances.states import WAYS, Operation, State
 
@@ -78,7 +78,7 @@ def ask(folder: Folder, operation: Operation) -> None:
         case Operation.RETRY | Operation.UNDO:
             requests.go_on(folder, operation, "me")
         case Operation.FORGET:
-            requests.forget(folder)
+            requests.forget(folder, "me")
         case _:
             requests.ask(folder, operation, "me")
 
@@ -117,3 +117,13 @@ def test_a_frozen_instance_needs_nobody_to_run_it(folder: Folder) -> None:
     for state, told in ((State.RUNNING, State.ERROR), (State.FROZEN, State.FROZEN)):
         folder.write(instance(state))
         assert looking.shown(folder).state is told
+
+
+def test_the_journal_outlives_an_instance(folder: Folder) -> None:
+    folder.write(instance(State.RUNNING))
+    ask(folder, Operation.EDIT)
+    ask(folder, Operation.DELETE)
+    folder.forget()
+    lines = (folder.home.path / JOURNAL).read_text().splitlines()
+    told = [line.partition(" ")[2] for line in lines]
+    assert told == ["me orders edit description", "me orders delete"]
