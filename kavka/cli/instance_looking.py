@@ -46,15 +46,19 @@ def show(name: str, home: "Home", as_json: bool) -> int:
     """Show all that is known of an instance."""
     import asyncio
 
+    from msgspec.structs import asdict
+
     from kavka.management.instances.looking import shown
     from kavka.management.instances.reaching import usage
 
     found = shown(home.find(name))
-    if as_json:
-        return _print_json(found)
-    work = found.work
+    work, space = found.work, found.size.space
     place = home.folder(found.id).path
     held = asyncio.run(usage(place, found))
+    if as_json:
+        policy, auto = (None, None) if held is None else (held.policy, held.auto_create)
+        more = {"space": space, "retention_policy": policy, "enable_auto_topic": auto}
+        return _print_json({**asdict(found), **more})
     facts = {
         "Name": found.name,
         "Id": found.id,
@@ -68,6 +72,9 @@ def show(name: str, home: "Home", as_json: bool) -> int:
         "Clients": found.user and place / "certs" / "clients",
         "Flavour": found.flavour,
         "Storage": f"{found.storage} {found.unit}",
+        "Usable": space
+        and f"{space.usable:.10g} {found.unit} = {space.total} - {space.reserved} reserved - "
+        f"{space.formatting_loss:.10g} lost by formatting",
         "Public": held and ",".join(held.public.addresses.values()),
         "Holds": held and f"{held.partitions} partitions, {held.size} bytes with all replicas",
         "When full": held and held.policy,

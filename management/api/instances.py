@@ -15,6 +15,7 @@ import msgspec
 from kavka.config.flavours import FLAVOURS
 from kavka.management.api.shapes import Failure, Listing, Page, Result, Results, page_of
 from kavka.management.cluster.roles import cluster_operations
+from kavka.management.cluster.sizing import Space
 from kavka.management.http import auditing
 from kavka.management.http.peer import user_of
 from kavka.management.http.problems import Problem
@@ -100,6 +101,7 @@ class InstanceShown(msgspec.Struct, kw_only=True):
     flavour: str
     brokers: int
     total_storage_space: int
+    space: Space | None
     unit: Unit
     extend_times: int
     connect_address: str
@@ -134,6 +136,7 @@ def shown(found: Instance) -> InstanceShown:
         flavour=found.flavour,
         brokers=len(found.nodes),
         total_storage_space=found.storage,
+        space=found.size.space,
         unit=found.unit,
         extend_times=found.extended,
         connect_address=found.addresses,

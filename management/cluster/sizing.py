@@ -1,4 +1,4 @@
-"""How much disk messages need: the sum of ``docs/sizing.md``, done for you."""
+"""How much disk messages need, and the other way round: the sum of ``docs/sizing.md``."""
 
 from math import ceil
 from typing import Annotated, Final
@@ -9,7 +9,7 @@ from kavka.config.flavours import FLAVOURS
 
 RESERVE_GB: Final = 33
 """Of each broker, for logs, ZooKeeper, and files that are about to be deleted."""
-_USABLE: Final = 0.95  # of a disk, before capacity.threshold.percent is reached
+_USABLE: Final = 0.95  # of a disk; the rest is lost by formatting
 _DAY_SECONDS: Final = 86_400
 _MB_PER_GB: Final = 1_000
 
@@ -37,6 +37,22 @@ class Size(msgspec.Struct, frozen=True):
     disk: int
     disk_of_each_broker: int
     flavour: str | None
+
+
+class Space(msgspec.Struct, frozen=True):
+    """What is left for records: ``usable`` = ``total`` - ``reserved`` - ``formatting_loss``."""
+
+    total: int
+    reserved: int
+    formatting_loss: float
+    usable: float
+
+
+def space_of(disk: int, brokers: int) -> Space:
+    """Of the disk of all brokers, in GB. Given MB, it is the same a thousand times smaller."""
+    reserved = RESERVE_GB * brokers
+    loss = round(disk * (1 - _USABLE), 2)
+    return Space(disk, reserved, loss, max(0.0, round(disk - reserved - loss, 2)))
 
 
 def size_of(need: Need) -> Size:

@@ -26,10 +26,12 @@ _READY_BYTES_MAX: Final = 4096
 
 def caps(instance: Instance, size: Size) -> dict[str, str]:
     """The settings by which brokers keep to a size. They can be changed while brokers run."""
-    budget = size.storage * BYTES[instance.unit] // len(size.nodes)
+    budget = 0  # none
+    if size.space is not None:
+        budget = max(1, round(size.space.usable * BYTES[instance.unit]) // len(size.nodes))
     return {
         "instance.flavour": size.flavour,
-        "capacity.budget.bytes": str(budget if size.storage else 0),
+        "capacity.budget.bytes": str(budget),
     }
 
 

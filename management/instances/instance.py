@@ -8,6 +8,7 @@ from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
+from kavka.management.cluster.sizing import Space, space_of
 from kavka.management.instances.states import Operation, State
 
 DESCRIPTION_LENGTH_MAX: Final = 1024
@@ -53,6 +54,11 @@ class Size(msgspec.Struct, frozen=True):
     flavour: str
     storage: int  # of all brokers, in the unit of the instance
     nodes: list[Node]
+
+    @property
+    def space(self) -> Space | None:
+        """What its storage leaves for records; None where only the disks limit them."""
+        return space_of(self.storage, len(self.nodes)) if self.storage else None
 
 
 class Work(msgspec.Struct, frozen=True, kw_only=True):

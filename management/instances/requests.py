@@ -26,7 +26,7 @@ from kavka.management.instances.looking import own_folder
 from kavka.management.instances.outside import configs_of, listeners_of
 from kavka.management.instances.planning import begun, now_ms, require_idle
 from kavka.management.instances.reaching import AUTO_CREATE
-from kavka.management.instances.sizing import larger, storage_of
+from kavka.management.instances.sizing import larger, require_usable, storage_of
 from kavka.management.instances.states import Operation, State, check
 from kavka.management.instances.watching import wake
 from kavka.management.instances.zookeeper import ZooKeeperMissing, java_command
@@ -82,6 +82,7 @@ def create(
     storage = storage_of(wishes.flavour, wishes.storage, wishes.unit, wishes.profile)
     flavour = FLAVOURS.get(wishes.flavour)
     count = wishes.brokers or (flavour.brokers if flavour else 1)
+    require_usable(storage, wishes.unit, count)
     with home.locked():
         others = [each for each in home.all() if each.state is not State.CREATEFAILED]
         _require_room(len(others))
@@ -205,6 +206,7 @@ def extend(
     before = folder.read()
     require_idle(before, Operation.EXTEND)
     size, count = larger(before, flavour, storage, brokers)
+    require_usable(size.storage, before.unit, count)
     first = before.nodes[-1].id + 1
     new = range(first, first + count - len(before.nodes))
     founds_cluster = len(new) > 0 and before.zookeeper is None

@@ -5,6 +5,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kavka.config.flavours import FLAVOURS
+from kavka.management.cluster.sizing import space_of
 from kavka.management.instances.failures import InstanceError
 from kavka.management.instances.instance import Instance, Size, Unit
 
@@ -26,6 +27,16 @@ def storage_of(flavour: str, wanted: int | None, unit: Unit, profile: str) -> in
             f"Flavour {flavour} has {least} to {most} {unit} of storage, not {storage}"
         )
     return storage
+
+
+def require_usable(storage: int, unit: Unit, brokers: int) -> None:
+    """Raise InstanceError for storage that has no room for records."""
+    space = space_of(storage, brokers)
+    if storage and not space.usable:
+        raise InstanceError(
+            f"{storage} {unit} of storage leave nothing for records: the brokers reserve "
+            f"{space.reserved} {unit}"
+        )
 
 
 def larger(

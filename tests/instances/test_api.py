@@ -162,9 +162,10 @@ def test_storage_grows_twenty_times(browser: Browser, instance: Folder) -> None:
     assert grow({"storage": before.storage + 1}).status == 200
     finish(instance)
     assert (instance.read().extended, instance.read().storage) == (1, before.storage + 1)
-    budget = str((before.storage + 1) * 10**6)
-    settings = browser.get("/api/v1/brokers/1/configs").json["settings"]
-    assert ("capacity.budget.bytes", budget) in [(e["name"], e["value"]) for e in settings]
+    space = {"total": 601, "reserved": 33, "formatting_loss": 30.05, "usable": 537.95}
+    assert browser.get(f"{INSTANCES}/orders").json["space"] == space
+    assert "537.95 MB = 601 − 33 reserved − 30.05 lost" in browser.get("/instances/orders").text
+    assert setting(browser, "capacity.budget.bytes") == "537950000"
 
     def aged(now: Instance) -> Instance:
         return replace(now, extended=20)

@@ -31,6 +31,8 @@ def test_instances_are_listed_and_shown(type_, instance: Folder) -> None:
     shown = type_("show", "orders")[1]
     assert found.cluster_id is not None
     assert found.cluster_id in shown
+    assert f"MB = {found.storage} - 33 reserved - " in shown
+    assert json.loads(type_("show", "orders", "--json")[1])["space"]["reserved"] == 33
     assert "create by me: done" in shown
 
 
@@ -40,6 +42,7 @@ def test_instances_are_listed_and_shown(type_, instance: Folder) -> None:
         (("create", "two words"), "A name has up to 64 letters"),
         (("create", "orders"), "orders is an instance already"),
         (("create", "x", "--storage", "599"), "600 to 90000 GB of storage, not 599"),
+        (("create", "x", "--brokers", "18"), "600 GB of storage leave nothing for records"),
         (("create", "x", "--profile", "strict", "--unit", "MB"), "has its storage in GB"),
         (("create", "x", "--host", "kafka.example.org"), "takes a log-in"),
         (("edit", "orders", "--maintenance", "2-4"), "times such as 02:00"),
