@@ -72,6 +72,13 @@ def instance() -> None:
     help="Address of this machine at which clients find the brokers; others need --user.",
 )
 @click.option(
+    "--zone",
+    "zones",
+    metavar="NAME",
+    multiple=True,
+    help="May be repeated: brokers are in one after the other, as their broker.rack.",
+)
+@click.option(
     "--set",
     "assignments",
     metavar="KEY=VALUE",
@@ -97,6 +104,7 @@ def create(
     user: str | None,
     password_file: "IO[str] | None",
     host: str,
+    zones: tuple[str, ...],
     assignments: tuple[str, ...],
     description: str | None,
     tags: tuple[str, ...],
@@ -119,6 +127,7 @@ def create(
         profile=profile,
         login=None if user is None else Login(user, _password(user, password_file)),
         host=host,
+        zones=list(zones),
         retention_policy=policy or "produce_reject",
         enable_auto_topic=auto_create is not False,
         description=description or "",

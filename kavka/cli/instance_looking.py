@@ -71,6 +71,7 @@ def show(name: str, home: "Home", as_json: bool) -> int:
         "Consoles": " ".join(found.consoles),
         "Clients": found.user and place / "certs" / "clients",
         "Flavour": found.flavour,
+        "Zones": " ".join(found.zones),
         "Storage": f"{found.storage} {found.unit}",
         "Usable": space
         and f"{space.usable:.10g} {found.unit} = {space.total} - {space.reserved} reserved - "

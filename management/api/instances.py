@@ -100,6 +100,7 @@ class InstanceShown(msgspec.Struct, kw_only=True):
     tags: Tags
     flavour: str
     brokers: int
+    zones: list[str]
     total_storage_space: int
     space: Space | None
     unit: Unit
@@ -135,6 +136,7 @@ def shown(found: Instance) -> InstanceShown:
         tags=found.tags,
         flavour=found.flavour,
         brokers=len(found.nodes),
+        zones=found.zones,
         total_storage_space=found.storage,
         space=found.size.space,
         unit=found.unit,

@@ -67,10 +67,12 @@ def write_broker(folder: Path, instance: Instance, node: Node, size: Size) -> No
     path = folder / f"{node.name}.properties"
     if path.exists():
         return
+    zone = instance.zone_of(node)
     settings = {
         **place_settings(instance, node, len(size.nodes)),
         "management.listener": f"{_HERE}:{node.console}",
         "log.dirs": str(folder / node.name),
+        **({} if zone is None else {"broker.rack": zone}),
         **caps(instance, size),
         **({} if instance.user is None else login.broker_settings(folder, instance)),
         **instance.settings,

@@ -14,6 +14,7 @@ from kavka.management.instances.states import Operation, State
 DESCRIPTION_LENGTH_MAX: Final = 1024
 TAGS_MAX: Final = 20
 PAST_MAX: Final = 20
+ZONES_MAX: Final = 10
 _NAME: Final = r"^[A-Za-z0-9][A-Za-z0-9_-]{0,63}$"
 
 Name = Annotated[str, msgspec.Meta(pattern=_NAME)]
@@ -29,6 +30,7 @@ Tags = Annotated[
     ],
     msgspec.Meta(max_length=TAGS_MAX),
 ]
+Zones = Annotated[list[Name], msgspec.Meta(max_length=ZONES_MAX)]
 Unit = Literal["GB", "MB"]
 
 BYTES: Final[dict[Unit, int]] = {"GB": 10**9, "MB": 10**6}
@@ -100,6 +102,7 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True):
     unit: Unit
     host: str
     nodes: list[Node]
+    zones: Zones = []  # brokers are in one after the other
     ports_given: bool = False  # by people; else others are taken if somebody is faster
     zookeeper: int | None = None  # its port; None: the only broker needs none
     user: str | None = None  # the first one; None: clients do not log in
@@ -126,6 +129,10 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True):
         """Where clients connect, as ``bootstrap.servers``."""
         return ",".join(f"{self.host}:{node.clients}" for node in self.nodes)
 
+    def zone_of(self, node: Node) -> str | None:
+        """Where a broker is, or will be."""
+        return self.zones[(node.id - 1) % len(self.zones)] if self.zones else None
+
     @property
     def consoles(self) -> list[str]:
         """Where the console of each broker is."""
@@ -146,6 +153,7 @@ _RULES: Final = {
     "maintain_begin": "The maintenance window has times such as 02:00",
     "maintain_end": "The maintenance window has times such as 06:00",
     "host": "The host is a name or an address",
+    "zones": f"There are up to {ZONES_MAX} zones, named by letters, digits, - and _",
     "login.user": "The user has up to 64 letters, digits, dots, - and _",
     "brokers": "There are 1 to 50 brokers",
     "storage": "The storage is a whole number",

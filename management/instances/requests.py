@@ -18,7 +18,7 @@ from kavka.management.cluster.capacity import POLICY
 from kavka.management.instances import ports
 from kavka.management.instances.failures import InstanceError, NotNow
 from kavka.management.instances.home import Folder, Home
-from kavka.management.instances.instance import Instance, Name, Tags, Text, Time, Unit, Work
+from kavka.management.instances.instance import Instance, Name, Tags, Text, Time, Unit, Work, Zones
 from kavka.management.instances.login import Login
 from kavka.management.instances.login import check as check_login
 from kavka.management.instances.login import keep as keep_login
@@ -44,7 +44,8 @@ FlavourName = Literal["none", "100", "300", "600", "1200"]
 class Wishes(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """A new instance. ``storage`` is that of all brokers, in ``unit``; by default the least that
     the flavour has. With ``login`` clients use SASL_SSL; only then can ``host``, where clients find
-    the brokers, be another address than that of this machine for itself."""
+    the brokers, be another address than that of this machine for itself. The brokers are in one of
+    the ``zones`` after the other."""
 
     name: Name
     flavour: FlavourName = "100"
@@ -54,6 +55,7 @@ class Wishes(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     profile: Literal["default", "strict"] = "default"
     login: Login | None = None
     host: Host = "127.0.0.1"
+    zones: Zones = []
     retention_policy: RetentionPolicy = "produce_reject"
     enable_auto_topic: bool = True
     description: Text = ""
@@ -79,6 +81,8 @@ def create(
         check_login(wishes.login)
     elif not _is_loopback(wishes.host):
         raise InstanceError(f"Others could reach {wishes.host}: that takes a log-in")
+    if len(set(wishes.zones)) < len(wishes.zones):
+        raise InstanceError("Name each zone once")
     storage = storage_of(wishes.flavour, wishes.storage, wishes.unit, wishes.profile)
     flavour = FLAVOURS.get(wishes.flavour)
     count = wishes.brokers or (flavour.brokers if flavour else 1)
@@ -99,6 +103,7 @@ def create(
             storage=storage,
             unit=wishes.unit,
             host=wishes.host,
+            zones=wishes.zones,
             user=None if wishes.login is None else wishes.login.user,
             nodes=nodes,
             ports_given=port is not None,

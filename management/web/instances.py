@@ -128,6 +128,7 @@ def _wishes(fields: dict[str, str]) -> Wishes:
         if fields.get(name, "").strip()
     }
     wanted: dict[str, object] = {**texts, "enable_auto_topic": "enable_auto_topic" in fields}
+    wanted["zones"] = _words(fields, "zones")
     if user := fields.get("user", "").strip():
         wanted["login"] = {"user": user, "password": fields.get("password", "")}
     return msgspec.convert(wanted, Wishes, strict=False)

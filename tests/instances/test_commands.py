@@ -43,6 +43,8 @@ def test_instances_are_listed_and_shown(type_, instance: Folder) -> None:
         (("create", "orders"), "orders is an instance already"),
         (("create", "x", "--storage", "599"), "600 to 90000 GB of storage, not 599"),
         (("create", "x", "--brokers", "18"), "600 GB of storage leave nothing for records"),
+        (("create", "x", "--zone", "a", "--zone", "a"), "Name each zone once"),
+        (("create", "x", "--zone", "a b"), "zones, named by letters"),
         (("create", "x", "--profile", "strict", "--unit", "MB"), "has its storage in GB"),
         (("create", "x", "--host", "kafka.example.org"), "takes a log-in"),
         (("edit", "orders", "--maintenance", "2-4"), "times such as 02:00"),

@@ -115,7 +115,7 @@ def running(folder: Folder) -> list[str]:
 
 
 def created(home: Home, brokers: int = 1, *, finished: bool = True) -> Folder:
-    wishes = requests.Wishes(name="orders", unit="MB", brokers=brokers)
+    wishes = requests.Wishes(name="orders", unit="MB", brokers=brokers, zones=["a", "b"])
     folder = requests.create(home, wishes, "me", port=free_port())
     if finished:
         assert not supervise(folder, 0)
@@ -269,6 +269,7 @@ def test_a_single_broker_gets_company(home: Home) -> None:
         for number in (1, 2, 3):
             settings = (folder.path / f"broker-{number}.properties").read_text()
             assert settings.count("zookeeper.connect=") == 1
+            assert f"broker.rack={'aba'[number - 1]}\n" in settings
             assert settings.rindex("replication.factor=3") > settings.find("replication.factor=1")
 
     at_each_change(begin, check)

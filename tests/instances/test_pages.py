@@ -13,9 +13,9 @@ from tests.instances.conftest import finish
 
 def test_an_instance_is_made_changed_and_deleted(browser: Browser, instance: Folder) -> None:
     page = "/instances/made-here"
-    fields = {"name": "made-here", "flavour": "100", "brokers": "1", "unit": "MB"}
+    fields = {"name": "made-here", "flavour": "100", "brokers": "1", "unit": "MB", "zones": "a, b"}
     made = submit(browser, "/instances", do="create", **fields)
-    assert "made-here" in made.text
+    assert "made-here" in made.text and "2: a, b" in made.text
     wait_for("the instance", lambda: ">RUNNING<" in browser.get(page).text)
     assert (
         "made-here is an instance already"
