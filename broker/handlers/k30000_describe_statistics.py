@@ -95,6 +95,7 @@ def _describe_listeners(broker: "Broker") -> list[ListenerStatistics]:
                 throttled=traffic.throttled,
                 bytes_in=traffic.bytes_in,
                 bytes_out=traffic.bytes_out,
+                misdirected=traffic.misdirected,
             )
         )
     return described

@@ -1,7 +1,8 @@
-"""DescribeTrouble (private): failed disks, early deletions, certificates that end."""
+"""DescribeTrouble (private): failed disks, early deletions, certificates that end, bandwidth."""
 
 from typing import TYPE_CHECKING, Final
 
+from kavka.broker.quotas.keeper import bandwidths
 from kavka.broker.security.authorization import Operation, require_cluster
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k30007_describe_trouble import (
@@ -27,6 +28,9 @@ def handle(
     expires = broker.tls.expires
     if expires is not None:
         response.certificate_expires_ms = int(expires.timestamp() * 1000)
+    bandwidth, _ = bandwidths(broker.config, len(broker.metadata.brokers))
+    if bandwidth is not None:
+        response.bandwidth = int(bandwidth)
     return response
 
 

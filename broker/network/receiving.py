@@ -251,7 +251,7 @@ class Receiving:
             start = bytes(view[pos : pos + 4])
             foreign = foreign_start(start, connection.endpoint.protocol, connection.hub.tls_ports())
             if foreign is not None:
-                connection.hub.misdirected += 1
+                connection.traffic.misdirected += 1
                 raise MalformedFrame(foreign)
         if size < connection.min_frame:
             raise MalformedFrame(f"a request of {size} bytes is too small to be one")

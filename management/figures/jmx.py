@@ -4,13 +4,13 @@ They are of the broker beside the console. What dashboards ask of its JVM is tha
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from kavka.management.figures.reading import BrokerReading, Reading
 from kavka.management.figures.text import Text
 from kavka.protocol.keys import api_name
-from kavka.protocol.messages.k30000_describe_statistics import ApiStatistics
+from kavka.protocol.messages.k30000_describe_statistics import ApiStatistics, ListenerStatistics
 
 _MICROSECONDS: Final = 1_000_000
 
@@ -55,11 +55,7 @@ def tell(
         ("topic", "partition"),
         [((p[0], str(p[1])), len(described[p].replicas)) for p in led if p in described],
     )
-    text.metric(
-        *("kafka_server_socket_server_metrics_connection_count", "gauge", "Open connections"),
-        ("listener",),
-        [((each.name,), each.connections) for each in broker.counted.listeners],
-    )
+    _listeners(text, broker.counted.listeners)
     elections = "kafka_controller_controllerstats_uncleanleaderelections_total"
     about = "Leaders elected here that may lack acknowledged records"
     text.metric(elections, "counter", about, (), [((), broker.counted.unclean_elections)])
@@ -70,6 +66,22 @@ def tell(
     if before is not None:
         _idle(text, before, broker)
     _requests(text, broker.counted.apis)
+
+
+def _listeners(text: Text, listeners: Sequence[ListenerStatistics]) -> None:
+    """Who came, and who was turned away. What Kafka does not count has names of our own."""
+    sockets = "kafka_server_socket_server_metrics"
+    for field, name, about in (
+        ("connections", f"{sockets}_connection_count", "Open connections"),
+        ("accepted", f"{sockets}_connection_creation_total", "Connections let in"),
+        ("failed_logins", f"{sockets}_failed_authentication_total", "Log-ins that failed"),
+        ("refused", "kavka_connections_refused_total", "For a limit, or their address"),
+        ("misdirected", "kavka_connections_misdirected_total", "With TLS or HTTP where none is"),
+        ("throttled", "kavka_requests_throttled_total", "Requests that had to wait for a quota"),
+    ):
+        kind = "counter" if name.endswith("_total") else "gauge"
+        rows = [((each.name,), getattr(each, field)) for each in listeners]
+        text.metric(name, kind, about, ("listener",), rows)
 
 
 def _python(text: Text, broker: BrokerReading) -> None:

@@ -43,6 +43,7 @@ class ListenerStatistics(Struct):
     throttled: int = int64()  # requests whose client had to wait for a quota
     bytes_in: int = int64()  # all that was received, replication too, without what TLS adds
     bytes_out: int = int64()  # the same, sent
+    misdirected: int = int64()  # connections that spoke TLS or HTTP to a listener without
 
 
 class ApiStatistics(Struct):

@@ -208,7 +208,7 @@ def test_tls_on_a_plain_port_is_told_where_to_go(certificates: Certificates, lin
     assert connection.closed
     [line] = lines()
     assert "TLS on plaintext port" in line and "use 9093/9095" in line
-    assert network.hub.misdirected == 1
+    assert connection.traffic.misdirected == 1
     network.close()
 
 
