@@ -51,6 +51,13 @@ def instance() -> None:
     help="Of --storage: MB makes a small one to try things out.",
 )
 @click.option(
+    "--storage-spec",
+    type=click.Choice(("high", "ultra")),
+    default="high",
+    show_default=True,
+    help="The class of its disks, as a label.",
+)
+@click.option(
     "--profile", type=click.Choice(("default", "strict")), default="default", show_default=True
 )
 @click.option("--port", type=click.IntRange(1, 65_000), help="Of the first broker.")
@@ -99,6 +106,7 @@ def create(
     brokers: int | None,
     storage: int | None,
     unit: Any,
+    storage_spec: Any,
     profile: Any,
     port: int | None,
     user: str | None,
@@ -124,6 +132,7 @@ def create(
         brokers=brokers,
         storage=storage,
         unit=unit,
+        storage_spec=storage_spec,
         profile=profile,
         login=None if user is None else Login(user, _password(user, password_file)),
         host=host,

@@ -45,6 +45,7 @@ def list_(
 def show(name: str, home: "Home", as_json: bool) -> int:
     """Show all that is known of an instance."""
     import asyncio
+    import platform
 
     from msgspec.structs import asdict
 
@@ -71,8 +72,9 @@ def show(name: str, home: "Home", as_json: bool) -> int:
         "Consoles": " ".join(found.consoles),
         "Clients": found.user and place / "certs" / "clients",
         "Flavour": found.flavour,
+        "Processor": platform.machine(),
         "Zones": " ".join(found.zones),
-        "Storage": f"{found.storage} {found.unit}",
+        "Storage": f"{found.storage} {found.unit}, {found.storage_spec} I/O",
         "Usable": space
         and f"{space.usable:.10g} {found.unit} = {space.total} - {space.reserved} reserved - "
         f"{space.formatting_loss:.10g} lost by formatting",

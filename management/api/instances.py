@@ -1,4 +1,4 @@
-"""``/instances`` and ``/products``: clusters on this host, from the consoles of their brokers.
+"""``/instances``: clusters on this host, from the consoles of their brokers.
 
 Who may alter the cluster of a console may also make instances beside it; where nobody logs in, that
 takes the user of this machine whom all of them belong to. One that wants a log-in belongs to its
@@ -7,12 +7,12 @@ own people: others see that it is there, and change nothing.
 
 import asyncio
 import os
+import platform
 from collections.abc import Callable
 from typing import Annotated, Any, Final, Literal, TypeVar
 
 import msgspec
 
-from kavka.config.flavours import FLAVOURS
 from kavka.management.api.shapes import Failure, Listing, Page, Result, Results, page_of
 from kavka.management.cluster.roles import cluster_operations
 from kavka.management.cluster.sizing import Space
@@ -23,7 +23,7 @@ from kavka.management.http.routes import Call, delete, get, patch, post
 from kavka.management.instances import looking, requests
 from kavka.management.instances.failures import InstanceError, NoInstance, NotNow
 from kavka.management.instances.home import Folder, Home, own_name
-from kavka.management.instances.instance import Instance, Past, Tags, Unit
+from kavka.management.instances.instance import Instance, Past, StorageSpec, Tags, Unit
 from kavka.management.instances.reaching import usage
 from kavka.management.instances.states import Operation, State, check
 from kavka.protocol.errors import ErrorCode
@@ -34,52 +34,6 @@ NO_INSTANCE: Final = "NO_INSTANCE"
 """The code when there is none, or none of a name."""
 
 _ALTER: Final = "ALTER"
-
-
-class Product(msgspec.Struct):
-    """A flavour. Bandwidths are in MB/s, storage is in GB; a broker should have ``vcpus`` and
-    ``memory_gb``."""
-
-    flavour: str
-    brokers: int
-    bandwidth: int
-    recommended_bandwidth: int
-    vcpus: int
-    memory_gb: int
-    partitions: int
-    connections: int
-    recommended_groups: int
-    storage_min: int
-    storage_max: int
-
-
-class Products(msgspec.Struct):
-    """What instances can be made of."""
-
-    products: list[Product]
-
-
-@get("/products")
-async def products(call: Call) -> Products:
-    """The flavours of instances, with what each may hold."""
-    return Products(
-        [
-            Product(
-                flavour=each.name,
-                brokers=each.brokers,
-                bandwidth=each.bandwidth,
-                recommended_bandwidth=each.business_flow,
-                vcpus=each.vcpus,
-                memory_gb=each.memory_gb,
-                partitions=each.partitions,
-                connections=each.connections,
-                recommended_groups=each.groups,
-                storage_min=each.storage_gb.start,
-                storage_max=each.storage_gb.stop - 1,
-            )
-            for each in FLAVOURS.values()
-        ]
-    )
 
 
 class InstanceShown(msgspec.Struct, kw_only=True):
@@ -104,6 +58,8 @@ class InstanceShown(msgspec.Struct, kw_only=True):
     total_storage_space: int
     space: Space | None
     unit: Unit
+    storage_spec: StorageSpec
+    architecture: str
     extend_times: int
     connect_address: str
     management_connect_address: list[str]
@@ -140,6 +96,8 @@ def shown(found: Instance) -> InstanceShown:
         total_storage_space=found.storage,
         space=found.size.space,
         unit=found.unit,
+        storage_spec=found.storage_spec,
+        architecture=platform.machine(),
         extend_times=found.extended,
         connect_address=found.addresses,
         management_connect_address=found.consoles,
@@ -413,6 +371,6 @@ async def forget(call: Call, instance: str) -> None:
 
 
 ROUTES = (
-    *(products, list_, one, create, edit, extend, act),
+    *(list_, one, create, edit, extend, act),
     *(failed, forget_all, forget),
 )

@@ -44,6 +44,7 @@ API: Final = (
     "groups",
     "leaders",
     "tasks",
+    "products",
     "instances",
     "alarms",
     "audit",

@@ -4,6 +4,7 @@ It is all there is: whoever reads it knows the state, and after a crash what was
 far that was. It is only ever replaced as a whole.
 """
 
+import re
 from typing import Annotated, Any, Final, Literal
 
 import msgspec
@@ -32,6 +33,8 @@ Tags = Annotated[
 ]
 Zones = Annotated[list[Name], msgspec.Meta(max_length=ZONES_MAX)]
 Unit = Literal["GB", "MB"]
+StorageSpec = Literal["high", "ultra"]
+"""The managed service's classes of disks. Here it is a label."""
 
 BYTES: Final[dict[Unit, int]] = {"GB": 10**9, "MB": 10**6}
 
@@ -102,6 +105,7 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True):
     unit: Unit
     host: str
     nodes: list[Node]
+    storage_spec: StorageSpec = "high"
     zones: Zones = []  # brokers are in one after the other
     ports_given: bool = False  # by people; else others are taken if somebody is faster
     zookeeper: int | None = None  # its port; None: the only broker needs none
@@ -163,5 +167,5 @@ _RULES: Final = {
 def explained(error: msgspec.ValidationError) -> str:
     """What is wrong with something that people have typed."""
     message, _, path = str(error).partition(" - at `$.")
-    field = next((each for each in _RULES if path.startswith(each)), None)
+    field = next((each for each in _RULES if re.match(rf"{each}\b", path)), None)
     return message if field is None else _RULES[field]

@@ -18,7 +18,17 @@ from kavka.management.cluster.capacity import POLICY
 from kavka.management.instances import ports
 from kavka.management.instances.failures import InstanceError, NotNow
 from kavka.management.instances.home import Folder, Home
-from kavka.management.instances.instance import Instance, Name, Tags, Text, Time, Unit, Work, Zones
+from kavka.management.instances.instance import (
+    Instance,
+    Name,
+    StorageSpec,
+    Tags,
+    Text,
+    Time,
+    Unit,
+    Work,
+    Zones,
+)
 from kavka.management.instances.login import Login
 from kavka.management.instances.login import check as check_login
 from kavka.management.instances.login import keep as keep_login
@@ -52,6 +62,7 @@ class Wishes(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     brokers: Annotated[int, msgspec.Meta(ge=1, le=50)] | None = None
     storage: Annotated[int, msgspec.Meta(ge=0)] | None = None
     unit: Unit = "GB"
+    storage_spec: StorageSpec = "high"
     profile: Literal["default", "strict"] = "default"
     login: Login | None = None
     host: Host = "127.0.0.1"
@@ -102,6 +113,7 @@ def create(
             flavour=wishes.flavour,
             storage=storage,
             unit=wishes.unit,
+            storage_spec=wishes.storage_spec,
             host=wishes.host,
             zones=wishes.zones,
             user=None if wishes.login is None else wishes.login.user,

@@ -31,6 +31,10 @@ from kavka.management.instances.states import State
 from kavka.management.web.page import complaint, done, page, unconfirmed
 
 _LIST = "/instances"
+_WISHED = (
+    *("name", "flavour", "brokers", "storage", "unit", "storage_spec"),
+    *("host", "profile", "retention_policy"),
+)
 _INTERRUPTIONS = {
     "restart": "Clients wait until all brokers are back.",
     "freeze": "Its brokers and consoles stop. Start them again by: kavka instance unfreeze NAME",
@@ -122,11 +126,7 @@ async def _question(call: Call, action: str, names: list[str]) -> Response | Non
 
 
 def _wishes(fields: dict[str, str]) -> Wishes:
-    texts = {
-        name: fields[name].strip()
-        for name in ("name", "flavour", "brokers", "storage", "unit", "retention_policy")
-        if fields.get(name, "").strip()
-    }
+    texts = {name: text for name in _WISHED if (text := fields.get(name, "").strip())}
     wanted: dict[str, object] = {**texts, "enable_auto_topic": "enable_auto_topic" in fields}
     wanted["zones"] = _words(fields, "zones")
     if user := fields.get("user", "").strip():

@@ -36,6 +36,8 @@ def test_products_are_the_flavours(browser: Browser) -> None:
         ("600", 4, 1800, 2400),
         ("1200", 8, 1800, 4800),
     ]
+    assert found[0]["messages_per_second"] == 100_000
+    assert found[0]["synchronous_messages_per_second"] == {"high": 60_000, "ultra": 80_000}
 
 
 def test_an_instance_is_told(browser: Browser, instance: Folder) -> None:
@@ -43,6 +45,7 @@ def test_an_instance_is_told(browser: Browser, instance: Folder) -> None:
     known = instance.read()
     assert found["status"] == "RUNNING"
     assert found["own"]
+    assert (found["storage_spec"], found["architecture"]) == ("high", os.uname().machine)
     assert found["connect_address"] == known.addresses
     assert (found["partition_num"], found["used_storage_bytes"]) == (0, 0)
     assert found["cluster_id"] == browser.get("/api/v1/cluster").json["cluster_id"]

@@ -84,3 +84,16 @@ def test_settings_are_shown_as_the_brokers_have_them(browser: Browser, instance:
     submit(browser, "/instances/orders", do="edit", **same, **chosen)
     finish(instance)
     assert told() == ("produce_reject", True)
+
+
+def test_the_form_has_all_that_a_new_instance_can_be(browser: Browser) -> None:
+    form = browser.get("/instances").text
+    assert "3 brokers of 2 vCPUs and 4 GB, 300 partitions, 60 groups" in form
+    for field, value, complaint in (
+        ("host", "kafka.example.org", "that takes a log-in"),
+        ("profile", "strict", "has its storage in GB"),
+        ("storage_spec", "slow", "Invalid enum value"),
+    ):
+        assert f'name="{field}"' in form
+        fields = {"name": "never", "unit": "MB", field: value}
+        assert complaint in submit(browser, "/instances", do="create", **fields).text
