@@ -21,7 +21,7 @@ from kavka.management.http.peer import user_of
 from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, delete, get, patch, post
 from kavka.management.instances import looking, requests
-from kavka.management.instances.failures import InstanceError, NoInstance, NotNow
+from kavka.management.instances.failures import Fixed, InstanceError, NoInstance, NotNow
 from kavka.management.instances.home import Folder, Home, own_name
 from kavka.management.instances.instance import Instance, Past, StorageSpec, Tags, Unit
 from kavka.management.instances.reaching import usage
@@ -164,6 +164,8 @@ def problem_of(error: InstanceError) -> Problem:
             return Problem(404, NO_INSTANCE, str(error))
         case NotNow():
             return Problem(409, "STATE_NOT_ALLOWED", str(error))
+        case Fixed():
+            return Problem(409, "FIXED_AT_CREATION", str(error))
     return Problem(400, "INVALID_REQUEST", str(error))
 
 

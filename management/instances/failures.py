@@ -13,5 +13,9 @@ class NotNow(InstanceError):
     """The state of an instance does not allow it."""
 
 
+class Fixed(InstanceError):
+    """It was chosen at the creation of an instance, once and for all."""
+
+
 class NotUp(InstanceError):
     """A process does not come up; the message says why."""

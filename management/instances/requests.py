@@ -16,7 +16,7 @@ from msgspec.structs import asdict, replace
 from kavka.config.flavours import FLAVOURS
 from kavka.management.cluster.capacity import POLICY
 from kavka.management.instances import ports
-from kavka.management.instances.failures import InstanceError, NotNow
+from kavka.management.instances.failures import Fixed, InstanceError, NotNow
 from kavka.management.instances.home import Folder, Home
 from kavka.management.instances.instance import (
     Instance,
@@ -281,8 +281,9 @@ def go_on(folder: Folder, operation: Operation, person: str) -> Instance:
 
 
 class Edits(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """What may be changed of an instance; null leaves it as it is. The last two are settings of the
-    brokers, which take them over while they run."""
+    """What may be changed of an instance; null leaves it as it is. ``retention_policy`` and
+    ``enable_auto_topic`` are settings of the brokers, which take them over while they run. What
+    follows them is chosen at the creation, and refused here."""
 
     name: Name | None = None
     description: Text | None = None
@@ -291,6 +292,18 @@ class Edits(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     maintain_end: Time | None = None
     retention_policy: RetentionPolicy | None = None
     enable_auto_topic: bool | None = None
+    ssl_enable: bool | None = None
+    host: str | None = None
+    connect_address: str | None = None
+    zones: list[str] | None = None
+
+
+_FIXED: Final = {
+    "ssl_enable": "SASL_SSL is chosen when an instance is created: create another one",
+    "host": "The address is chosen when an instance is created: create another one",
+    "connect_address": "The address is chosen when an instance is created: create another one",
+    "zones": "Zones are chosen when an instance is created: create another one",
+}
 
 
 def edit(folder: Folder, edits: Edits, person: str) -> Instance:
@@ -298,6 +311,8 @@ def edit(folder: Folder, edits: Edits, person: str) -> Instance:
     Raises as :func:`ask`, and changes nothing then."""
     edits = msgspec.convert(msgspec.to_builtins(edits), Edits)
     given = {name: value for name, value in asdict(edits).items() if value is not None}
+    if fixed := next((why for name, why in _FIXED.items() if name in given), None):
+        raise Fixed(fixed)
     settings = settings_of(
         given.pop("retention_policy", None), given.pop("enable_auto_topic", None)
     )

@@ -153,6 +153,9 @@ def test_what_may_be_edited(browser: Browser, instance: Folder) -> None:
     assert (instance.path / "broker-1.pid").read_text() == pid
     for wrong in ({"port": 1}, {"description": "x" * 1025}, {"name": "../x"}, {"tags": {"": "x"}}):
         assert browser.send("PATCH", f"{INSTANCES}/orders", wrong).status == 400, wrong
+    for fixed in ({"ssl_enable": True}, {"connect_address": "a:1"}, {"zones": ["a"]}):
+        refusal = browser.send("PATCH", f"{INSTANCES}/orders", fixed)
+        assert (refusal.status, "create another one" in refusal.text) == (409, True), fixed
 
 
 def test_storage_grows_twenty_times(browser: Browser, instance: Folder) -> None:
