@@ -1,5 +1,6 @@
 """The first page: is everything served, what is behind, and how long will the disks last."""
 
+import asyncio
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
@@ -15,12 +16,14 @@ from kavka.management.cluster.listeners import Listener, by_name, described
 from kavka.management.cluster.topics import Topic
 from kavka.management.http.rights import has_role
 from kavka.management.http.routes import Call, get
+from kavka.management.instances.looking import own_folder
 from kavka.management.web.page import page
 from kavka.named import NamedTuple
 
 if TYPE_CHECKING:
     from kavka.management.figures.values import Values
 
+_NAME: Final = "kafka_cluster"  # as the managed service calls each
 _FULL: Final = 100.0
 _BEHIND: Final = 5  # groups that are shown
 
@@ -54,6 +57,7 @@ async def home(call: Call) -> Response:
     return page(
         call,
         "overview",
+        name=await asyncio.to_thread(_name),
         cluster=cluster,
         rows=[await row_of(call, each, sample.values) for each in cluster.brokers],
         values=values,
@@ -64,6 +68,13 @@ async def home(call: Call) -> Response:
         raised=sum(each.state == "raised" for each in open_alarms),
         listeners=await _for_clients(call, cluster.brokers) if viewer else [],
     )
+
+
+def _name() -> str:
+    """What the cluster is called, until its instance is renamed. *Blocks.*"""
+    folder = own_folder()
+    found = None if folder is None else folder.look()
+    return _NAME if found is None or found.name == found.id else found.name
 
 
 async def as_found(call: Call) -> tuple[ClusterDescription, list[Topic]]:

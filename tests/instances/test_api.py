@@ -127,6 +127,7 @@ def test_lists_are_filtered(browser: Browser, instance: Folder) -> None:
 
 def test_what_may_be_edited(browser: Browser, instance: Folder) -> None:
     pid = (instance.path / "broker-1.pid").read_text()
+    assert "<h1>kafka_cluster</h1>" in browser.get("/").text
     at_once = {
         "name": "bills",
         "description": "=<b>of</b>\nthe shop",
@@ -139,6 +140,7 @@ def test_what_may_be_edited(browser: Browser, instance: Folder) -> None:
         assert answer.status == 200, answer.text
         found = browser.get(f"{INSTANCES}/bills").json
         assert at_once.items() <= found.items()
+        assert "<h1>bills</h1>" in browser.get("/").text
         assert "edit" not in [each["operation"] for each in found["past"]]
     finally:
         browser.send("PATCH", f"{INSTANCES}/orders", {"name": "orders"})  # the id stays
