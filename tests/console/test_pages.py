@@ -270,3 +270,9 @@ def test_what_takes_something_away_asks_first(browser: Browser) -> None:
     ):
         asked = submit(browser, path, **fields).text
         assert 'name="sure"' in asked and named in asked
+
+
+def test_the_rule_for_passwords_stands_beside_each_form_for_one(browser: Browser) -> None:
+    sections = browser.get("/access").text.split("<section")
+    told = ["Passwords have 8 to 32" in each for each in sections if "new-password" in each]
+    assert told == [True, True]
