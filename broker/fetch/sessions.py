@@ -156,7 +156,7 @@ class FetchSessions:
         by_id = version >= 13
         if epoch in (INITIAL_EPOCH, FINAL_EPOCH):
             self._drop(session_id)
-            wanted = _merge({}, request, by_id)
+            wanted = _merge({}, request, by_id, follower)
             session = None
             if epoch == INITIAL_EPOCH and wanted:
                 session = self._create(wanted, by_id=by_id, privileged=follower)
@@ -170,7 +170,7 @@ class FetchSessions:
             raise KafkaError(ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR)
         before = len(session.partitions)
         if request.topics:
-            _merge(session.partitions, request, by_id)
+            _merge(session.partitions, request, by_id, follower)
         for forgotten in request.forgotten_topics_data:
             topic: TopicKey = forgotten.topic_id if by_id else forgotten.topic
             for index in forgotten.partitions:
@@ -244,7 +244,7 @@ class FetchSessions:
         return False
 
 
-def _merge(wanted: Wanted, request: "FetchRequest", by_id: bool) -> Wanted:
+def _merge(wanted: Wanted, request: "FetchRequest", by_id: bool, follower: bool) -> Wanted:
     for topic in request.topics:
         key: TopicKey = topic.topic_id if by_id else topic.topic
         for asked in topic.partitions:
@@ -261,4 +261,6 @@ def _merge(wanted: Wanted, request: "FetchRequest", by_id: bool) -> Wanted:
             entry.max_bytes = asked.partition_max_bytes
             entry.current_leader_epoch = asked.current_leader_epoch
             entry.last_fetched_epoch = asked.last_fetched_epoch
+            if follower:  # it leaves aside what comes while it compares or syncs its log
+                entry.sent_high_watermark = -1
     return wanted

@@ -26,6 +26,7 @@ from kavka.protocol.messages.k01_fetch import (
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
+from kavka.replication.fetching.followed_partitions import FollowedPartitions
 from kavka.replication.fetching.manager import FetcherManager
 from kavka.replication.znodes import TopicNode
 from kavka.storage.log.log import Log
@@ -488,3 +489,23 @@ def test_partitions_rest_only_for_followers_that_have_the_right(monkeypatch) -> 
     assert looked_at == {0}
     cluster.nodes[1].process.broker.authorizer.restrict_listeners({"PLAINTEXT": frozenset()})
     cluster.wait(lambda: len(looked_at) == len(cluster.tps))
+
+
+def test_a_high_watermark_that_a_follower_left_aside_is_told_again(monkeypatch) -> None:
+    """It came while the follower compared logs for a new epoch of the same leader."""
+    cluster = Cluster(partitions=2)
+    take = FollowedPartitions.take
+
+    def late(self, number, response):
+        for data in (each for topic in response.responses for each in topic.partitions):
+            following = self._followings[TopicPartition("t", data.partition_index)]
+            if data.high_watermark == 1 and following not in missed:
+                missed.append(following)
+                self._ready(following)  # as after the comparison: older answers do not count
+        take(self, number, response)
+
+    missed = []
+    monkeypatch.setattr(FollowedPartitions, "take", late)
+    assert cluster.produce(b"the last one") is ErrorCode.NONE
+    cluster.wait(lambda: len(missed) == 2)
+    cluster.wait(lambda: all(cluster.log(node).high_watermark == 1 for node in (2, 3)))
