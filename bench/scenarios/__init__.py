@@ -24,6 +24,7 @@ SCENARIOS: Final = (
     "stalls",
     "pauses",
     "console",
+    "passwords",
     "counters",
     "change",
     "cores",
