@@ -6,6 +6,7 @@ its share for ever.
 
 import asyncio
 import logging
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import Final
 
@@ -25,22 +26,23 @@ def misplaced(cluster: Cluster, percentage: int) -> list[TopicPartition]:
     """The partitions whose preferred leader should be elected: those of live brokers of which
     more than ``percentage`` per cent are led by others. None while partitions are being moved.
     """
-    preferred: dict[int, list[TopicPartition]] = {}
+    preferred: Counter[int] = Counter()
     elsewhere: dict[int, list[TopicPartition]] = {}
-    for tp, partition in cluster.partitions():
-        if partition.being_reassigned:
-            return []
-        if tp.topic in cluster.deleting or not partition.replicas:
-            continue
-        broker = partition.replicas[0]
-        preferred.setdefault(broker, []).append(tp)
-        if partition.leader != broker:
-            elsewhere.setdefault(broker, []).append(tp)
+    for topic in cluster.topics.values():
+        for index, partition in topic.partitions.items():  # of thousands, few are misplaced
+            if partition.being_reassigned:
+                return []
+            if topic.name in cluster.deleting or not partition.replicas:
+                continue
+            broker = partition.replicas[0]
+            preferred[broker] += 1
+            if partition.leader != broker:
+                elsewhere.setdefault(broker, []).append(TopicPartition(topic.name, index))
     chosen: list[TopicPartition] = []
     for broker, partitions in sorted(elsewhere.items()):
         if broker not in cluster.brokers or broker in cluster.shutting_down:
             continue
-        if len(partitions) * 100 > percentage * len(preferred[broker]):
+        if len(partitions) * 100 > percentage * preferred[broker]:
             chosen += [tp for tp in partitions if broker in cluster.get(tp).isr]
     return chosen
 

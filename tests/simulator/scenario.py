@@ -18,7 +18,7 @@ from kavka.protocol.topics import (
 )
 from kavka.replication import znodes
 from kavka.replication.znodes import TopicNode
-from tests import encryption
+from tests import encryption, secured
 from tests.simulator.clients import CarelessProducer, Consumer, History, Producer
 from tests.simulator.coordinated import Committer, Coordinated, Group
 from tests.simulator.nemesis import KINDS, Fault, Nemesis
@@ -46,6 +46,7 @@ class Plan(NamedTuple):
     encrypted: bool = False  # on the disks
     schedules: int = 1
     coordinated: bool = False  # with transactions and a group's offsets
+    managed: bool = False  # with ACLs, and a bandwidth that is now and then used up
 
     @classmethod
     def of(cls, seed: int) -> "Plan":
@@ -60,6 +61,7 @@ class Plan(NamedTuple):
             faults=KINDS if may_lose_power else KINDS[:-2],
             encrypted=seed % 3 == 0,
             coordinated=seed % 4 == 1,
+            managed=seed % 5 == 2,
             schedules=SCHEDULES,
         )
 
@@ -82,6 +84,10 @@ class Simulation:
         if plan.encrypted:
             settings["log.encryption.enable"] = "true"
             settings["log.encryption.key.location"] = encryption.ONE
+        if plan.managed:
+            settings["authorizer.class.name"] = secured.AUTHORIZER
+            settings["super.users"] = "User:ANONYMOUS"
+            settings["instance.bandwidth.bytes"] = "20000"
         self.nodes = {
             broker_id: Node(self.world, broker_id, self.network, self.zookeeper, settings)
             for broker_id in BROKERS
