@@ -7,7 +7,9 @@ event loop, which owns the log.
 from functools import partial
 from typing import TYPE_CHECKING
 
-from kavka.broker.fetch.reader import FetchOptions, PartitionRead, Readable, read_partitions
+from kavka.broker.fetch.options import FetchOptions
+from kavka.broker.fetch.partition_read import PartitionRead
+from kavka.broker.fetch.reader import Readable, read_partitions
 from kavka.broker.fetch.sessions import FetchPartition
 from kavka.config.limits import DECOMPRESSED_BATCH_BYTES_MAX
 from kavka.protocol.errors import KafkaError

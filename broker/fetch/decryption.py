@@ -13,7 +13,7 @@ from kavka.storage.log.fetch_slice import EncryptedSlice
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from kavka.broker.fetch.reader import PartitionRead
+    from kavka.broker.fetch.partition_read import PartitionRead
 
 log = logging.getLogger("kavka.fetch")
 

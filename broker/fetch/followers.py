@@ -9,7 +9,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from kavka.broker.fetch.reader import FetchOptions, PartitionRead
+    from kavka.broker.fetch.options import FetchOptions
+    from kavka.broker.fetch.partition_read import PartitionRead
     from kavka.broker.fetch.sessions import FetchPartition
     from kavka.broker.network.connection import Connection
     from kavka.broker.requests.request import Pending, Request

@@ -7,11 +7,10 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication.partition import CONSUMER_REPLICA_ID, Partition
 
 if TYPE_CHECKING:
-    from kavka.broker.fetch.reader import PartitionRead
+    from kavka.broker.fetch.partition_read import PartitionRead
     from kavka.replication.metadata import BrokerInfo
 
 FIRST_VERSION: Final = 11  # of Fetch: it has the rack
-NO_PREFERRED_REPLICA: Final = -1
 
 
 class NearReplicas:

@@ -18,7 +18,7 @@ from kavka.protocol import headers
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from kavka.broker.fetch.reader import PartitionRead
+    from kavka.broker.fetch.partition_read import PartitionRead
     from kavka.broker.fetch.sessions import FetchSession, FetchSessions
     from kavka.broker.requests.request import Request
     from kavka.replication.waiting import WaitingRoom

@@ -6,11 +6,12 @@ returned whole, however large, so that a reader always gets on (from Fetch v3; o
 get it cut off).
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.broker.fetch.followers import is_held_back, lacks_deletion
-from kavka.broker.fetch.near import NO_PREFERRED_REPLICA, NearReplicas
+from kavka.broker.fetch.options import FetchOptions
+from kavka.broker.fetch.partition_read import PartitionRead
 from kavka.broker.fetch.sessions import FetchPartition
 from kavka.broker.security.authorization import (
     CLUSTER_NAME,
@@ -30,9 +31,8 @@ from kavka.storage.log.queries import aborted_transactions
 
 if TYPE_CHECKING:
     from kavka.broker.network.connection import Connection
-    from kavka.broker.requests.request import Part, Request
+    from kavka.broker.requests.request import Request
     from kavka.broker.security.acl.authorizer import Authorizer
-    from kavka.protocol.schema import Buffer
     from kavka.replication.metadata import MetadataCache
     from kavka.replication.replica_manager import ReplicaManager
     from kavka.storage.clock import Clock
@@ -51,100 +51,6 @@ class Readable(Guarded, Protocol):
     clock: "Clock"
     metadata: "MetadataCache"
     replicas: "ReplicaManager"
-
-
-class FetchOptions:
-    """What a Fetch request says for all its partitions."""
-
-    __slots__ = (
-        "arriving",
-        "asker",
-        "charge",
-        "encrypted",
-        "isolation_level",
-        "magic",
-        "max_bytes",
-        "min_bytes",
-        "near",
-        "replica_id",
-        "resting",
-        "version",
-    )
-
-    def __init__(
-        self, version: int, replica_id: int, isolation_level: int, min_bytes: int, max_bytes: int
-    ) -> None:
-        self.asker: Request | None = None  # set if there is an authorizer that has to let it read
-        self.charge: Callable[[Sequence[Part]], bool] | None = None
-        """Set if there are quotas: says whether the answer may go out, which then counts."""
-        self.version = version
-        self.magic = 0 if version < 2 else 1 if version < 4 else 2
-        """The newest record format the client can read (KIP-98)."""
-        self.replica_id = replica_id
-        self.isolation_level = isolation_level
-        self.min_bytes = min_bytes
-        self.max_bytes = max_bytes
-        self.encrypted = 0
-        """Bytes that were read last and must be decrypted."""
-        self.near: NearReplicas | None = None  # set if followers serve consumers, too
-        self.arriving = replica_id >= 0
-        """Whether reading shall note what the offsets tell of a follower: at the arrival of its
-        request, and not when it is looked at again."""
-        self.resting: list[Partition] | None = None
-        """Set for the session of a follower: those that it waits for, and that were left out of
-        the last reading because they are at rest."""
-
-
-class PartitionRead:
-    """What one partition gives."""
-
-    __slots__ = (
-        "aborted",
-        "diverging_epoch",
-        "entry",
-        "error",
-        "high_watermark",
-        "last_stable_offset",
-        "log_start_offset",
-        "partition",
-        "preferred_replica",
-        "records",
-        "size",
-        "urgent",
-    )
-
-    def __init__(self, entry: FetchPartition, partition: Partition | None) -> None:
-        self.entry = entry
-        self.partition = partition
-        self.error = 0  # an ErrorCode, whose members are slow to look up
-        self.high_watermark = -1
-        self.last_stable_offset = -1
-        self.log_start_offset = -1
-        self.aborted: Sequence[AbortedTxn] | None = None
-        self.diverging_epoch: tuple[int, int] | None = None  # (epoch, its end offset), KIP-595
-        self.records: FetchSlice | Buffer = b""
-        self.size = 0
-        self.preferred_replica = NO_PREFERRED_REPLICA  # who should be asked instead
-        self.urgent = False  # worth an answer although there are no records
-
-    @property
-    def has_news(self) -> bool:
-        """Whether an incremental response must carry it."""
-        entry = self.entry
-        return (
-            self.size > 0
-            or self.error != 0
-            or self.diverging_epoch is not None
-            or self.urgent
-            or self.high_watermark != entry.sent_high_watermark
-            or self.log_start_offset != entry.sent_log_start_offset
-        )
-
-    def mark_sent(self) -> None:
-        """Remember what the reader knows now; after an error it is told everything again."""
-        entry = self.entry
-        entry.sent_high_watermark = -1 if self.error else self.high_watermark
-        entry.sent_log_start_offset = self.log_start_offset
 
 
 def read_partitions(

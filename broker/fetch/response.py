@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from struct import Struct
 from typing import TYPE_CHECKING, Final
 
-from kavka.broker.fetch.reader import PartitionRead
+from kavka.broker.fetch.partition_read import PartitionRead
 
 if TYPE_CHECKING:
     from kavka.broker.requests.request import Part

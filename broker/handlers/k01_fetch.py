@@ -18,12 +18,10 @@ from kavka.broker.fetch.conversion import convert_reads, needs_conversion
 from kavka.broker.fetch.decryption import decrypt_reads, takes_long
 from kavka.broker.fetch.followers import count_sent, lacks_deletion
 from kavka.broker.fetch.near import NearReplicas
+from kavka.broker.fetch.options import FetchOptions
+from kavka.broker.fetch.partition_read import PartitionRead
 from kavka.broker.fetch.polls import Poll, may_be_kept
-from kavka.broker.fetch.reader import (
-    FetchOptions,
-    PartitionRead,
-    read_partitions,
-)
+from kavka.broker.fetch.reader import read_partitions
 from kavka.broker.fetch.response import runs_of_topics, write_response
 from kavka.broker.fetch.sessions import FetchContext
 from kavka.broker.requests.answer_later import keep

@@ -30,7 +30,7 @@ from kavka.protocol.headers import PRODUCE
 from kavka.replication.rate import Rate
 
 if TYPE_CHECKING:
-    from kavka.broker.fetch.reader import FetchOptions
+    from kavka.broker.fetch.options import FetchOptions
     from kavka.broker.network.connection import Connection
     from kavka.broker.quotas.instance import InstanceBandwidth
     from kavka.broker.requests.request import Part, Request, Response

@@ -7,7 +7,7 @@ from typing import cast
 import pytest
 
 from kavka.broker.fetch.decryption import decrypt_reads, takes_long
-from kavka.broker.fetch.reader import PartitionRead
+from kavka.broker.fetch.partition_read import PartitionRead
 from kavka.broker.fetch.sessions import FetchPartition
 from kavka.protocol.errors import ErrorCode
 from kavka.replication.partition import Partition

@@ -3,7 +3,7 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kavka.broker.fetch.reader import PartitionRead
+from kavka.broker.fetch.partition_read import PartitionRead
 from kavka.broker.fetch.response import runs_of_topics, write_response
 from kavka.broker.fetch.sessions import FetchPartition
 from kavka.protocol import codec

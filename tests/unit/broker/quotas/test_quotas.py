@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from kavka.broker.context import Broker
-from kavka.broker.fetch.reader import FetchOptions
+from kavka.broker.fetch.options import FetchOptions
 from kavka.broker.quotas.entities import ClientEntity
 from kavka.broker.quotas.instance import InstanceBandwidth
 from kavka.broker.quotas.memory import Window
