@@ -172,7 +172,8 @@ def show(source: str, password_file: str | None, as_json: bool) -> int:
 
 
 def _stored(path: "Path", password_file: "Path | None") -> list[bytes]:
-    from kavka.broker.security.tls.stores import KeyStoreError, read_store
+    from kavka.broker.security.tls.entries import KeyStoreError
+    from kavka.broker.security.tls.stores import read_store
 
     password = None if password_file is None else _password(password_file)
     try:
@@ -240,8 +241,8 @@ def _names(hosts: Sequence[str]) -> list[str]:
 
 
 def _kept_authority(directory: "Path") -> "Authority":
+    from kavka.broker.security.tls.entries import KeyStoreError
     from kavka.broker.security.tls.generate import read_authority
-    from kavka.broker.security.tls.stores import KeyStoreError
 
     try:
         certificate = (directory / _CA_CERT).read_bytes()

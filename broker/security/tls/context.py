@@ -10,13 +10,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.security.tls import der, pem, suites
-from kavka.broker.security.tls.stores import (
-    KeyEntry,
-    KeyStoreError,
-    Store,
-    WrongPassword,
-    read_store,
-)
+from kavka.broker.security.tls.entries import KeyEntry, KeyStoreError, Store, WrongPassword
+from kavka.broker.security.tls.stores import read_store
 from kavka.config.limits import KEY_STORE_BYTES_MAX
 from kavka.config.option import ConfigError
 from kavka.named import NamedTuple

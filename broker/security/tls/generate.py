@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.serialization import pkcs12
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from kavka.broker.security.tls import jks, pem
-from kavka.broker.security.tls.stores import KeyEntry, KeyStoreError, Store, TrustedEntry
+from kavka.broker.security.tls.entries import KeyEntry, KeyStoreError, Store, TrustedEntry
 from kavka.named import NamedTuple
 
 PUBLIC_TRUST_PASSWORD: Final = "dms@kafka"

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Final
 
 from kavka.broker.security.tls import der
-from kavka.broker.security.tls.stores import (
+from kavka.broker.security.tls.entries import (
     KeyEntry,
     KeyStoreError,
     Store,

@@ -5,7 +5,7 @@ import binascii
 import re
 from typing import Final
 
-from kavka.broker.security.tls.stores import (
+from kavka.broker.security.tls.entries import (
     KeyEntry,
     KeyStoreError,
     Store,

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.security.tls import der
-from kavka.broker.security.tls.stores import (
+from kavka.broker.security.tls.entries import (
     KeyEntry,
     KeyStoreError,
     Store,

@@ -17,9 +17,10 @@ from typing import Final
 from kavka.broker.security import password_rules
 from kavka.broker.security.tls import pem
 from kavka.broker.security.tls.context import Options, server_context
+from kavka.broker.security.tls.entries import KeyStoreError, Store
 from kavka.broker.security.tls.generate import PUBLIC_TRUST_PASSWORD
 from kavka.broker.security.tls.seal import Seal
-from kavka.broker.security.tls.stores import KeyStoreError, Store, read_store
+from kavka.broker.security.tls.stores import read_store
 from kavka.config.option import ConfigError
 from kavka.named import NamedTuple
 

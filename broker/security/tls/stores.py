@@ -6,38 +6,7 @@ converted keeps working, and so does a PKCS12 file named ``.jks``, as newer keyt
 
 from typing import Final
 
-from kavka.named import NamedTuple
-
-
-class KeyEntry(NamedTuple):
-    """A private key with its certificates."""
-
-    alias: str
-    key: bytes  # PKCS #8, DER
-    chain: tuple[bytes, ...]  # DER, the key's own certificate first
-
-
-class TrustedEntry(NamedTuple):
-    """A certificate that is trusted."""
-
-    alias: str
-    certificate: bytes  # DER
-
-
-class Store(NamedTuple):
-    """What a file of keys and certificates holds."""
-
-    keys: tuple[KeyEntry, ...] = ()
-    trusted: tuple[TrustedEntry, ...] = ()
-
-
-class KeyStoreError(Exception):
-    """A store cannot be had; the message says what is wrong with it, without the file's name."""
-
-
-class WrongPassword(KeyStoreError):
-    """The password of a store, or of a key in it, is not the right one."""
-
+from kavka.broker.security.tls.entries import KeyStoreError, Store, TrustedEntry
 
 _JKS: Final = bytes.fromhex("feedfeed")
 _JCEKS: Final = bytes.fromhex("cececece")  # the same but for how keys are hidden

@@ -12,7 +12,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from kavka.broker.security.tls import der, jks
-from kavka.broker.security.tls.stores import (
+from kavka.broker.security.tls.entries import (
     KeyEntry,
     KeyStoreError,
     Store,

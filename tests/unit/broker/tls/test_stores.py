@@ -7,12 +7,8 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.x509 import load_der_x509_certificate
 
 from kavka.broker.security.tls import generate, pem
-from kavka.broker.security.tls.stores import (
-    KeyStoreError,
-    WrongPassword,
-    format_of,
-    read_store,
-)
+from kavka.broker.security.tls.entries import KeyStoreError, WrongPassword
+from kavka.broker.security.tls.stores import format_of, read_store
 
 from .certificates import CLIENT_PASSWORD, PASSWORD, Certificates
 
