@@ -11,7 +11,7 @@ Owned by the event loop; nothing here blocks.
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -108,7 +108,9 @@ class TransactionCoordinator:
             what="Transactional ids",
             logger=log,
         )
-        self._housekeeping = Housekeeping(self, self._journal, clock, call_later)
+        self._housekeeping = Housekeeping(
+            settings, self._owned, self.run, self._journal, clock, call_later
+        )
 
     @classmethod
     def create(
@@ -240,10 +242,6 @@ class TransactionCoordinator:
         if owned.is_awaited:
             return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
         return ErrorCode.COORDINATOR_NOT_AVAILABLE if owned.failed else ErrorCode.NONE
-
-    def owned_partitions(self) -> Iterator[TransactionPartition]:
-        """The partitions led here, loaded or not."""
-        return iter(self._owned)
 
     def owns(self, owned: TransactionPartition) -> bool:
         """Whether the partition is led here, without a break since this object was made."""

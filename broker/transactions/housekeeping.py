@@ -1,19 +1,19 @@
 """What happens to transactions by time alone: they are aborted, and forgotten."""
 
 import logging
+from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kavka.broker.coordination.journal import Journal
 from kavka.broker.coordination.timers import CallLater, TimerHandle
 from kavka.broker.transactions import records
+from kavka.broker.transactions.messages import Effect
 from kavka.broker.transactions.partition import TransactionPartition
+from kavka.broker.transactions.settings import TransactionSettings
 from kavka.broker.transactions.transaction import Transaction
 from kavka.protocol.errors import ErrorCode
 from kavka.storage.clock import Clock
-
-if TYPE_CHECKING:
-    from kavka.broker.transactions.coordinator import TransactionCoordinator
 
 log = logging.getLogger("kavka.transactions")
 
@@ -21,16 +21,23 @@ TOMBSTONES_PER_BATCH: Final = 1_000
 
 
 class Housekeeping:
-    """Looks over the transactional ids that ``coordinator`` runs, from time to time."""
+    """Looks over the transactional ids of the partitions led here, from time to time.
+
+    ``run`` carries out what a transaction wants done.
+    """
 
     def __init__(
         self,
-        coordinator: "TransactionCoordinator",
+        settings: TransactionSettings,
+        partitions: Iterable[TransactionPartition],
+        run: Callable[[TransactionPartition, Transaction, list[Effect]], None],
         journal: Journal,
         clock: Clock,
         call_later: CallLater,
     ) -> None:
-        self._coordinator = coordinator
+        self._settings = settings
+        self._partitions = partitions
+        self._run = run
         self._journal = journal
         self._clock = clock
         self._call_later = call_later
@@ -49,7 +56,7 @@ class Housekeeping:
     # -- transactions that take too long ------------------------------------------------------
 
     def _schedule_time_outs(self) -> None:
-        interval = self._coordinator.settings.timeout_check_interval_ms / 1000
+        interval = self._settings.timeout_check_interval_ms / 1000
         self._timers[0] = self._call_later(interval, self._check_time_outs)
 
     def _check_time_outs(self) -> None:
@@ -62,7 +69,7 @@ class Housekeeping:
         """Abort transactions that are open longer than their producers asked for (a producer that
         died, most often); a producer that is still there is fenced."""
         now_ms = self._clock.wall_ms()
-        for owned in self._coordinator.owned_partitions():
+        for owned in self._partitions:
             for transaction in list(owned.transactions.values()):
                 if transaction.has_timed_out(now_ms):
                     image = transaction.current
@@ -72,12 +79,12 @@ class Housekeeping:
                         *(transaction.transactional_id, image.producer_id, image.producer_epoch),
                         *(len(image.partitions), now_ms - image.start_ms),
                     )
-                    self._coordinator.run(owned, transaction, transaction.time_out(now_ms))
+                    self._run(owned, transaction, transaction.time_out(now_ms))
 
     # -- ids that nobody uses -----------------------------------------------------------------
 
     def _schedule_expiry(self) -> None:
-        interval = self._coordinator.settings.expiry_check_interval_ms / 1000
+        interval = self._settings.expiry_check_interval_ms / 1000
         self._timers[1] = self._call_later(interval, self._check_expiry)
 
     def _check_expiry(self) -> None:
@@ -89,8 +96,8 @@ class Housekeeping:
     def expire(self) -> None:
         """Write tombstones for ids that nobody has used for ``transactional.id.expiration.ms``."""
         now_ms = self._clock.wall_ms()
-        expiration_ms = self._coordinator.settings.id_expiration_ms
-        for owned in self._coordinator.owned_partitions():
+        expiration_ms = self._settings.id_expiration_ms
+        for owned in self._partitions:
             expired = [
                 transaction
                 for transaction in owned.transactions.values()
