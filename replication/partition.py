@@ -20,8 +20,8 @@ from collections.abc import Container, Iterable, Sequence
 
 from kavka.config.topic import TopicConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.records.append_rules import AppendRules
 from kavka.protocol.records.batch import BatchHeader
-from kavka.protocol.records.validate import AppendRules
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.eligible import eligible_beside
 from kavka.replication.in_sync_set import FoundState, InSyncSet, IsrChange

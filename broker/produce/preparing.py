@@ -13,7 +13,7 @@ from kavka.protocol.records.convert import convert_append
 if TYPE_CHECKING:
     from kavka.broker.requests.conversions import Conversions
     from kavka.broker.transactions.inclusion import Inclusion
-    from kavka.protocol.records.validate import AppendRules
+    from kavka.protocol.records.append_rules import AppendRules
 
 
 async def prepare(

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from kavka.config.limits import CONVERTED_RECORDS_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records import batch as v2
+from kavka.protocol.records.append_rules import AppendRules
 from kavka.protocol.records.batch import (
     CODEC_MASK,
     LOG_APPEND_TIME,
@@ -29,7 +30,6 @@ from kavka.protocol.records.legacy import (
 from kavka.protocol.records.record import MIN_RECORD_SIZE, Record
 from kavka.protocol.records.record_checks import RecordChecks, check_records, invalid
 from kavka.protocol.records.validate import (
-    AppendRules,
     ValidatedAppend,
     code_for,
     settle_timestamp,

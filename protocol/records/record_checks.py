@@ -3,17 +3,14 @@
 The walk builds no records. Most batches need none: see :mod:`kavka.protocol.records.validate`.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kavka.named import NamedTuple
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.records.append_rules import UNBOUNDED, AppendRules
 from kavka.protocol.records.batch import CREATE_TIME, NO_TIMESTAMP, BatchHeader
 from kavka.protocol.records.record import INT64_MAX, INT64_MIN, long_varint, wrap_int64
 
-if TYPE_CHECKING:
-    from kavka.protocol.records.validate import AppendRules
-
-UNBOUNDED: Final = INT64_MAX
 MAX_RECORD_ERRORS: Final = 100  # of one batch in one response; a million would help nobody
 
 
@@ -48,7 +45,7 @@ class RecordChecks:
 
     __slots__ = ("_code", "_errors", "_total", "earliest", "latest", "needs_key")
 
-    def __init__(self, rules: "AppendRules", now_ms: int) -> None:
+    def __init__(self, rules: AppendRules, now_ms: int) -> None:
         self.needs_key = rules.compacted
         self.earliest, self.latest = INT64_MIN, INT64_MAX
         if rules.timestamp_type == CREATE_TIME:
@@ -88,7 +85,7 @@ class RecordChecks:
 
 
 def check_records(
-    payload: bytes, header: BatchHeader, rules: "AppendRules", now_ms: int
+    payload: bytes, header: BatchHeader, rules: AppendRules, now_ms: int
 ) -> RecordFacts:
     """Walk decompressed records without building them; every structural bound is checked.
 

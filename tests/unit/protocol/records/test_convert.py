@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records import batch as b
+from kavka.protocol.records.append_rules import AppendRules
 from kavka.protocol.records.batch import Buffer, Record, build_batch, iter_batches, read_header
 from kavka.protocol.records.control import ControlType, EndTxnMarker, build_end_txn_marker
 from kavka.protocol.records.convert import (
@@ -17,11 +18,7 @@ from kavka.protocol.records.convert import (
 )
 from kavka.protocol.records.legacy import build_message_set, read_message, read_records
 from kavka.protocol.records.record_checks import RecordsRejected
-from kavka.protocol.records.validate import (
-    AppendRules,
-    ValidatedAppend,
-    validate,
-)
+from kavka.protocol.records.validate import ValidatedAppend, validate
 
 T = 1_500_000_000_000
 LIMIT = 1 << 24

@@ -11,16 +11,12 @@ from kavka.config.topic import resolve
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records import batch as b
 from kavka.protocol.records import validate as v
+from kavka.protocol.records.append_rules import AppendRules
 from kavka.protocol.records.batch import Record, build_batch, iter_records, read_header
 from kavka.protocol.records.convert import convert_append
 from kavka.protocol.records.legacy import build_message_set
 from kavka.protocol.records.record_checks import MAX_RECORD_ERRORS, RecordsRejected, check_records
-from kavka.protocol.records.validate import (
-    AppendRules,
-    ValidatedAppend,
-    validate,
-    validate_closely,
-)
+from kavka.protocol.records.validate import ValidatedAppend, validate, validate_closely
 
 NOW = 1_500_000_000_000
 CODECS = [0, 1, 2, 3, 4]
