@@ -1,13 +1,10 @@
 """Why groups rebalanced: the last times of each, with who caused it. Kept in memory only."""
 
 from collections import deque
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 from kavka.config import limits
 from kavka.named import NamedTuple
-
-if TYPE_CHECKING:
-    from kavka.broker.groups.messages import Moment
 
 KEPT_PER_GROUP: Final = 50
 _TEXT_CHARACTERS: Final = 256  # of each text, which are as long as clients like
@@ -38,11 +35,9 @@ class Rebalance(NamedTuple):
     client_host: str = ""
 
     @classmethod
-    def begun(
-        cls, now: "Moment", generation: int, reason: str, cause: Client | None
-    ) -> "Rebalance":
+    def begun(cls, wall_ms: int, generation: int, reason: str, cause: Client | None) -> "Rebalance":
         who = () if cause is None else (cause.member_id, cause.client_id, cause.client_host)
-        return cls(now.wall_ms, generation, reason, *who)
+        return cls(wall_ms, generation, reason, *who)
 
 
 class RebalanceHistory:

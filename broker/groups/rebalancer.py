@@ -118,7 +118,7 @@ class Rebalancer:
         """Have all members rejoin, unless they are already asked to."""
         if self.state not in ALLOWED_FROM[GroupState.PREPARING]:
             return
-        self._effects.remember(Rebalance.begun(now, self.generation, reason, cause))
+        self._effects.remember(Rebalance.begun(now.wall_ms, self.generation, reason, cause))
         if self.state is GroupState.COMPLETING:
             self._abandon_assignment(ErrorCode.REBALANCE_IN_PROGRESS, now)
         self._sync_deadline = math.inf

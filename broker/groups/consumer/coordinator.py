@@ -214,7 +214,7 @@ class ConsumerGroups:
             reason = decision.reason
             if switched:
                 reason = f"protocol switched to consumer: {reason}"
-            event = Rebalance.begun(now, group.data.epoch - 1, reason, decision.cause)
+            event = Rebalance.begun(now.wall_ms, group.data.epoch - 1, reason, decision.cause)
             self._coordinator.note_rebalance(group.group_id, event)
         if before is not None:
             self._coordinator.run(before, before.hand_over())
