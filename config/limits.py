@@ -199,7 +199,7 @@ waiting than PARKED_REQUESTS_PER_CONNECTION_MAX."""
 
 # -- what a broker tells of itself ---------------------------------------------------------
 
-STATISTICS_PARTITIONS_MAX: Final = 100
+STATISTICS_PARTITIONS_MAX: Final = 50
 """Partitions in one answer to DescribeStatistics: it keeps the loop for less than a millisecond."""
 
 DESCRIBED_CONNECTIONS_MAX: Final = 200

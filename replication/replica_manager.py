@@ -8,6 +8,7 @@ fetchers for the partitions it follows, and keeps the in-sync sets of those it l
 
 import asyncio
 import logging
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from functools import cache
 from typing import TYPE_CHECKING, Final, Protocol
@@ -149,11 +150,12 @@ class ReplicaManager:
     def slice(self, topic: str, index: int, most: int) -> list[Partition]:
         """At most so many partitions in the order of topic and index, from this place on."""
         found: list[Partition] = []
-        for name in sorted(name for name in self._topics if name >= topic):
+        names = sorted(self._topics)
+        for name in names[bisect_left(names, topic) :]:
             partitions = self._topics[name]
-            first = index if name == topic else 0
-            indexes = sorted(each for each in partitions if each >= first)
-            found += map(partitions.__getitem__, indexes[: most - len(found)])
+            indexes = sorted(partitions)
+            first = bisect_left(indexes, index) if name == topic else 0
+            found += map(partitions.__getitem__, indexes[first : first + most - len(found)])
             if len(found) >= most:
                 break
         return found

@@ -37,7 +37,8 @@ def take_turn(work: Turns[T], now: Callable[[], float]) -> StopIteration | None:
             if now() >= end:
                 return None
     except StopIteration as finished:
-        return finished
+        # By its traceback the caller's frame would keep itself, and the result, for the collector.
+        return finished.with_traceback(None)
 
 
 async def finish(work: Turns[T], now: Callable[[], float]) -> T:

@@ -1,0 +1,29 @@
+"""Long work in turns."""
+
+import gc
+import time
+import weakref
+
+from kavka.storage.turns import take_turn
+
+
+class Answer:
+    pass
+
+
+def test_a_result_is_freed_without_the_collector() -> None:
+    """Else every answer stays until the collector runs, and makes that a pause for everybody."""
+
+    def work():
+        yield
+        return Answer()
+
+    def serve():
+        finished = take_turn(work(), time.monotonic)
+        return weakref.ref(finished.value)
+
+    gc.disable()
+    try:
+        assert serve()() is None
+    finally:
+        gc.enable()
