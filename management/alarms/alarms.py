@@ -120,7 +120,7 @@ class Alarms:
             self._minutes.add(minute, values, watching)
             return
         troubles = await ask_for_trouble(self._brokers, reading)
-        told = facts(self._reading, reading, self._troubles, troubles)
+        told = facts(self._reading, reading, self._troubles, troubles, values)
         self._reading, self._troubles = reading, troubles
         self._minutes.add(minute, {**values, **told}, watching)
         while not await self._judged(kept, minute, rules):

@@ -31,6 +31,8 @@ FACTS: Final[Mapping[str, Figure]] = {
         ("segments_deleted_early", BROKER, COUNT,
          "Segments that capacity.policy=time_base has deleted in the last minute"),
         ("volume_usage", BROKER, PERCENT, "Of the fullest volume of a broker that has a budget"),
+        ("bandwidth_usage", BROKER, PERCENT,
+         "Of the broker's share of the bandwidth, in the busier direction"),
         ("certificate_days_left", BROKER, "d", "Days until the first certificate ends"),
     )
 }  # fmt: skip
@@ -38,6 +40,7 @@ FACTS: Final[Mapping[str, Figure]] = {
 WATCHED: Final[Mapping[str, Figure]] = {**FIGURES, **FACTS}
 """Everything that a rule can be about."""
 
+_OF_CLIENTS: Final = ("broker_bytes_in_rate", "broker_bytes_out_rate")
 _SECONDS: Final = 5.0
 _MS_PER_DAY: Final = 86_400_000
 _MS: Final = 1000
@@ -63,9 +66,13 @@ async def ask_for_trouble(brokers: "Brokers", reading: "Reading") -> Troubles:
 
 
 def facts(
-    before: "Reading | None", now: "Reading", troubles_before: Troubles, troubles: Troubles
+    before: "Reading | None",
+    now: "Reading",
+    troubles_before: Troubles,
+    troubles: Troubles,
+    figures: "Values",
 ) -> "Values":
-    """The values of all facts that are known."""
+    """The values of all facts that are known; ``figures`` are those of the same minute."""
     partitions = {
         (topic.name, each.index): each for topic in now.topics.values() for each in topic.partitions
     }
@@ -93,6 +100,9 @@ def facts(
         if trouble.certificate_expires_ms >= 0:
             left = trouble.certificate_expires_ms - time.time() * _MS
             found["certificate_days_left"][key] = left / _MS_PER_DAY
+        rates = [figures[name][key] for name in _OF_CLIENTS if key in figures.get(name, ())]
+        if rates and trouble.bandwidth > 0:
+            found["bandwidth_usage"][key] = 100 * max(rates) / trouble.bandwidth
         earlier = troubles_before.get(node)
         if earlier is not None:
             deleted = trouble.deleted_segments - earlier.deleted_segments

@@ -114,6 +114,9 @@ SHIPPED: Final[Mapping[str, Rule]] = {
     "heap-usage": _rule(
         "Memory of the broker", "broker_heap_usage", ">", 85, "critical",
         "Give the machine more memory, or close connections that nobody needs."),
+    "bandwidth-usage": _rule(
+        "Bandwidth usage", "bandwidth_usage", ">", 70, "minor",
+        "At 100 clients have to wait. Take a larger flavour, or spread the leaders evenly."),
     "broker-down": _rule(
         "Broker down", "broker_alive", "<", 1, "critical",
         "Start it again; its log says why it ended.", periods=1),

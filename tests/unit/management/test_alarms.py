@@ -121,14 +121,14 @@ def test_facts_follow_from_two_looks_at_the_cluster() -> None:
         certificate_expires_ms=int(time.time()) * 1000 + day,
     )
     before, now = look((1, [1, 2, 3]), (1, [1, 2])), look((1, [1, 3]), (None, [1, 2]))
-    found = facts(before, now, {1: sound}, {1: troubled, 2: sound})
+    found = facts(before, now, {1: sound}, {1: troubled, 2: sound}, {})
     assert found["offline_partitions"] == {(): 1}
     assert found["under_replicated_partitions"] == {(): 2}
     assert found["in_sync_set_shrinks"] == {(): 1}
     assert found["failed_log_directories"] == {("1",): 1, ("2",): 0}
     assert found["segments_deleted_early"] == {("1",): 2}  # of the other one it is not known yet
     assert found["certificate_days_left"][("1",)] == pytest.approx(1, abs=0.1)
-    restarted = facts(now, now, {1: troubled}, {1: DescribeTroubleResponse(deleted_segments=1)})
+    restarted = facts(now, now, {1: troubled}, {1: DescribeTroubleResponse(deleted_segments=1)}, {})
     assert restarted["segments_deleted_early"] == {("1",): 1}
     assert restarted["in_sync_set_shrinks"] == {(): 0}
 

@@ -14,6 +14,7 @@ from kavka.protocol.messages.k30000_describe_statistics import (
     PartitionStatistics,
 )
 from kavka.protocol.messages.k30005_describe_machine import DescribeMachineResponse, Disk
+from kavka.protocol.messages.k30007_describe_trouble import DescribeTroubleResponse
 from kavka.protocol.topics import TopicPartition
 
 MIB = 1 << 20
@@ -131,4 +132,11 @@ def test_the_volume_below_a_budget_is_watched() -> None:
     budgeted.machine.budget = 700_000
     now = reading(budgeted, broker(), None)
     assert values(None, now)["broker_disk_usage"] == {("1",): 1, ("2",): 75}
-    assert facts(None, now, {}, {})["volume_usage"] == {("1",): 75}
+    assert facts(None, now, {}, {}, {})["volume_usage"] == {("1",): 75}
+
+
+def test_the_busier_direction_counts_against_the_bandwidth() -> None:
+    before, now = reading(broker(), broker()), reading(*[broker(10, counted=100)] * 2)
+    troubles = {1: DescribeTroubleResponse(bandwidth=4_000), 2: DescribeTroubleResponse()}
+    assert facts(before, now, {}, troubles, values(before, now))["bandwidth_usage"] == {("1",): 75}
+    assert facts(None, now, {}, troubles, values(None, now))["bandwidth_usage"] == {}
