@@ -16,8 +16,7 @@ from kavka.broker.security.tls.context import (
     options_of,
     server_context,
 )
-from kavka.broker.security.tls.handshake import Handshake
-from kavka.broker.security.tls.handshakes import Handshakes
+from kavka.broker.security.tls.handshake import Handshake, Handshakes
 from kavka.broker.security.tls.principal import NoPrincipal, PrincipalRules, distinguished_name
 from kavka.config.option import ConfigError
 from kavka.named import NamedTuple

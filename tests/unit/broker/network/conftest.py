@@ -17,8 +17,7 @@ from kavka.broker.network.buffers import FrameBuffers
 from kavka.broker.network.connection import Connection
 from kavka.broker.network.hub import Bounds, Hub
 from kavka.broker.requests.request import Disconnect, Pending
-from kavka.broker.security.tls.handshake import Handshake
-from kavka.broker.security.tls.handshakes import Handshakes
+from kavka.broker.security.tls.handshake import Handshake, Handshakes
 from kavka.config.listeners import Endpoint
 from kavka.protocol.errors import MalformedFrame
 from kavka.storage.clock import ManualClock
