@@ -22,10 +22,10 @@ from kavka.broker.coordination.workers import call_later_on, offload_from
 from kavka.broker.groups import records
 from kavka.broker.groups.budget import MemberBudget
 from kavka.broker.groups.cleanup import Cleanup
-from kavka.broker.groups.consumer.coordinator import ConsumerGroups, NoTopics, TopicSource
 from kavka.broker.groups.consumer.group import ConsumerGroup
 from kavka.broker.groups.consumer.settings import ConsumerGroupSettings
-from kavka.broker.groups.consumer.topics import MetadataTopics
+from kavka.broker.groups.consumer.topics import MetadataTopics, NoTopics, TopicSource
+from kavka.broker.groups.consumer_groups import ConsumerGroups
 from kavka.broker.groups.errors import group_error
 from kavka.broker.groups.group import Group
 from kavka.broker.groups.history import Client, Rebalance
@@ -117,11 +117,13 @@ class GroupCoordinator:
         self.offsets = OffsetKeeper(self.registry, self._journal)
         self.cleanup = Cleanup(self.registry, self._journal, clock, call_later)
         self.consumers = ConsumerGroups(
-            self,
+            self.registry,
             self._journal,
             consumer_settings or ConsumerGroupSettings(),
             topics or NoTopics(),
             random_id,
+            self.has_room_for,
+            self.run,
         )
         self._budget = MemberBudget(self.registry, limits.GROUP_MEMBERS_BYTES_MAX)
 
@@ -349,16 +351,6 @@ class GroupCoordinator:
         group = self.registry.find(group_id)
         return () if group is None else group.awaited()
 
-    def note_rebalance(self, group_id: str, rebalance: Rebalance) -> None:
-        """A group has begun to rebalance."""
-        self.registry.history.add(group_id, rebalance)
-        log.info(
-            "Rebalance started group=%.128s generation=%d reason=%.256r member=%.128s "
-            "client=%.128s host=%s",
-            *(group_id, rebalance.generation, rebalance.reason),
-            *(rebalance.member_id, rebalance.client_id, rebalance.client_host),
-        )
-
     def list_groups(
         self, states: Iterable[str] = (), types: Iterable[str] = ()
     ) -> tuple[ErrorCode, Iterable[GroupListing]]:
@@ -385,7 +377,7 @@ class GroupCoordinator:
             if isinstance(effect, StoreGroup):
                 self._store(group, effect)
             elif isinstance(effect, Rebalance):
-                self.note_rebalance(group.group_id, effect)
+                self.registry.note_rebalance(group.group_id, effect)
             elif isinstance(effect, AnswerJoin):
                 effect.waiter(effect.result)
             else:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from kavka.broker.coordination.ownership import Ownership, partition_for
 from kavka.broker.coordination.timers import Deadlines
 from kavka.broker.groups.group import Group
-from kavka.broker.groups.history import RebalanceHistory
+from kavka.broker.groups.history import Rebalance, RebalanceHistory
 from kavka.broker.groups.image import GroupImage
 from kavka.broker.groups.loading import Replay
 from kavka.broker.groups.messages import Moment
@@ -155,6 +155,16 @@ class GroupRegistry:
 
     def _new_member_id(self, prefix: str) -> str:
         return f"{prefix}-{self._random_id()}"
+
+    def note_rebalance(self, group_id: str, rebalance: Rebalance) -> None:
+        """A group has begun to rebalance."""
+        self.history.add(group_id, rebalance)
+        log.info(
+            "Rebalance started group=%.128s generation=%d reason=%.256r member=%.128s "
+            "client=%.128s host=%s",
+            *(group_id, rebalance.generation, rebalance.reason),
+            *(rebalance.member_id, rebalance.client_id, rebalance.client_host),
+        )
 
     def now(self) -> Moment:
         return Moment(self._clock.monotonic(), self._clock.wall_ms())

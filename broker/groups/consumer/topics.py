@@ -1,7 +1,7 @@
 """The topics that consumer groups read, as the metadata cache knows them."""
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from kavka.broker.groups.consumer.assignors import Topic
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -10,6 +10,38 @@ if TYPE_CHECKING:
     import re2
 
     from kavka.replication.metadata import MetadataCache
+
+
+class TopicSource(Protocol):
+    """What groups ask of the metadata cache."""
+
+    @property
+    def version(self) -> int:
+        """Grows with every change."""
+
+    def find(self, names: frozenset[str]) -> Mapping[str, Topic]:
+        """Of these topics those that exist."""
+
+    def name_of(self, topic_id: bytes) -> str | None:
+        """The topic with this id; None if there is none."""
+
+    def matching(self, regex: str) -> frozenset[str]:
+        """The topics whose whole name matches. Raises KafkaError INVALID_REGULAR_EXPRESSION."""
+
+
+class NoTopics:
+    """Of a coordinator that has no metadata."""
+
+    version = 0
+
+    def find(self, names: frozenset[str]) -> Mapping[str, Topic]:
+        return {}
+
+    def name_of(self, topic_id: bytes) -> str | None:
+        return None
+
+    def matching(self, regex: str) -> frozenset[str]:
+        return frozenset()
 
 
 class MetadataTopics:

@@ -5,16 +5,18 @@ them to the next epoch, which they know as their generation. SyncGroup gives the
 and Heartbeat tells them when to join again. Nobody of them leads: the coordinator assigns.
 """
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from kavka.broker.groups.consumer.group import ConsumerGroup
 from kavka.broker.groups.consumer.member import JOINING, Classic, ConsumerMember
 from kavka.broker.groups.consumer.messages import Beat, Outcome
+from kavka.broker.groups.consumer.topics import TopicSource
 from kavka.broker.groups.messages import (
     UNKNOWN_MEMBER_ID,
     Join,
     JoinResult,
     JoinWaiter,
+    Moment,
     Sync,
     SyncResult,
 )
@@ -23,19 +25,19 @@ from kavka.broker.groups.subscription import CONSUMER_PROTOCOL
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.consumer_protocol import read_subscription
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from kavka.broker.groups.consumer.coordinator import ConsumerGroups, TopicSource
-
 
 class ClassicMembers:
-    """Their requests, for the groups that ``groups`` runs."""
+    """Their requests, in any consumer group; ``step`` leads a member on as by a heartbeat."""
 
     def __init__(
-        self, groups: "ConsumerGroups", topics: "TopicSource", new_member_id: "Callable[[], str]"
+        self,
+        step: Callable[[ConsumerGroup, Beat, Callable[[Outcome], None]], None],
+        now: Callable[[], Moment],
+        topics: TopicSource,
+        new_member_id: Callable[[], str],
     ) -> None:
-        self._groups = groups
+        self._step = step
+        self._now = now
         self._topics = topics
         self._new_member_id = new_member_id
 
@@ -57,7 +59,7 @@ class ClassicMembers:
         if join.member_id == UNKNOWN_MEMBER_ID and join.needs_known_id and join.instance_id is None:
             waiter(JoinResult(ErrorCode.MEMBER_ID_REQUIRED, beat.member_id))
             return
-        self._groups.step(group, beat, done)
+        self._step(group, beat, done)
 
     def _beat(self, group: ConsumerGroup, join: Join) -> Beat:
         names = {name for name, _ in join.protocols}
@@ -89,7 +91,7 @@ class ClassicMembers:
                 raise KafkaError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
             if sync.protocol not in (None, protocol):
                 raise KafkaError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
-            group.synced(member, self._groups.now())
+            group.synced(member, self._now())
         except KafkaError as refused:
             return SyncResult(refused.code)
         assignment = assignment_for(member, member.assigned, self._topics.name_of)
@@ -103,7 +105,7 @@ class ClassicMembers:
             member, _ = _member(group, member_id, instance_id, generation)
         except KafkaError as refused:
             return refused.code
-        must_rejoin = group.heard_of_classic(member, self._groups.now())
+        must_rejoin = group.heard_of_classic(member, self._now())
         return ErrorCode.REBALANCE_IN_PROGRESS if must_rejoin else ErrorCode.NONE
 
 

@@ -1,86 +1,59 @@
 """Runs the consumer groups (KIP-848) of a coordinator: heartbeats, deadlines, descriptions."""
 
 import logging
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final
 
 from kavka.broker.coordination.journal import Journal, KeyValue
+from kavka.broker.groups.classic_members import ClassicMembers
 from kavka.broker.groups.consumer import records
-from kavka.broker.groups.consumer.assignors import Topic
-from kavka.broker.groups.consumer.classic_members import ClassicMembers
 from kavka.broker.groups.consumer.group import ConsumerGroup
 from kavka.broker.groups.consumer.member import JOINING
 from kavka.broker.groups.consumer.messages import Beat, Decision, Outcome
 from kavka.broker.groups.consumer.settings import ConsumerGroupSettings
+from kavka.broker.groups.consumer.topics import TopicSource
 from kavka.broker.groups.errors import group_error
 from kavka.broker.groups.group import Group
 from kavka.broker.groups.history import Rebalance
 from kavka.broker.groups.image import GroupImage
-from kavka.broker.groups.messages import Effect, Leave, Moment
+from kavka.broker.groups.messages import Effect, Leave
 from kavka.broker.groups.migration import becomes_classic, to_classic, to_consumer
 from kavka.broker.groups.records import group_key, group_value
+from kavka.broker.groups.registry import GroupRegistry
 from kavka.broker.groups.state import GroupState
 from kavka.protocol.errors import ErrorCode, KafkaError
-
-if TYPE_CHECKING:
-    from kavka.broker.groups.coordinator import GroupCoordinator
 
 log = logging.getLogger("kavka.groups")
 
 _RETRY_SECONDS: Final = 1.0  # until a deadline that could not be acted on is looked at again
 
 
-class TopicSource(Protocol):
-    """What groups ask of the metadata cache."""
-
-    @property
-    def version(self) -> int:
-        """Grows with every change."""
-
-    def find(self, names: frozenset[str]) -> Mapping[str, Topic]:
-        """Of these topics those that exist."""
-
-    def name_of(self, topic_id: bytes) -> str | None:
-        """The topic with this id; None if there is none."""
-
-    def matching(self, regex: str) -> frozenset[str]:
-        """The topics whose whole name matches. Raises KafkaError INVALID_REGULAR_EXPRESSION."""
-
-
-class NoTopics:
-    """Of a coordinator that has no metadata."""
-
-    version = 0
-
-    def find(self, names: frozenset[str]) -> Mapping[str, Topic]:
-        return {}
-
-    def name_of(self, topic_id: bytes) -> str | None:
-        return None
-
-    def matching(self, regex: str) -> frozenset[str]:
-        return frozenset()
-
-
 class ConsumerGroups:
-    """The consumer groups among the groups of ``coordinator``."""
+    """The consumer groups among the groups of ``registry``.
+
+    ``has_room_for`` says whether one more member that reads these topics can be remembered; ``run``
+    carries out what a classic group wants done, when one becomes the other.
+    """
 
     def __init__(
         self,
-        coordinator: "GroupCoordinator",
+        registry: GroupRegistry,
         journal: Journal,
         settings: ConsumerGroupSettings,
         topics: TopicSource,
         new_member_id: Callable[[], str],
+        has_room_for: Callable[[Iterable[str]], bool],
+        run: Callable[[Group, list[Effect]], None],
     ) -> None:
         self.settings = settings
-        self._coordinator = coordinator
-        self._registry = coordinator.registry
+        self._registry = registry
         self._journal = journal
         self._topics = topics
         self._new_member_id = new_member_id
-        self.classic_members = ClassicMembers(self, topics, new_member_id)
+        self._has_room_for = has_room_for
+        self._run = run
+        self.classic_members = ClassicMembers(self.step, registry.now, topics, new_member_id)
 
     # -- heartbeats ----------------------------------------------------------------------------
 
@@ -101,7 +74,7 @@ class ConsumerGroups:
             return
         if not beat.member_id and beat.epoch == JOINING:
             beat = beat._replace(member_id=self._new_member_id())
-        if beat.epoch == JOINING and not self._coordinator.has_room_for(beat.topics or ()):
+        if beat.epoch == JOINING and not self._has_room_for(beat.topics or ()):
             done(Outcome(ErrorCode.COORDINATOR_NOT_AVAILABLE))
             return
         try:
@@ -215,9 +188,9 @@ class ConsumerGroups:
             if switched:
                 reason = f"protocol switched to consumer: {reason}"
             event = Rebalance.begun(now.wall_ms, group.data.epoch - 1, reason, decision.cause)
-            self._coordinator.note_rebalance(group.group_id, event)
+            self._registry.note_rebalance(group.group_id, event)
         if before is not None:
-            self._coordinator.run(before, before.hand_over())
+            self._run(before, before.hand_over())
 
     def _become_classic(
         self, group: ConsumerGroup, decision: Decision, image: GroupImage, _: int
@@ -230,7 +203,7 @@ class ConsumerGroups:
         if decision.reason:
             reason = f"protocol switched to classic: {decision.reason}"
             effects = classic.rebalance(self._registry.now(), reason, decision.cause)
-        self._coordinator.run(classic, effects)
+        self._run(classic, effects)
 
     def leave(
         self, group: ConsumerGroup, leaves: Iterable[Leave], done: Callable[[list[ErrorCode]], None]
@@ -273,9 +246,6 @@ class ConsumerGroups:
         )
         if refusals != [ErrorCode.NONE]:
             raise KafkaError(group_error(refusals[0]))
-
-    def now(self) -> Moment:
-        return self._registry.now()
 
     # -- looking -------------------------------------------------------------------------------
 
