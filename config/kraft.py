@@ -6,12 +6,10 @@ other nodes, of which there are none, would come there.
 """
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kavka.config.option import ConfigError
-
-if TYPE_CHECKING:
-    from kavka.config.load import Setting
+from kavka.config.options import Setting
 
 _ROLES: Final = "process.roles"
 _CONTROLLERS: Final = "controller.listener.names"
@@ -20,7 +18,7 @@ _SERVERS: Final = "controller.quorum.bootstrap.servers"
 _ZOOKEEPER: Final = "zookeeper.connect"
 
 
-def alone(settings: Mapping[str, "Setting"]) -> dict[str, "Setting"]:
+def alone(settings: Mapping[str, Setting]) -> dict[str, Setting]:
     """The settings without what is said of the node as its own controller.
 
     Raises ConfigError, which names all lines that speak of other nodes.
@@ -49,7 +47,7 @@ def alone(settings: Mapping[str, "Setting"]) -> dict[str, "Setting"]:
     return kept
 
 
-def _refuse_unknown(setting: "Setting", roles: list[str]) -> None:
+def _refuse_unknown(setting: Setting, roles: list[str]) -> None:
     if not set(roles) <= {"broker", "controller"}:
         raise ConfigError(
             _ROLES,
@@ -58,7 +56,7 @@ def _refuse_unknown(setting: "Setting", roles: list[str]) -> None:
         )
 
 
-def _refuse_open_door(listeners: "Setting") -> None:
+def _refuse_open_door(listeners: Setting) -> None:
     """A listener that was meant for controllers often asks for no log-in."""
     if any(each.upper().startswith("CONTROLLER://") for each in listeners.value.split(",")):
         raise ConfigError(
@@ -69,7 +67,7 @@ def _refuse_open_door(listeners: "Setting") -> None:
 
 
 def _refuse_others(
-    settings: Mapping[str, "Setting"], members: Mapping[str, list[str]], roles: list[str]
+    settings: Mapping[str, Setting], members: Mapping[str, list[str]], roles: list[str]
 ) -> None:
     culprits = [name for name in (_VOTERS, _SERVERS) if len(members.get(name, ())) > 1]
     if not {"broker", "controller"} <= set(roles):

@@ -15,35 +15,16 @@ from typing import Final
 from kavka.config import properties
 from kavka.config.broker import BrokerConfig
 from kavka.config.option import ConfigError, OneOf, Option, Pattern
-from kavka.config.options import BROKER_OPTIONS, option_of, synonyms_of
+from kavka.config.options import BROKER_OPTIONS, Setting, option_of, synonyms_of
 from kavka.named import NamedTuple
 
 ENVIRONMENT_PREFIX: Final = "KAVKA_CFG_"
 
-ALIASES: Final = {
-    "node.id": "broker.id",
-    "delegation.token.secret.key": "delegation.token.master.key",
-}
-"""Newer names of Kafka for settings that stand in this broker's tables under their first one."""
 _PROVIDERS: Final = "config.providers"
 _KRAFT: Final = frozenset(
     {"process.roles", "controller.listener.names", "controller.quorum.voters"}
 )
 _NAME: Final = r"[a-z][a-z0-9-]*(?:\.[a-z0-9-]+)+"
-
-
-class Setting(NamedTuple):
-    """One value with the place that gave it."""
-
-    name: str
-    """As it was written."""
-    value: str
-    origin: str
-
-    @property
-    def key(self) -> str:
-        """The name in this broker's tables."""
-        return ALIASES.get(self.name, self.name)
 
 
 class Given(NamedTuple):
@@ -92,9 +73,9 @@ def read(
         winners = kraft.alone(winners)
     unread = tuple(each for each in winners.values() if option_of(each.key) is None)
     if unread:
-        from kavka.config import notices
+        from kavka.config import unknown
 
-        errors += notices.refusals(unread, winners)
+        errors += unknown.refusals(unread, winners)
     known = {key: setting for key, setting in winners.items() if setting not in unread}
     errors += filter(None, map(_fault, known.values()))
     if errors:

@@ -16,8 +16,10 @@ from kavka.config.option import (
     render,
     table,
 )
+from kavka.named import NamedTuple
 
 __all__ = [
+    "ALIASES",
     "BROKER_OPTIONS",
     "DYNAMIC_ONLY_OPTIONS",
     "ConfigError",
@@ -25,6 +27,7 @@ __all__ = [
     "Dynamic",
     "Importance",
     "Option",
+    "Setting",
     "UnknownOptionError",
     "Value",
     "base_name",
@@ -41,6 +44,12 @@ BROKER_OPTIONS: Final[Mapping[str, Option]] = table(
 
 DYNAMIC_ONLY_OPTIONS: Final[Mapping[str, Option]] = table(broker_table.DYNAMIC_ONLY_OPTIONS)
 """Settings that exist only in the metadata store."""
+
+ALIASES: Final = {
+    "node.id": "broker.id",
+    "delegation.token.secret.key": "delegation.token.master.key",
+}
+"""Newer names of Kafka for settings that stand in this broker's tables under their first one."""
 
 _LISTENER_PREFIX = "listener.name."
 
@@ -64,6 +73,20 @@ _SYNONYMS = {
     # One way only: the scheduler's interval is the default of the flush interval.
     "log.flush.interval.ms": ("log.flush.interval.ms", "log.flush.scheduler.interval.ms"),
 }
+
+
+class Setting(NamedTuple):
+    """One value with the place that gave it."""
+
+    name: str
+    """As it was written."""
+    value: str
+    origin: str
+
+    @property
+    def key(self) -> str:
+        """The name in this broker's tables."""
+        return ALIASES.get(self.name, self.name)
 
 
 def base_name(name: str) -> str | None:

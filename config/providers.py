@@ -8,13 +8,11 @@ What cannot be looked up is an error: in Kafka the text itself becomes the value
 import os
 import re
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kavka.config import properties
 from kavka.config.option import ConfigError
-
-if TYPE_CHECKING:
-    from kavka.config.load import Setting
+from kavka.config.options import Setting
 
 _KEY: Final = "config.providers"
 _CLASSES: Final = "org.apache.kafka.common.config.provider."
@@ -26,8 +24,8 @@ class _NotFound(Exception):
 
 
 def resolve(
-    settings: Mapping[str, "Setting"], environment: Mapping[str, str]
-) -> tuple[dict[str, "Setting"], list[ConfigError]]:
+    settings: Mapping[str, Setting], environment: Mapping[str, str]
+) -> tuple[dict[str, Setting], list[ConfigError]]:
     """The settings with the values that they refer to, and what is wrong with others."""
     errors: list[ConfigError] = []
     named = settings[_KEY].value.split(",") if _KEY in settings else ()

@@ -143,7 +143,7 @@ async def _refuse_misspelt(cluster: "Cluster", topic: str, deleted: Sequence[str
 
     Other unknown names pass: a topic may have them from another release.
     """
-    from kavka.config.notices import meant_among
+    from kavka.config.unknown import meant_among
     from kavka.management.cluster.configs import Kind, describe_configs
     from kavka.management.cluster.failures import known
 

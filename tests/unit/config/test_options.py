@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 
 from kavka.config.broker_table import KAFKAS_OWN_CLASS, NO_JAVA_CLASS
 from kavka.config.kafka_table import UNREAD
-from kavka.config.load import ALIASES
 from kavka.config.option import ConfigType, Range, Value, render
 from kavka.config.options import (
+    ALIASES,
     BROKER_OPTIONS,
     DYNAMIC_ONLY_OPTIONS,
     ConfigError,
