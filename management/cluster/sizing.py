@@ -10,6 +10,7 @@ from kavka.config.flavours import FLAVOURS
 RESERVE_GB: Final = 33
 """Of each broker, for logs, ZooKeeper, and files that are about to be deleted."""
 _USABLE: Final = 0.95  # of a disk; the rest is lost by formatting
+_THRESHOLD: Final = 0.95  # of what is usable: where capacity.policy acts, by default
 _DAY_SECONDS: Final = 86_400
 _MB_PER_GB: Final = 1_000
 
@@ -28,7 +29,7 @@ class Need(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
 
 class Size(msgspec.Struct, frozen=True):
-    """Disk in GB (10^9 bytes), as ``df`` shows it. ``flavour`` is the smallest size of a managed
+    """Disk in GB (10^9 bytes), before formatting. ``flavour`` is the smallest size of a managed
     instance that has the disk and the bandwidth; None where there is none."""
 
     messages: float
@@ -64,7 +65,7 @@ def size_of(need: Need) -> Size:
         messages = need.mb_per_second * need.days * _DAY_SECONDS / _MB_PER_GB
     replicas = messages * need.replicas
     reserve = float(RESERVE_GB * need.brokers)
-    disk = ceil((replicas + reserve) / _USABLE)
+    disk = ceil((replicas / _THRESHOLD + reserve) / _USABLE)
     traffic = need.mb_per_second or 0.0
     fitting = (
         name

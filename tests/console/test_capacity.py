@@ -3,7 +3,7 @@
 import pytest
 from confluent_kafka import Producer
 
-from kavka.management.cluster.sizing import Need, size_of
+from kavka.management.cluster.sizing import Need, size_of, space_of
 from tests.broker_process import BrokerProcess, wait_for
 from tests.console.browser import Browser
 from tests.console.test_pages import submit
@@ -15,16 +15,17 @@ BUDGET = 1_000_000
 @pytest.mark.parametrize(
     ("need", "disk", "flavour"),
     [
-        (Need(gb=100), 420, "100"),
-        (Need(mb_per_second=10), 8290, "100"),  # the example of docs/sizing.md
-        (Need(mb_per_second=100), 81_957, "300"),
+        (Need(gb=100), 437, "100"),
+        (Need(mb_per_second=10), 8721, "100"),  # the example of docs/sizing.md
+        (Need(mb_per_second=100), 86_265, "300"),
         (Need(gb=1, replicas=1, brokers=1), 36, "100"),
-        (Need(gb=90_000), 284_315, None),
+        (Need(gb=90_000), 299_274, None),
     ],
 )
 def test_disk_that_messages_need(need: Need, disk: int, flavour: str | None) -> None:
     found = size_of(need)
     assert (found.disk, found.flavour) == (disk, flavour)
+    assert space_of(disk, need.brokers).usable * 0.95 >= found.replicas  # below the threshold
 
 
 def test_a_full_budget_and_what_is_deleted_then(broker: BrokerProcess, browser: Browser) -> None:
