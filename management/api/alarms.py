@@ -4,13 +4,13 @@ from typing import Final
 
 import msgspec
 
-from kavka.broker.logging.audit import audit_person
 from kavka.management.alarms.alarms import id_of, sentence, series_of
 from kavka.management.alarms.channels import Channel, Mail
 from kavka.management.alarms.judge import Alarm
 from kavka.management.alarms.judge import State as AlarmState
 from kavka.management.alarms.rules import SHIPPED, Level, Rule
 from kavka.management.alarms.sending import NotSent
+from kavka.management.http import auditing
 from kavka.management.http.problems import Problem
 from kavka.management.http.rights import require_role
 from kavka.management.http.routes import Call, delete, get, post, put
@@ -91,7 +91,7 @@ async def acknowledge(call: Call, alarm: str) -> None:
     await require_role(call, "operator")
     if not await call.house.alarms.acknowledge(alarm, call.someone.name):
         raise Problem(404, ErrorCode.RESOURCE_NOT_FOUND.name, "No such alarm is raised")
-    _note(call, "AcknowledgeAlarm", f"Alarm:{alarm}")
+    auditing.note("AcknowledgeAlarm", f"Alarm:{alarm}")
 
 
 # -- rules ----------------------------------------------------------------------------------
@@ -122,7 +122,7 @@ async def save_rule(call: Call, rule: str, body: NewRule) -> None:
     await require_role(call, "admin")
     _check(rule, body.problem())
     await call.house.alarms.rules_kept.put(rule, body)
-    _note(call, "SaveAlarmRule", f"AlarmRule:{rule}")
+    auditing.note("SaveAlarmRule", f"AlarmRule:{rule}")
 
 
 @delete("/alarm-rules/{rule}")
@@ -135,7 +135,7 @@ async def delete_rule(call: Call, rule: str) -> None:
         message = "This rule came with Kavka: switch it off instead" if known else "No such rule"
         raise Problem(409 if known else 404, ErrorCode.RESOURCE_NOT_FOUND.name, message)
     await call.house.alarms.rules_kept.remove(rule)
-    _note(call, "DeleteAlarmRule", f"AlarmRule:{rule}")
+    auditing.note("DeleteAlarmRule", f"AlarmRule:{rule}")
 
 
 # -- channels -------------------------------------------------------------------------------
@@ -180,7 +180,7 @@ async def save_channel(call: Call, channel: str, body: NewChannel) -> None:
             target = msgspec.structs.replace(body.target, password=before.password)
             wanted = msgspec.structs.replace(body, target=target)
     await call.house.alarms.channels.put(channel, wanted)
-    _note(call, "SaveChannel", f"Channel:{channel}")
+    auditing.note("SaveChannel", f"Channel:{channel}")
 
 
 def _same_place(old: Mail, new: Mail) -> bool:
@@ -193,7 +193,7 @@ async def delete_channel(call: Call, channel: str) -> None:
     """Tell nobody there any more."""
     await require_role(call, "admin")
     await call.house.alarms.channels.remove(channel)
-    _note(call, "DeleteChannel", f"Channel:{channel}")
+    auditing.note("DeleteChannel", f"Channel:{channel}")
 
 
 @post("/channels/{channel}:test")
@@ -203,7 +203,7 @@ async def try_channel(call: Call, channel: str) -> None:
     found = await call.house.alarms.channels.get(channel)
     if found is None:
         raise Problem(404, ErrorCode.RESOURCE_NOT_FOUND.name, "There is no such channel")
-    _note(call, "TestChannel", f"Channel:{channel}")
+    auditing.note("TestChannel", f"Channel:{channel}")
     try:
         await call.house.alarms.test(found)
     except NotSent as error:
@@ -215,10 +215,6 @@ def _check(name: str, problem: tuple[str, str] | None) -> None:
         raise Problem(400, "INVALID_REQUEST", f"An id has at most {_ID_MAX} letters", "id")
     if problem is not None:
         raise Problem(400, "INVALID_BODY", problem[1], problem[0])
-
-
-def _note(call: Call, action: str, resource: str) -> None:
-    audit_person(call.someone.name, call.address, action, resource)
 
 
 ROUTES = (

@@ -9,7 +9,6 @@ from typing import Literal
 import msgspec
 from starlette.responses import Response
 
-from kavka.broker.logging.audit import audit_person
 from kavka.config.profiles import profile_of
 from kavka.management.api.listeners import begin_change, every_broker, settled
 from kavka.management.api.shapes import Attempt
@@ -18,6 +17,7 @@ from kavka.management.cluster import replacement
 from kavka.management.cluster.certificates import Certificate
 from kavka.management.cluster.listeners import by_name, described
 from kavka.management.cluster.replacement import ListenerCertificate, Told
+from kavka.management.http import auditing
 from kavka.management.http.problems import Problem
 from kavka.management.http.rights import require_role
 from kavka.management.http.routes import Call, get, put
@@ -94,18 +94,17 @@ async def planned(call: Call, stores: Stores) -> replacement.Plan:
     try:
         plan = await replacement.prepare(call.house.brokers, told, upload, hosts)
     except KafkaError as error:
-        _note(call, error.code)
+        _note(error.code)
         if error.code == ErrorCode.SECURITY_DISABLED:
             raise Problem(_CONFLICT, error.code.name, str(error)) from None
         raise
-    _note(call, ErrorCode.NONE)
+    _note(ErrorCode.NONE)
     return plan
 
 
-def _note(call: Call, result: ErrorCode) -> None:
+def _note(result: ErrorCode) -> None:
     """Tell the audit log that somebody has uploaded a key, whatever becomes of it."""
-    person = call.someone.name
-    audit_person(person, call.address, "StageCertificates", "Cluster:kafka-cluster", result)
+    auditing.note("StageCertificates", "Cluster:kafka-cluster", result)
 
 
 async def begin(call: Call, steps: list[Changes]) -> TaskShown:

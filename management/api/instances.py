@@ -313,10 +313,10 @@ async def act(call: Call, body: Action) -> Results:
             folder = await _to_change(call, name)
             await _done(_begin, folder, body, call.someone.name)
         except Problem as problem:
-            auditing.part(*_words(body.action, name), problem)
+            auditing.note(*_words(body.action, name), auditing.code_of(problem))
             results.append(Result(name, False, Failure(problem.code, problem.message)))
         else:
-            auditing.part(*_words(body.action, name), None)
+            auditing.note(*_words(body.action, name))
             results.append(Result(name, True))
     return Results(results)
 

@@ -3,7 +3,7 @@
 import msgspec
 from starlette.responses import Response
 
-from kavka.broker.logging.audit import audit_person
+from kavka.management.http import auditing
 from kavka.management.http.people import ANYBODY
 from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, delete, get, post
@@ -51,7 +51,7 @@ async def log_in(call: Call, name: str, password: str, response: Response) -> No
         raise Problem(409, "NO_LOGIN_NEEDED", "Everybody on this machine may do everything here")
     await house.passwords.check(name, password, call.address)
     secret = await house.logins.begin(name, call.address)
-    audit_person(name, call.address, "Login", "Console")
+    auditing.logged_in(name)
     response.set_cookie(house.cookie, secret, httponly=True, samesite="strict", secure=house.secure)
 
 

@@ -6,10 +6,10 @@ from typing import Any, Final
 import msgspec
 from starlette.responses import Response
 
-from kavka.broker.logging.audit import audit_person
 from kavka.management.api.shapes import Listing, Page, page_of
 from kavka.management.cluster.failures import known
 from kavka.management.cluster.topics import describe_topics
+from kavka.management.http import auditing
 from kavka.management.http.pieces import download as sent
 from kavka.management.http.problems import Problem
 from kavka.management.http.rights import has_role, require_role
@@ -137,7 +137,7 @@ async def cancel(call: Call, task: str) -> None:
     """Stop a task and leave things as they were, as far as that goes."""
     await _own(call, task, "admin")
     await call.house.tasks.cancel(task, call.someone)
-    audit_person(call.someone.name, call.address, "CancelTask", f"Task:{task}")
+    auditing.note("CancelTask", f"Task:{task}")
 
 
 @delete("/tasks/{task}")
@@ -145,7 +145,7 @@ async def remove(call: Call, task: str) -> None:
     """Forget a task that has ended, and delete its file."""
     await _own(call, task, "admin")
     await call.house.tasks.remove(task)
-    audit_person(call.someone.name, call.address, "DeleteTask", f"Task:{task}")
+    auditing.note("DeleteTask", f"Task:{task}")
 
 
 @post("/exports")
@@ -203,7 +203,7 @@ async def _require_reading(call: Call, topic: str, broker: int | None = None) ->
 async def begun(call: Call, kind: str, parameters: msgspec.Struct) -> TaskShown:
     """Begin a task for the person who asks."""
     name = await call.house.tasks.begin(call.someone, kind, parameters)
-    audit_person(call.someone.name, call.address, "BeginTask", f"Task:{name}")
+    auditing.note("BeginTask", f"Task:{name}")
     return shown(name, await call.house.tasks.get(name))
 
 

@@ -7,7 +7,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from kavka.broker.logging.audit import audit_person
+from kavka.management.http import auditing
 from kavka.management.http.logins import Login
 from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, delete, get, post
@@ -60,7 +60,7 @@ async def create(call: Call, body: NewToken) -> Made:
     secret = await call.house.logins.make_token(
         call.someone.name, call.address, body.days * _MS_PER_DAY, body.label
     )
-    audit_person(call.someone.name, call.address, "CreateToken", f"Token:{body.label}")
+    auditing.note("CreateToken", f"Token:{body.label}")
     return Made(secret)
 
 
@@ -68,7 +68,7 @@ async def create(call: Call, body: NewToken) -> Made:
 async def revoke(call: Call, token: str) -> None:
     """End a token at once; at the consoles of other brokers within seconds."""
     await call.house.logins.end(call.someone.name, token)
-    audit_person(call.someone.name, call.address, "RevokeToken", f"Token:{token}")
+    auditing.note("RevokeToken", f"Token:{token}")
 
 
 def _shown(name: str, login: Login) -> Token:

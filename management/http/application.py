@@ -10,7 +10,6 @@ brokers in that person's name. Whoever has not is sent to the login page, or tol
 """
 
 import logging
-from contextlib import nullcontext
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
@@ -171,7 +170,7 @@ def _path(house: House, route: Route, path: str, *, api: bool) -> _Path:
 
     async def endpoint(request: Request) -> Response:
         record = Record(request)
-        with recorded(record) if writes else nullcontext():
+        with recorded(record, writes=writes):
             return await answer(request, record)
 
     async def answer(request: Request, record: Record) -> Response:

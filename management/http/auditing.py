@@ -1,11 +1,10 @@
 """A line in the audit log for each request that is to change something, however it ends.
 
 No handler has to think of it: the line names the method and the path. One that knows better words
-says them by :func:`about`, or writes lines of its own, which then stand instead. What brokers are
-asked for on the way they note themselves, as for any client.
+says them by :func:`about`, or writes lines by :func:`note`, which then stand instead. What brokers
+are asked for on the way they note themselves, as for any client.
 """
 
-import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -13,13 +12,12 @@ from typing import Final
 
 from starlette.requests import Request
 
-from kavka.broker.logging.audit import audit_person, log
+from kavka.broker.logging.audit import audit_person
 from kavka.management.http.people import ANYBODY
 from kavka.management.http.problems import Problem
 from kavka.management.http.routes import address_of
 from kavka.protocol.errors import ErrorCode
 
-_DONE: Final = "done"
 _BY_STATUS: Final = {
     401: ErrorCode.SASL_AUTHENTICATION_FAILED,
     404: ErrorCode.RESOURCE_NOT_FOUND,
@@ -40,12 +38,9 @@ class Record:
         self.problem: Problem | None = None
         self.told: set[bool] = set()  # of the lines that it has already: whether they say done
 
-    def write(self, action: str, resource: str, problem: Problem | None) -> None:
+    def write(self, action: str, resource: str, code: ErrorCode) -> None:
         """Write a line for it."""
-        code = ErrorCode.NONE
-        if problem is not None:
-            like = _BY_STATUS.get(problem.status, ErrorCode.INVALID_REQUEST)
-            code = ErrorCode.__members__.get(problem.code, like)
+        self.told.add(code is ErrorCode.NONE)
         audit_person(self.person, self.address, action, resource, code)
 
 
@@ -53,16 +48,24 @@ _current: Final[ContextVar[Record]] = ContextVar("record")
 
 
 @contextmanager
-def recorded(record: Record) -> Iterator[None]:
-    """Around the answer to a request: at its end the audit log tells of it."""
+def recorded(record: Record, *, writes: bool) -> Iterator[None]:
+    """Around the answer to a request: if that ``writes``, the audit log tells of it in the end."""
     token = _current.set(record)
     try:
         yield
     finally:
         _current.reset(token)
-        done = record.problem is None
-        if (record.done or not done) and done not in record.told:
-            record.write(record.action, record.resource, record.problem)
+        went_well = record.problem is None
+        if writes and (record.done or not went_well) and went_well not in record.told:
+            record.write(record.action, record.resource, code_of(record.problem))
+
+
+def code_of(problem: Problem | None) -> ErrorCode:
+    """What the log has for it."""
+    if problem is None:
+        return ErrorCode.NONE
+    like = _BY_STATUS.get(problem.status, ErrorCode.INVALID_REQUEST)
+    return ErrorCode.__members__.get(problem.code, like)
 
 
 def about(action: str, resource: str) -> None:
@@ -71,22 +74,23 @@ def about(action: str, resource: str) -> None:
     record.action, record.resource = action, resource
 
 
-def part(action: str, resource: str, problem: Problem | None) -> None:
-    """Write a line for one of several things that the request wants."""
-    _current.get().write(action, resource, problem)
+def note(action: str, resource: str, code: ErrorCode = ErrorCode.NONE) -> None:
+    """Write a line now, for something that the request has done or failed to do."""
+    _current.get().write(action, resource, code)
+
+
+def refused(code: ErrorCode) -> None:
+    """Write a line now: the person lacks a right, be it only to look."""
+    record = _current.get()
+    record.write(record.action, record.resource, code)
+
+
+def logged_in(name: str) -> None:
+    """The request is that of somebody from now on."""
+    _current.get().person = name
+    note("Login", "Console")
 
 
 def failed(problem: Problem) -> None:
     """Say that the request has failed, though its answer is a page like others."""
-    if (record := _current.get(None)) is not None:
-        record.problem = problem
-
-
-def _notice(line: logging.LogRecord) -> bool:
-    """Sees every line of the audit log, and holds none back."""
-    if (record := _current.get(None)) is not None:
-        record.told.add(line.getMessage().split()[1] == _DONE)
-    return True
-
-
-log.addFilter(_notice)
+    _current.get().problem = problem

@@ -5,8 +5,8 @@ What the brokers are asked for they decide themselves, by their ACLs.
 
 from typing import TYPE_CHECKING, Final, Literal
 
-from kavka.broker.logging.audit import audit_person
 from kavka.management.cluster.roles import cluster_operations, role_by
+from kavka.management.http import auditing
 from kavka.management.http.problems import Problem
 from kavka.protocol.errors import ErrorCode
 
@@ -29,6 +29,5 @@ async def require_role(call: "Call", role: Role) -> None:
     """Raise Problem if the person has less than this role; the audit log tells of it."""
     if not await has_role(call, role):
         code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
-        asked = f"{call.request.method} {call.request.url.path}"
-        audit_person(call.someone.name, call.address, "Console", asked, code)
+        auditing.refused(code)
         raise Problem(403, code.name, f"This takes the role {role}")
