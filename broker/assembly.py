@@ -22,8 +22,8 @@ from kavka.broker.network.network import Network
 from kavka.broker.quotas.keeper import QuotaKeeper
 from kavka.broker.requests.answer_later import keep
 from kavka.broker.requests.dispatch import Dispatcher, features, offered_versions
-from kavka.broker.security.acl.opening import open_authorizer
 from kavka.broker.security.logins import Logins
+from kavka.broker.security.opening import open_authorizer
 from kavka.broker.security.tls.keeper import TlsKeeper
 from kavka.broker.transactions.inclusion import Inclusion
 from kavka.config import topic as topic_settings

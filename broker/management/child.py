@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.broker.management.trust import told_listener
 from kavka.broker.network.connection import Connection
-from kavka.broker.security.acl.opening import ITSELF
+from kavka.broker.security.opening import ITSELF
 from kavka.config.limits import FRAME_BYTES_MAX_BEFORE_AUTHENTICATION
 from kavka.config.listeners import MANAGEMENT, Endpoint
 

@@ -3,7 +3,6 @@
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Protocol
 
-from kavka.broker.security.acl.opening import ITSELF
 from kavka.broker.security.authorization import (
     CLUSTER_NAME,
     Guarded,
@@ -11,6 +10,7 @@ from kavka.broker.security.authorization import (
     Resource,
     is_allowed,
 )
+from kavka.broker.security.opening import ITSELF
 
 if TYPE_CHECKING:
     from kavka.broker.requests.request import Request

@@ -10,7 +10,7 @@ from typing import TypeVar
 import pytest
 
 from kavka.broker.management.child import OwnConnection
-from kavka.broker.security.acl.opening import ITSELF
+from kavka.broker.security.opening import ITSELF
 from kavka.broker.server import Server
 from kavka.config.broker import BrokerConfig
 from kavka.protocol import codec, headers

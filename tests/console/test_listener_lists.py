@@ -2,7 +2,7 @@
 
 import pytest
 
-from kavka.broker.security.acl.opening import ITSELF, _listener_lists
+from kavka.broker.security.opening import ITSELF, _listener_lists
 from kavka.config.broker import BrokerConfig
 from kavka.management.http.house import is_open
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from kavka.config import notices
+from kavka.config import notices, unknown
 from kavka.config.load import load, read, secrets_among, surprise, without_effect
 from kavka.config.options import ConfigError
 
@@ -123,7 +123,7 @@ def test_unknown_names_stop_nothing_and_are_told_together(file: Path) -> None:
     ],
 )
 def test_only_typing_errors_are_corrected(name: str, meant: str | None) -> None:
-    assert notices.suggestion(name) == meant
+    assert unknown.suggestion(name) == meant
 
 
 def test_what_only_running_brokers_take_is_told_how_to_be_given() -> None:
