@@ -16,8 +16,10 @@ long for the response that repeats it."""
 
 
 def _mend(problem: UnicodeError) -> tuple[str, int]:
+    """All the rest at once: a call for each wrong byte would keep other clients waiting."""
     assert isinstance(problem, UnicodeDecodeError)
-    return "?" * (problem.end - problem.start), problem.end
+    rest = problem.object[problem.start :].decode("utf-8", "surrogateescape")
+    return rest.encode("utf-8", "replace").decode(), len(problem.object)
 
 
 codecs.register_error(MEND, _mend)

@@ -1,0 +1,25 @@
+"""Text that is not UTF-8."""
+
+import sys
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from kavka.protocol.primitives import MEND
+
+
+@given(st.lists(st.binary(max_size=3) | st.text(max_size=3).map(str.encode)).map(b"".join))
+def test_each_wrong_byte_becomes_a_question_mark(data: bytes) -> None:
+    escaped = data.decode("utf-8", "surrogateescape")
+    expected = "".join("?" if "\udc80" <= each <= "\udcff" else each for each in escaped)
+    assert data.decode("utf-8", MEND) == str(memoryview(data), "utf-8", MEND) == expected
+
+
+def test_many_wrong_bytes_take_no_more_python_than_one() -> None:
+    calls = []
+    sys.setprofile(lambda frame, event, _: event == "call" and calls.append(frame))
+    try:
+        mended = (b"a\xff" * 1000).decode("utf-8", MEND)
+    finally:
+        sys.setprofile(None)
+    assert (mended, len(calls)) == ("a?" * 1000, 1)
