@@ -67,6 +67,7 @@ class Poll:
     __slots__ = (
         "_broker",
         "_epoch",
+        "_guards",
         "_read",
         "_request",
         "_same",
@@ -92,6 +93,7 @@ class Poll:
     ) -> None:
         """``reads`` are those of all its partitions, and have no records."""
         self._broker = broker
+        self._guards = (broker.quotas, broker.authorizer)  # that the request was read under
         self._request = request
         self._waiter = waiter
         self._session = session
@@ -156,6 +158,8 @@ class Poll:
     def _may_still_ask(self) -> bool:
         """Limits and rights may have changed since the request was read."""
         quotas, authorizer = self._broker.quotas, self._broker.authorizer
+        if (quotas, authorizer) != self._guards:
+            return False  # they have come since, and would not be asked when records do
         connection = self._request.connection
         if quotas is not None and not quotas.lets_pass(connection):
             return False

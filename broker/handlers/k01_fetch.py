@@ -133,12 +133,14 @@ def _park(
     waiter = FetchWaiter(broker, context, options, pending)
     if options.replica_id < 0:
         news = [read for read in reads if read.has_news] if context.incremental else reads
-        if len(news) <= _READS_KEPT:
+        is_empty = not any(read.size for read in reads)
+        # Records are sent only to who still has the right when the time is over.
+        if len(news) <= _READS_KEPT and (is_empty or options.asker is None):
             waiter.reads = news
             if (
                 len(reads) <= _READS_KEPT
                 and not (context.incremental and news)
-                and not any(read.size for read in reads)
+                and is_empty
                 and options.near is None
                 and may_be_kept(broker, request)
             ):
@@ -270,6 +272,9 @@ def _respond_later(
             pending.fail(error)
         else:
             pending.complete(_respond(broker, context, options, ready))
+            if options.replica_id >= 0:  # it may have asked anew meanwhile, and leave this aside
+                for read in ready:
+                    read.entry.sent_high_watermark = -1
 
     keep(broker, run())
 

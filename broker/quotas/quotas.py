@@ -174,7 +174,8 @@ class Quotas:
         return int(min(self.instance.room(connection, self._now()), _ANY))
 
     def passed(self, connection: "Connection", size: int) -> None:
-        """Count the bytes that it has taken."""
+        """Count the bytes that it has taken. Their short answers do not count, and a request that
+        the log refuses counts once more when it goes the general way."""
         if self.instance is not None:
             self.instance.take(connection, size, 0, self._now())
 

@@ -24,7 +24,7 @@ from kavka.protocol.records.batch import Record, build_batch
 from tests import secured
 from tests.broker_process import wait_for
 from tests.management.asking import on
-from tests.wire import WireClient, produce_request
+from tests.wire import WireClient, fetch_request, produce_request
 
 OPEN: Final = {
     "authorizer.class.name": secured.AUTHORIZER,
@@ -33,9 +33,14 @@ OPEN: Final = {
 KILOBYTE: Final = build_batch([Record(0, -1, None, bytes(1000), ())], base_offset=0)
 
 
+def controlled() -> World:
+    clock = ControlledClock()
+    return World(clock, new_event_loop=clock.new_event_loop)
+
+
 @pytest.fixture
 def broker() -> Iterator[EmbeddedBroker]:
-    with EmbeddedBroker({**OPEN, "instance.flavour": "100"}) as broker:
+    with EmbeddedBroker({**OPEN, "instance.flavour": "100"}, world=controlled()) as broker:
         with connect(broker) as client:
             client.create_topics("t", partitions=3)
         yield broker
@@ -76,13 +81,11 @@ def test_the_limit_of_one_producer_closes_only_its_lane(broker, runs) -> None:
 @pytest.mark.parametrize("flush_messages", ["1", "1000000"], ids=["answered later", "at once"])
 def test_a_lane_takes_no_more_than_the_bandwidth_has_left(runs, flush_messages: str) -> None:
     """Of ten requests that come together, a quarter of a second has room for four."""
-    clock = ControlledClock()
-    world = World(clock, new_event_loop=clock.new_event_loop)
     settings = {"instance.bandwidth.bytes": "20000"}
-    with EmbeddedBroker(settings, world=world) as broker, connect(broker) as client:
+    with EmbeddedBroker(settings, world=controlled()) as broker, connect(broker) as client:
         client.create_topics("t", flush_messages=flush_messages)
         client.produce("t", KILOBYTE)
-        clock.advance(10)
+        broker.parts.clock.advance(10)
         frame = headers.encode_request(0, 7, 1, "somebody", produce_request("t", KILOBYTE))
         client.socket.sendall(frame * 10)
         answers = [
@@ -112,3 +115,26 @@ def test_a_poll_waits_again_until_its_client_gets_a_limit(broker, again) -> None
         limit(broker, "greedy", "consumer_byte_rate", 10)
         assert poll(client).throttle_time_ms > 0
         assert len(again) == 2
+
+
+def test_a_poll_is_read_anew_when_limits_have_come_since(again) -> None:
+    with EmbeddedBroker() as broker, connect(broker) as client:
+        client.create_topics("t")
+        for _ in range(2):
+            poll(client)
+        limit(broker, "another", "consumer_byte_rate", 10)
+        for count in (1, 2):
+            poll(client)
+            assert len(again) == count
+
+
+def test_too_few_records_are_not_sent_to_who_has_lost_the_right(broker) -> None:
+    with connect(broker) as client, connect(broker) as other:
+        client.produce("t", KILOBYTE)
+        client.send(fetch_request("t", 0, max_wait_ms=300_000, min_bytes=1 << 20), 11)
+        wait_for("the fetch to wait", lambda: broker.parts.waiting.awaited)
+        on(broker, lambda cluster: create_acls(cluster, [Acl("TOPIC", "t", "User:x", "READ")]))
+        assert other.fetch("t", 0).responses[0].partitions[0].error_code
+        broker.parts.clock.advance(300)
+        (refused,) = client.receive(FetchResponse, 11).responses[0].partitions
+        assert refused.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
