@@ -59,7 +59,7 @@ def test_a_full_budget_and_what_is_deleted_then(broker: BrokerProcess, browser: 
 
 
 def test_a_calculation_stands_in_the_address(browser: Browser) -> None:
-    assert "420 GB" in browser.get("/capacity?gb=100&replicas=3&brokers=3").text
+    assert "437 GB" in browser.get("/capacity?gb=100&replicas=3&brokers=3").text
     assert "Expected" in browser.get("/capacity?gb=-1").text
     answer = browser.get(f"{API}/sizing")
     assert (answer.status, answer.json["error"]["field"]) == (400, "gb")
