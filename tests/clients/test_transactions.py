@@ -589,7 +589,10 @@ def test_kafkas_own_tool_reads_our_transaction_log(tmp_path: Path) -> None:
 
 def test_a_producer_goes_on_when_its_records_are_deleted(tmp_path: Path) -> None:
     """Also when the broker has lost what it knew of the producer together with them."""
-    often = {"log.flush.start.offset.checkpoint.interval.ms": "50"}
+    often = {
+        "log.flush.start.offset.checkpoint.interval.ms": "50",
+        "log.initial.task.delay.ms": "0",
+    }
     with running_broker(tmp_path / "data", often) as broker:
         topic = "deleted"
         create(broker, topic)

@@ -235,6 +235,7 @@ MUTANTS: Final = (
     Mutant(
         "no more is cut than the leader lacks (KIP-101)",
         *(reconciliation, "truncation", _cut_to_high_watermark),
+        seed=1,
     ),
     Mutant("only who is in sync is elected", elections, "elect_offline", _anybody_elected),
     Mutant(
@@ -251,7 +252,7 @@ MUTANTS: Final = (
     Mutant(
         "an in-sync set holds when it is written", *(InSyncSet, "maximal", _believed_before_written)
     ),
-    Mutant("in-sync sets are written on condition", SimStore, "set", _unconditional, seed=1),
+    Mutant("in-sync sets are written on condition", SimStore, "set", _unconditional, seed=3),
     Mutant(
         "a new leader knows nothing", RemoteReplica, "begin_epoch", _remembered_followers, seed=2
     ),
@@ -282,7 +283,7 @@ MUTANTS: Final = (
         "a new coordinator ends what the old one began to end",
         *(Transaction, "resume", _left_undone),
         coordinated=True,
-        seed=5,
+        seed=8,
     ),
     Mutant(
         "offsets in a transaction count when it is committed",

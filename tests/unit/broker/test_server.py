@@ -273,6 +273,7 @@ def test_a_zookeeper_that_does_not_answer_is_said_so(tmp_path: Path) -> None:
         settings = {
             "zookeeper.connect": f"127.0.0.1:{silent.getsockname()[1]}/kafka",
             "zookeeper.connection.timeout.ms": "200",
+            "zookeeper.session.timeout.ms": "1000",  # for which its thread waits
         }
         with pytest.raises(StartupError, match=r"check zookeeper\.connect"):
             EmbeddedBroker(settings, data_dir=str(tmp_path)).start()
