@@ -35,7 +35,7 @@ def main() -> int:
     keep_audit(told.config.log_dirs[0], OF_CONSOLE)
     leaving: Future[None] = Future()
     threading.Thread(target=_end_with_broker, args=(told.control, leaving), daemon=True).start()
-    from kavka.management.http.server import serve
+    from kavka.management.server import serve
 
     try:
         asyncio.run(serve(told, leaving))

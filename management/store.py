@@ -23,7 +23,7 @@ from kavka.protocol.messages.k30003_write_management_data import (
 )
 
 if TYPE_CHECKING:
-    from kavka.management.http.delegate import Brokers
+    from kavka.management.cluster.delegate import Brokers
 
 T = TypeVar("T", bound=msgspec.Struct)
 

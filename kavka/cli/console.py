@@ -185,7 +185,7 @@ class Console:
             ) from None
 
     def _refusal(self, answer: "HTTPResponse", path: str) -> click.ClickException:
-        from kavka.management.http.problems import Told
+        from kavka.management.problems import Told
 
         if answer.status < 400:
             there = clean(answer.getheader("location", "another address"))

@@ -28,9 +28,9 @@ from kavka.protocol.messages.k30003_write_management_data import NEW
 from kavka.replication.client import BrokerUnavailable
 
 if TYPE_CHECKING:
-    from kavka.management.figures.reading import Reading
+    from kavka.management.cluster.delegate import Brokers
+    from kavka.management.cluster.reading import Reading
     from kavka.management.figures.values import Values
-    from kavka.management.http.delegate import Brokers
 
 log = logging.getLogger("kavka.alarms")
 

@@ -15,9 +15,9 @@ from kavka.protocol.messages.k30007_describe_trouble import (
 from kavka.replication.client import BrokerUnavailable
 
 if TYPE_CHECKING:
-    from kavka.management.figures.reading import Reading
+    from kavka.management.cluster.delegate import Brokers
+    from kavka.management.cluster.reading import Reading
     from kavka.management.figures.values import Values
-    from kavka.management.http.delegate import Brokers
 
 FACTS: Final[Mapping[str, Figure]] = {
     row[0]: Figure(*row)

@@ -11,9 +11,9 @@ from kavka.management.alarms.judge import State as AlarmState
 from kavka.management.alarms.rules import SHIPPED, Level, Rule
 from kavka.management.alarms.sending import NotSent
 from kavka.management.http import auditing
-from kavka.management.http.problems import Problem
 from kavka.management.http.rights import require_role
 from kavka.management.http.routes import Call, delete, get, post, put
+from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode
 
 _ID_MAX: Final = 100

@@ -13,9 +13,9 @@ from kavka.management.cluster.capacity import (
 )
 from kavka.management.cluster.sizing import Need, Size, size_of
 from kavka.management.figures.forecast import seconds_until
-from kavka.management.http.problems import Problem
 from kavka.management.http.rights import require_role
 from kavka.management.http.routes import Call, get
+from kavka.management.problems import Problem
 
 _SPANS: Final = (86_400, 14 * 86_400)  # what the forecast goes by: a day, or more if that is flat
 _DELETIONS_SHOWN: Final = 50

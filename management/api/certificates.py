@@ -18,9 +18,9 @@ from kavka.management.cluster.certificates import Certificate
 from kavka.management.cluster.listeners import by_name, described
 from kavka.management.cluster.replacement import ListenerCertificate, Told
 from kavka.management.http import auditing
-from kavka.management.http.problems import Problem
 from kavka.management.http.rights import require_role
 from kavka.management.http.routes import Call, get, put
+from kavka.management.problems import Problem
 from kavka.management.tasks.broker_settings import Changes
 from kavka.protocol.errors import ErrorCode, KafkaError
 

@@ -14,9 +14,9 @@ import msgspec
 
 from kavka.management.figures.names import DIMENSIONS, FIGURES, Figure
 from kavka.management.figures.values import Key
-from kavka.management.figures.visible import visible
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, get
+from kavka.management.http.visible import visible
+from kavka.management.problems import Problem
 
 _HOUR: Final = 3_600
 

@@ -18,7 +18,6 @@ from kavka.management.cluster.roles import cluster_operations
 from kavka.management.cluster.sizing import Space
 from kavka.management.http import auditing
 from kavka.management.http.peer import user_of
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, delete, get, patch, post
 from kavka.management.instances import looking, requests
 from kavka.management.instances.failures import Fixed, InstanceError, NoInstance, NotNow
@@ -26,6 +25,7 @@ from kavka.management.instances.home import Folder, Home, own_name
 from kavka.management.instances.instance import Instance, Past, StorageSpec, Tags, Unit
 from kavka.management.instances.reaching import usage
 from kavka.management.instances.states import Operation, State, check
+from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode
 
 T = TypeVar("T")

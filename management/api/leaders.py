@@ -17,8 +17,8 @@ from kavka.management.cluster.reassignment import (
     review_plan,
 )
 from kavka.management.cluster.throttles import clear_throttles
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, get, post
+from kavka.management.problems import Problem
 from kavka.management.tasks.kinds import REASSIGNMENT
 from kavka.management.tasks.reassignment import moves_of
 from kavka.protocol.errors import ErrorCode, KafkaError

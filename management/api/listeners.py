@@ -16,9 +16,9 @@ from kavka.management.cluster.configs import Change, Kind, Operation, alter_conf
 from kavka.management.cluster.listeners import Listener, Verdict
 from kavka.management.cluster.probe import Probe
 from kavka.management.cluster.probe import probe as probe_addresses
-from kavka.management.http.problems import Problem
 from kavka.management.http.rights import require_role
 from kavka.management.http.routes import Call, get, post, put
+from kavka.management.problems import Problem
 from kavka.management.tasks.broker_settings import Changes, NewSettings, change
 from kavka.management.tasks.kinds import BROKER_SETTINGS
 from kavka.protocol.errors import ErrorCode, KafkaError

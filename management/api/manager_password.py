@@ -8,8 +8,8 @@ from typing import Final
 import msgspec
 
 from kavka.management.cluster import roles, users
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, put
+from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode, KafkaError
 
 MANAGER: Final = "manager"

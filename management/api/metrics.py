@@ -7,9 +7,9 @@ import msgspec
 from starlette.responses import Response
 
 from kavka.management.figures.exposition import CONTENT_TYPE, exposition
-from kavka.management.figures.visible import visible
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, get
+from kavka.management.http.visible import visible
+from kavka.management.problems import Problem
 
 
 class Names(msgspec.Struct, forbid_unknown_fields=True):

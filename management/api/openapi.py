@@ -8,8 +8,8 @@ import msgspec
 from starlette.responses import Response
 
 from kavka import __version__
-from kavka.management.http.problems import Told
 from kavka.management.http.routes import Call, Route, get, route_of
+from kavka.management.problems import Told
 
 _SCHEMAS: Final = "#/components/schemas/{name}"
 _JSON: Final = "application/json"
@@ -24,7 +24,7 @@ async def document(call: Call) -> Response:
 @cache
 def description() -> bytes:
     """The document, as JSON."""
-    from kavka.management.http.application import API, path_of
+    from kavka.management.application import API, path_of
 
     modules = [import_module(f"kavka.management.api.{name}") for name in API]
     routes = [route_of(handler) for module in modules for handler in module.ROUTES]

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, get
+from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k02_list_offsets import (
     ListOffsetsPartition,

@@ -20,8 +20,8 @@ from kavka.management.cluster.records import (
     get_record,
 )
 from kavka.management.cluster.topics import describe_topics
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, get, post
+from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 

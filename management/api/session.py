@@ -3,10 +3,10 @@
 import msgspec
 from starlette.responses import Response
 
+from kavka.management.cluster.people import ANYBODY
 from kavka.management.http import auditing
-from kavka.management.http.people import ANYBODY
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, delete, get, post
+from kavka.management.problems import Problem
 
 
 class Credentials(msgspec.Struct, forbid_unknown_fields=True):

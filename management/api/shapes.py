@@ -5,7 +5,7 @@ from typing import Annotated, Any, Final, Generic, TypeVar
 
 import msgspec
 
-from kavka.management.http.problems import Problem
+from kavka.management.problems import Problem
 from kavka.protocol.errors import KafkaError
 
 T = TypeVar("T")

@@ -11,9 +11,9 @@ from kavka.management.cluster.failures import known
 from kavka.management.cluster.topics import describe_topics
 from kavka.management.http import auditing
 from kavka.management.http.pieces import download as sent
-from kavka.management.http.problems import Problem
 from kavka.management.http.rights import has_role, require_role
 from kavka.management.http.routes import Call, delete, get, post
+from kavka.management.problems import Problem
 from kavka.management.tasks.export import Export, file_of
 from kavka.management.tasks.kinds import EXPORT, SETTING
 from kavka.management.tasks.setting import NAMES, NewSetting

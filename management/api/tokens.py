@@ -9,8 +9,8 @@ import msgspec
 
 from kavka.management.http import auditing
 from kavka.management.http.logins import Login
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, delete, get, post
+from kavka.management.problems import Problem
 
 _DAYS_MAX: Final = 3650
 _MS_PER_DAY: Final = 86_400_000

@@ -19,8 +19,8 @@ from kavka.management.cluster.topics import (
     describe_topics,
     list_topics,
 )
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, delete, get, patch, post
+from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import INTERNAL_TOPICS
 

@@ -12,7 +12,7 @@ from kavka.protocol.errors import KafkaError
 
 if TYPE_CHECKING:
     from kavka.management.cluster.connection import Cluster
-    from kavka.management.http.delegate import Brokers
+    from kavka.management.cluster.delegate import Brokers
 
 QUESTIONS: Final = (
     "Does anybody listen there?",

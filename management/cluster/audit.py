@@ -15,7 +15,7 @@ from kavka.protocol.messages.k30006_read_audit import ReadAuditRequest, ReadAudi
 from kavka.replication.client import BrokerUnavailable
 
 if TYPE_CHECKING:
-    from kavka.management.http.delegate import Brokers
+    from kavka.management.cluster.delegate import Brokers
 
 _LOGS: Final = ((0, 1), (2, 3))  # of a broker and of its console: the newer file, the older one
 _CHAIN: Final = "chain"  # the hash at the end of a line

@@ -20,7 +20,7 @@ from kavka.protocol.messages.k30001_describe_connections import (
 
 if TYPE_CHECKING:
     from kavka.management.cluster.connection import Asker
-    from kavka.management.figures.reading import BrokerReading
+    from kavka.management.cluster.reading import BrokerReading
 
 SECONDS: Final = 3.0  # between the two readings
 
@@ -42,7 +42,7 @@ _CONNECTIONS_SEEN: Final = 2_000
 
 async def diagnose_broker(asker: "Asker", broker: int, *, seconds: float = SECONDS) -> list[Answer]:
     """Answers, in the order of the questions. Raises BrokerUnavailable and KafkaError."""
-    from kavka.management.figures.reading import read_broker
+    from kavka.management.cluster.reading import read_broker
 
     before = await read_broker(asker, broker)
     await asyncio.sleep(seconds)

@@ -12,8 +12,8 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from kavka.management.cluster.connection import Cluster
-    from kavka.management.figures.reading import BrokerReading
-    from kavka.management.http.delegate import Brokers
+    from kavka.management.cluster.delegate import Brokers
+    from kavka.management.cluster.reading import BrokerReading
 
 POLICY: Final = "capacity.policy"
 THRESHOLD: Final = "capacity.threshold.percent"

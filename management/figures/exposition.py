@@ -14,10 +14,10 @@ users chose are labels, escaped and never changed.
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from kavka.management.cluster.reading import Reading
 from kavka.management.cluster.topics import Partition
 from kavka.management.figures import jmx
 from kavka.management.figures.names import BROKER, DIMENSIONS, FIGURES
-from kavka.management.figures.reading import Reading
 from kavka.management.figures.sampler import Sample
 from kavka.management.figures.text import Text
 from kavka.management.figures.values import Values, high_watermarks, led

@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
-from kavka.management.figures.reading import BrokerReading, Reading
+from kavka.management.cluster.reading import BrokerReading, Reading
 from kavka.management.figures.text import Text
 from kavka.protocol.keys import api_name
 from kavka.protocol.messages.k30000_describe_statistics import ApiStatistics, ListenerStatistics

@@ -5,14 +5,14 @@ import os
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from kavka.management.cluster.delegate import console_cluster
 from kavka.management.figures.history import History, Point
 from kavka.management.figures.sampler import Sampler
-from kavka.management.http.delegate import console_cluster
 
 if TYPE_CHECKING:
-    from kavka.management.figures.reading import Reading
+    from kavka.management.cluster.delegate import Brokers
+    from kavka.management.cluster.reading import Reading
     from kavka.management.figures.values import Key, Values
-    from kavka.management.http.delegate import Brokers
 
 FILE: Final = "figures.db"
 

@@ -10,7 +10,7 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final
 
-from kavka.management.figures.reading import Reading, read
+from kavka.management.cluster.reading import Reading, read
 from kavka.management.figures.values import Values, values
 from kavka.named import NamedTuple
 from kavka.protocol.errors import KafkaError
@@ -18,7 +18,7 @@ from kavka.replication.client import BrokerUnavailable
 
 if TYPE_CHECKING:
     from kavka.management.cluster.connection import Cluster
-    from kavka.management.http.delegate import Brokers
+    from kavka.management.cluster.delegate import Brokers
 
 log = logging.getLogger("kavka.management")
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, TypeAlias
 
 from kavka.config.profiles import PUBLIC
-from kavka.management.figures.reading import BrokerReading, Reading
+from kavka.management.cluster.reading import BrokerReading, Reading
 from kavka.protocol.messages.k30000_describe_statistics import (
     ListenerStatistics,
     PartitionStatistics,

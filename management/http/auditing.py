@@ -13,9 +13,9 @@ from typing import Final
 from starlette.requests import Request
 
 from kavka.broker.logging.audit import audit_person
-from kavka.management.http.people import ANYBODY
-from kavka.management.http.problems import Problem
+from kavka.management.cluster.people import ANYBODY
 from kavka.management.http.routes import address_of
+from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode
 
 _BY_STATUS: Final = {

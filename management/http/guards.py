@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
 from kavka.config.limits import CONSOLE_BODY_BYTES_MAX
-from kavka.management.http.problems import Problem, problem_response
+from kavka.management.problems import Problem, problem_response
 
 if TYPE_CHECKING:
     from starlette.types import ASGIApp, Message, Receive, Scope, Send

@@ -5,7 +5,7 @@ import ipaddress
 from typing import TYPE_CHECKING, Final
 
 from kavka.config.listeners import MANAGEMENT
-from kavka.management.http.delegate import Brokers, cluster_for
+from kavka.management.cluster.delegate import Brokers, cluster_for
 from kavka.management.http.logins import Logins
 from kavka.management.http.passwords import Passwords
 from kavka.management.own_broker import OwnBroker
@@ -15,8 +15,8 @@ if TYPE_CHECKING:
     from kavka.management.alarms.alarms import Alarms
     from kavka.management.birth import Birth
     from kavka.management.cluster.connection import Cluster
+    from kavka.management.cluster.people import Person
     from kavka.management.figures.keeping import Figures
-    from kavka.management.http.people import Person
     from kavka.management.tasks.engine import Tasks
 
 _TOKEN_CHARACTERS: Final = 43

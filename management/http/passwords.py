@@ -5,8 +5,8 @@ import math
 from typing import TYPE_CHECKING
 
 from kavka.management.http.attempts import Attempts
-from kavka.management.http.problems import Problem
 from kavka.management.own_broker import LOGIN
+from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k17_sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
 from kavka.protocol.messages.k36_sasl_authenticate import (

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final, Literal
 
 from kavka.management.cluster.roles import cluster_operations, role_by
 from kavka.management.http import auditing
-from kavka.management.http.problems import Problem
+from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode
 
 if TYPE_CHECKING:

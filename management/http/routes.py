@@ -15,7 +15,7 @@
 What a handler asks for and returns is read from its signature: see
 :mod:`kavka.management.http.signature`. An API handler returns what is to be its JSON; None is an
 answer without a body. A page returns a Response. Errors are raised: see
-:mod:`kavka.management.http.problems`.
+:mod:`kavka.management.problems`.
 """
 
 import asyncio
@@ -25,18 +25,18 @@ from urllib.parse import parse_qs
 
 import msgspec
 
-from kavka.management.http.delegate import cluster_for
-from kavka.management.http.problems import Problem
+from kavka.management.cluster.delegate import cluster_for
 from kavka.management.http.signature import Handler, Signature, signature_of
+from kavka.management.problems import Problem
 from kavka.named import NamedTuple
 
 if TYPE_CHECKING:
     from starlette.requests import Request
 
     from kavka.management.cluster.connection import Cluster
+    from kavka.management.cluster.people import Person
     from kavka.management.figures.sampler import Sample
     from kavka.management.http.house import House
-    from kavka.management.http.people import Person
 
 T = TypeVar("T")
 

@@ -17,7 +17,7 @@ from urllib.parse import quote, unquote
 
 import msgspec
 
-from kavka.management.http.problems import Problem
+from kavka.management.problems import Problem
 from kavka.named import NamedTuple
 
 if TYPE_CHECKING:

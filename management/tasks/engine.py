@@ -18,8 +18,8 @@ import msgspec
 
 from kavka.config.limits import TASKS_EXECUTING_MAX, TASKS_KEPT_MAX
 from kavka.management.cluster.connection import PASSING
-from kavka.management.http.people import Person
-from kavka.management.http.problems import Problem
+from kavka.management.cluster.people import Person
+from kavka.management.problems import Problem
 from kavka.management.store import Store
 from kavka.management.tasks.job import Cancelled, Job, Taken
 from kavka.management.tasks.kinds import KINDS, kind_of
@@ -30,7 +30,7 @@ from kavka.replication.client import BrokerUnavailable
 
 if TYPE_CHECKING:
     from kavka.management.cluster.connection import Cluster
-    from kavka.management.http.delegate import Brokers
+    from kavka.management.cluster.delegate import Brokers
 
 log = logging.getLogger("kavka.management")
 

@@ -11,8 +11,8 @@ from kavka.management.cluster import roles
 from kavka.management.cluster.access import Acl, AclFilter, delete_acls, list_acls
 from kavka.management.cluster.quotas import KEYS, Entity, describe_quotas
 from kavka.management.cluster.users import delete_user, describe_users, set_password
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, get, post
+from kavka.management.problems import Problem
 from kavka.management.web.page import complaint, done, page, unconfirmed
 from kavka.protocol.errors import KafkaError
 

@@ -24,8 +24,8 @@ from kavka.management.api.alarms import (
     save_rule,
     try_channel,
 )
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, get, post
+from kavka.management.problems import Problem
 from kavka.management.web.monitoring import TITLES
 from kavka.management.web.page import complaint, done, page, unconfirmed
 

@@ -3,9 +3,9 @@
 from starlette.responses import Response
 
 from kavka.management.api.audit import Asked, Found, audit, verify
-from kavka.management.http.problems import Problem
 from kavka.management.http.rights import require_role
 from kavka.management.http.routes import Call, get
+from kavka.management.problems import Problem
 from kavka.management.web.messages import as_time
 from kavka.management.web.page import complaint, page
 

@@ -8,8 +8,8 @@ from kavka.management.api.capacity import capacity, sizing
 from kavka.management.api.tasks import change_setting
 from kavka.management.cluster.capacity import POLICY, THRESHOLD
 from kavka.management.cluster.sizing import Need, Size
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, get, post
+from kavka.management.problems import Problem
 from kavka.management.tasks.setting import NewSetting
 from kavka.management.web.page import complaint, done, page
 

@@ -5,10 +5,10 @@ from starlette.responses import Response
 
 from kavka.management.api import certificates as api
 from kavka.management.cluster.replacement import Plan
-from kavka.management.http.problems import Problem
 from kavka.management.http.rights import has_role
 from kavka.management.http.routes import Call, get, post
 from kavka.management.http.signature import uploaded
+from kavka.management.problems import Problem
 from kavka.management.tasks.broker_settings import Changes
 from kavka.management.web.page import complaint, done, page
 

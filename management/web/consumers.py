@@ -18,8 +18,8 @@ from kavka.management.api.groups import (
 )
 from kavka.management.api.shapes import Page
 from kavka.management.cluster.resets import How, Target
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, get, post
+from kavka.management.problems import Problem
 from kavka.management.web.messages import as_time
 from kavka.management.web.page import complaint, done, page, unconfirmed
 

@@ -23,11 +23,11 @@ from kavka.management.api.instances import (
     one,
 )
 from kavka.management.api.shapes import LIMIT_MAX, Results
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, get, post
 from kavka.management.instances.instance import explained
 from kavka.management.instances.requests import Edits, Wishes
 from kavka.management.instances.states import State
+from kavka.management.problems import Problem
 from kavka.management.web.page import complaint, done, page, unconfirmed
 
 _LIST = "/instances"

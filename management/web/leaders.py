@@ -20,8 +20,8 @@ from kavka.management.api.leaders import (
 from kavka.management.cluster.brokers import describe_with_topics
 from kavka.management.cluster.connection import Absent
 from kavka.management.cluster.topics import list_topics
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, get, post
+from kavka.management.problems import Problem
 from kavka.management.web.page import complaint, done, page
 
 _MIB = 1 << 20

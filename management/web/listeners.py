@@ -13,9 +13,9 @@ from kavka.management.cluster.configs import Kind, describe_configs
 from kavka.management.cluster.failures import known
 from kavka.management.cluster.listeners import Listener, Verdict
 from kavka.management.cluster.probe import Probe
-from kavka.management.http.problems import Problem
 from kavka.management.http.rights import has_role
 from kavka.management.http.routes import Call, get, post
+from kavka.management.problems import Problem
 from kavka.management.web.page import complaint, done, page, unconfirmed
 from kavka.protocol.errors import ErrorCode, KafkaError
 

@@ -5,8 +5,8 @@ from typing import Final
 from starlette.responses import RedirectResponse, Response
 
 from kavka.management.api.session import log_in, log_out
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, get, post
+from kavka.management.problems import Problem
 from kavka.management.web.page import page
 
 _HOME: Final = "/"

@@ -10,9 +10,9 @@ from kavka.management.api.records import Found, NewRecord, Search, as_text, sear
 from kavka.management.cluster.failures import known
 from kavka.management.cluster.records import FoundRecord, get_record
 from kavka.management.cluster.topics import describe_topics, list_topics
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, get, post
 from kavka.management.http.signature import segment
+from kavka.management.problems import Problem
 from kavka.management.web.formats import pretty
 from kavka.management.web.page import complaint, done, page
 from kavka.protocol.errors import ErrorCode, KafkaError

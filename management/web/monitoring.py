@@ -6,6 +6,7 @@ from typing import Final
 import msgspec
 from starlette.responses import Response
 
+from kavka.management.cluster.reading import Reading
 from kavka.management.figures.history import Point
 from kavka.management.figures.names import (
     BROKER,
@@ -16,10 +17,9 @@ from kavka.management.figures.names import (
     TOPIC,
     Figure,
 )
-from kavka.management.figures.reading import Reading
-from kavka.management.figures.visible import Visible, visible
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, get
+from kavka.management.http.visible import Visible, visible
+from kavka.management.problems import Problem
 from kavka.management.web.charts import chart, shown
 from kavka.management.web.page import page
 from kavka.named import NamedTuple

@@ -18,9 +18,9 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response
 
 from kavka import __version__
 from kavka.management.http import auditing
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import FORM_TOKEN, Call, get
 from kavka.management.http.signature import segment
+from kavka.management.problems import Problem
 from kavka.management.web import formats
 from kavka.management.web.languages import LANGUAGES, language_of, translator
 
@@ -109,7 +109,7 @@ async def unconfirmed(call: Call, action: str, names: list[str], effect: str) ->
 
 def complaint(error: Exception) -> str:
     """What to say above a form that was not done. Raises ``error`` again if it is a defect."""
-    from kavka.management.http.problems import problem_of
+    from kavka.management.problems import problem_of
 
     problem = problem_of(error)
     if problem is None or problem.status >= 500:

@@ -23,8 +23,8 @@ from kavka.management.cluster.failures import known
 from kavka.management.cluster.groups import list_groups
 from kavka.management.cluster.topics import describe_topics
 from kavka.management.figures.values import high_watermarks, led
-from kavka.management.http.problems import Problem
 from kavka.management.http.routes import Call, get, post
+from kavka.management.problems import Problem
 from kavka.management.web.page import complaint, done, page
 from kavka.named import NamedTuple
 from kavka.protocol.errors import KafkaError

@@ -7,7 +7,7 @@ from urllib.parse import quote
 import pytest
 from openapi_spec_validator import validate
 
-from kavka.management.http.application import API
+from kavka.management.application import API
 from tests import secured
 from tests.broker_process import BrokerProcess
 from tests.console.browser import Browser

@@ -10,7 +10,7 @@ import pytest
 from kavka.management.http import guards
 from kavka.management.http import server as server_module
 from kavka.management.http.guards import Guards
-from kavka.management.http.server import Server
+from kavka.management.server import Server
 
 REQUEST = b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"
 BIG = 32 << 20

@@ -12,8 +12,8 @@ import pytest
 
 from kavka.management.cluster import configs, topics
 from kavka.management.cluster.client_settings import open_cluster, settings_of
-from kavka.management.http.people import Person
-from kavka.management.http.problems import Problem
+from kavka.management.cluster.people import Person
+from kavka.management.problems import Problem
 from kavka.management.tasks import export
 from kavka.management.tasks.broker_settings import NewSettings
 from kavka.management.tasks.broker_settings import change as change_broker

@@ -15,8 +15,8 @@ from kavka.management.alarms.facts import facts
 from kavka.management.alarms.judge import Minutes, judge
 from kavka.management.alarms.rules import SHIPPED, Rule
 from kavka.management.alarms.sending import NotSent
+from kavka.management.cluster.reading import Reading
 from kavka.management.cluster.topics import Partition, Topic
-from kavka.management.figures.reading import Reading
 from kavka.protocol.messages.k30007_describe_trouble import DescribeTroubleResponse
 from tests.broker_process import free_port
 from tests.management.memory_store import Memory

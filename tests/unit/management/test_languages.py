@@ -23,7 +23,7 @@ OF_SCRIPTS = {
     # What only the API, `kavka doctor` and other commands say.
     *("api/figures", "api/metrics", "api/openapi", "api/probes", "api/session", "api/shapes"),
     *("api/certificates", "api/tokens", "cluster/client_settings", "cluster/configs"),
-    *("cluster/diagnosis", "http/logins", "http/problems", "http/uploads", "web/charts"),
+    *("cluster/diagnosis", "http/logins", "http/uploads", "web/charts"),
 }
 _WORDS = re.compile(r"[a-z]{2,} [a-z]{2,}")
 

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
+from kavka.management.cluster.reading import Reading
 from kavka.management.figures import sampler as subject
-from kavka.management.figures.reading import Reading
 
 
 def test_pages_do_not_wait(monkeypatch: pytest.MonkeyPatch) -> None:

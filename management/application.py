@@ -21,13 +21,13 @@ from starlette.routing import Route as Path
 from starlette.routing import Router
 
 from kavka.management.api.shapes import Results
+from kavka.management.cluster.people import ANYBODY, Person
 from kavka.management.http.auditing import Record, recorded
 from kavka.management.http.guards import Guards, own_names
 from kavka.management.http.house import House
-from kavka.management.http.people import ANYBODY, Person
-from kavka.management.http.problems import Problem, problem_of, problem_response
 from kavka.management.http.routes import Call, Route, address_of, route_of
 from kavka.management.http.signature import arguments
+from kavka.management.problems import Problem, problem_of, problem_response
 from kavka.management.web.page import problem_page
 
 if TYPE_CHECKING:

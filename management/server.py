@@ -239,8 +239,8 @@ class Server:
 async def serve(birth: "Birth", leaving: "Future[None]") -> None:
     """Serve the console until the process ends, or ``leaving`` says that another one takes over."""
     from kavka.management.alarms.alarms import Alarms
+    from kavka.management.application import application
     from kavka.management.figures.keeping import Figures
-    from kavka.management.http.application import application
     from kavka.management.http.house import House, is_on_loopback
     from kavka.management.http.tls import keep_fresh, server_context
     from kavka.management.tasks.engine import Tasks

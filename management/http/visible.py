@@ -4,13 +4,13 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 
 from kavka.management.cluster.groups import list_groups
+from kavka.management.cluster.people import ANYBODY
 from kavka.management.cluster.topics import list_topics
 from kavka.management.figures.names import DIMENSIONS, FIGURES
-from kavka.management.http.people import ANYBODY
 from kavka.named import NamedTuple
 
 if TYPE_CHECKING:
-    from kavka.management.figures.reading import Reading
+    from kavka.management.cluster.reading import Reading
     from kavka.management.figures.values import Key, Values
     from kavka.management.http.routes import Call
 

@@ -29,7 +29,7 @@ from kavka.replication.client import BrokerUnavailable
 
 if TYPE_CHECKING:
     from kavka.management.cluster.connection import Asker, Cluster
-    from kavka.management.http.delegate import Brokers
+    from kavka.management.cluster.delegate import Brokers
 
 log = logging.getLogger("kavka.management")
 

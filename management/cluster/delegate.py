@@ -35,7 +35,7 @@ from kavka.replication.client import (
 if TYPE_CHECKING:
     from kavka.broker.security.tls.settings import ClientContext, LiveContext
     from kavka.config.broker import BrokerConfig
-    from kavka.management.http.people import Person
+    from kavka.management.cluster.people import Person
 
 log = logging.getLogger("kavka.management")
 
