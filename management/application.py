@@ -1,9 +1,10 @@
 """The web application: which routes there are, and who gets to them.
 
 To add something to the API, write a module in ``management/api/`` whose ``ROUTES`` are made as
-:mod:`kavka.management.http.routes` says, and name it in :data:`API`; its paths stand below
-``/api/v1``. To add a page, do the same in ``management/web/`` and :data:`PAGES`. Functions that ask
-the cluster belong to ``management/cluster/``: the API, the pages and the command line share them.
+:mod:`kavka.management.http.routes` says, and name it in ``api/resources.py``; its paths stand
+below ``/api/v1``. To add a page, do the same in ``management/web/`` and :data:`PAGES`. Functions
+that ask the cluster belong to ``management/cluster/``: the API, the pages and the command line
+share them.
 
 A handler is called when somebody has come in: ``call.person`` says who, and ``call.cluster`` asks
 brokers in that person's name. Whoever has not is sent to the login page, or told 401 by the API.
@@ -20,6 +21,7 @@ from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route as Path
 from starlette.routing import Router
 
+from kavka.management.api.resources import BASE, all_routes, path_of
 from kavka.management.api.shapes import Results
 from kavka.management.cluster.people import ANYBODY, Person
 from kavka.management.http.auditing import Record, recorded
@@ -34,34 +36,6 @@ if TYPE_CHECKING:
     from starlette.types import ASGIApp, Receive, Scope, Send
 
 log = logging.getLogger("kavka.management")
-
-API: Final = (
-    "openapi",
-    "brokers",
-    "topics",
-    "records",
-    "groups",
-    "leaders",
-    "tasks",
-    "products",
-    "instances",
-    "alarms",
-    "audit",
-    "access",
-    "capacity",
-    "certificates",
-    "diagnosis",
-    "listeners",
-    "metrics",
-    "figures",
-    "probes",
-    "session",
-    "me",
-    "tokens",
-    "roles",
-    "manager_password",
-)
-"""Modules of ``management/api/``, one a resource."""
 
 PAGES: Final = (
     "page",
@@ -86,22 +60,13 @@ PAGES: Final = (
 )
 """Modules of ``management/web/``, one a page."""
 
-BASE: Final = "/api/v1"
 _PROXIED: Final = frozenset(("forwarded", "x-forwarded-for", "x-real-ip", "via"))
-_AT_THE_ROOT: Final = frozenset(("/livez", "/readyz", "/metrics", "/openapi.json"))
-"""Paths of the API that others expect just there."""
-_ONLY_ASKING: Final = (":plan", ":progress")
-"""Ends of paths that take a POST for the sake of its body, and change nothing."""
 _NOT_LOGGED_IN: Final = "NOT_LOGGED_IN"
 
 
 def application(house: House) -> "ASGIApp":
     """Everything that is served."""
-    paths = []
-    for name in API:
-        module = import_module(f"kavka.management.api.{name}")
-        for route in map(route_of, module.ROUTES):
-            paths.append(_path(house, route, path_of(route), api=True))
+    paths = [_path(house, route, path_of(route), api=True) for route in all_routes()]
     for name in PAGES:
         module = import_module(f"kavka.management.web.{name}")
         for route in map(route_of, module.ROUTES):
@@ -123,11 +88,6 @@ def _as_sent(router: Router) -> "ASGIApp":
         await router(scope, receive, send)
 
     return find
-
-
-def path_of(route: Route) -> str:
-    """Where a route of the API stands."""
-    return route.path if route.path in _AT_THE_ROOT else BASE + route.path
 
 
 class _Path(Path):
@@ -166,11 +126,9 @@ def _nowhere(house: House) -> "ASGIApp":
 
 
 def _path(house: House, route: Route, path: str, *, api: bool) -> _Path:
-    writes = route.method != "GET" and not route.path.endswith(_ONLY_ASKING)
-
     async def endpoint(request: Request) -> Response:
         record = Record(request)
-        with recorded(record, writes=writes):
+        with recorded(record, route):
             return await answer(request, record)
 
     async def answer(request: Request, record: Record) -> Response:

@@ -1,14 +1,14 @@
 """``/openapi.json``: the description of this API, made of the types that it is checked by."""
 
 from functools import cache
-from importlib import import_module
 from typing import Any, Final
 
 import msgspec
 from starlette.responses import Response
 
 from kavka import __version__
-from kavka.management.http.routes import Call, Route, get, route_of
+from kavka.management.api.resources import all_routes, path_of
+from kavka.management.http.routes import Call, Route, get
 from kavka.management.problems import Told
 
 _SCHEMAS: Final = "#/components/schemas/{name}"
@@ -24,10 +24,7 @@ async def document(call: Call) -> Response:
 @cache
 def description() -> bytes:
     """The document, as JSON."""
-    from kavka.management.application import API, path_of
-
-    modules = [import_module(f"kavka.management.api.{name}") for name in API]
-    routes = [route_of(handler) for module in modules for handler in module.ROUTES]
+    routes = all_routes()
     schemas, components = msgspec.json.schema_components(_types(routes), ref_template=_SCHEMAS)
     known = dict(zip(map(repr, _types(routes)), schemas, strict=True))
     paths: dict[str, dict[str, Any]] = {}

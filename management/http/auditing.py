@@ -14,10 +14,12 @@ from starlette.requests import Request
 
 from kavka.broker.logging.audit import audit_person
 from kavka.management.cluster.people import ANYBODY
-from kavka.management.http.routes import address_of
+from kavka.management.http.routes import Route, address_of
 from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode
 
+_ONLY_ASKING: Final = (":plan", ":progress")
+"""Ends of paths that take a POST for the sake of its body, and change nothing."""
 _BY_STATUS: Final = {
     401: ErrorCode.SASL_AUTHENTICATION_FAILED,
     404: ErrorCode.RESOURCE_NOT_FOUND,
@@ -48,8 +50,9 @@ _current: Final[ContextVar[Record]] = ContextVar("record")
 
 
 @contextmanager
-def recorded(record: Record, *, writes: bool) -> Iterator[None]:
-    """Around the answer to a request: if that ``writes``, the audit log tells of it in the end."""
+def recorded(record: Record, route: Route) -> Iterator[None]:
+    """Around the answer to a request: if that writes, the audit log tells of it in the end."""
+    writes = route.method != "GET" and not route.path.endswith(_ONLY_ASKING)
     token = _current.set(record)
     try:
         yield

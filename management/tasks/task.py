@@ -1,11 +1,8 @@
 """What is kept of a task, and what a kind of tasks has to be able to do."""
 
-from typing import TYPE_CHECKING, Any, Literal, Protocol
+from typing import Any, Literal
 
 import msgspec
-
-if TYPE_CHECKING:
-    from kavka.management.tasks.job import Job
 
 State = Literal["executing", "success", "failed"]
 
@@ -34,20 +31,6 @@ class Task(msgspec.Struct, frozen=True, kw_only=True):
     def executing(self) -> bool:
         """Whether there is still something to do."""
         return self.state == "executing"
-
-
-class Kind(Protocol):
-    """How one kind of task is done.
-
-    Both may be interrupted at any point, by a kill too, and are then called again, perhaps at
-    another broker, with the last checkpoint that was saved. Errors that may pass are tried again.
-    """
-
-    async def run(self, job: "Job") -> dict[str, Any]:
-        """Do it, or go on with it; its result. Raises KafkaError and Failure."""
-
-    async def undo(self, job: "Job") -> None:
-        """Somebody has cancelled it: leave things as they were."""
 
 
 class Failure(Exception):

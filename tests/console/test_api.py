@@ -7,7 +7,7 @@ from urllib.parse import quote
 import pytest
 from openapi_spec_validator import validate
 
-from kavka.management.application import API
+from kavka.management.api.resources import RESOURCES
 from tests import secured
 from tests.broker_process import BrokerProcess
 from tests.console.browser import Browser
@@ -31,7 +31,7 @@ def topic(browser: Browser) -> str:
 def test_the_description_is_valid_and_whole(browser: Browser) -> None:
     document = ok(browser.get("/openapi.json"))
     validate(document)
-    assert len(API) <= len(document["paths"])
+    assert len(RESOURCES) <= len(document["paths"])
     for operations in document["paths"].values():
         for operation in operations.values():
             assert operation["summary"]

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from kavka.management import server as server_module
 from kavka.management.http import guards
-from kavka.management.http import server as server_module
 from kavka.management.http.guards import Guards
 from kavka.management.server import Server
 

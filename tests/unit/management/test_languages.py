@@ -49,6 +49,8 @@ def texts() -> set[str]:
 
 def sentences() -> Iterator[str]:
     """What the code behind the pages says, with 7 for each value."""
+    for name in ("application", "server"):
+        yield from _said(ast.parse((MANAGEMENT / f"{name}.py").read_text()))
     for folder in ("alarms", "api", "cluster", "http", "tasks", "web"):
         for file in sorted((MANAGEMENT / folder).glob("*.py")):
             if f"{folder}/{file.stem}" not in OF_SCRIPTS:
