@@ -7,6 +7,9 @@ and 200 groups, and a disk that others keep busy. That takes ten minutes; ``--sc
 
 A pause is the loop's own work (CPU) or waiting: for the disk, or for a processor, which on a busy
 machine is most of it. Places that held it up longest are printed.
+
+The Kavka of ``--before`` runs without watch and console, which it may not have: it is compared by
+how long the producer waits.
 """
 
 import contextlib
@@ -18,7 +21,7 @@ from contextlib import AbstractContextManager
 from typing import Final, NoReturn
 
 from bench.background import Background
-from bench.brokers import Kavka, running
+from bench.brokers import Kavka, Make, running
 from bench.run import Run
 from bench.scenarios import console
 from bench.scenarios.stalls import SETTINGS, Loads
@@ -45,7 +48,7 @@ _PAUSE: Final = re.compile(r"held up.* ms=(\d+) cpu_ms=(\d+) at=(.*)")
 class _Beside:
     """What else keeps the broker busy."""
 
-    def __init__(self, broker: Kavka, url: str) -> None:
+    def __init__(self, broker: Kavka, url: str | None) -> None:
         self._broker = broker
         self._url = url
 
@@ -65,7 +68,9 @@ class _Beside:
     @contextlib.contextmanager
     def questions(self) -> Iterator[None]:
         """Figures are read every 5 seconds, and clients ask about all partitions of a topic."""
-        with _working(lambda: console.scrape(self._url)), _working(self._ask):
+        url = self._url
+        scraping = _working(lambda: console.scrape(url)) if url else contextlib.nullcontext()
+        with scraping, _working(self._ask):
             yield
 
     def _ask(self) -> NoReturn:
@@ -112,11 +117,17 @@ def run(run: Run) -> None:
         "management.listener": f"127.0.0.1:{port}",
         "event.loop.pause.log.ms": str(BOUND_MS),
     }
-    with running(Kavka, settings) as broker:
+    _measure(run, Kavka, settings, f"http://127.0.0.1:{port}")
+    if run.options.before is not None:
+        _measure(run, run.contenders[1], SETTINGS, None)
+
+
+def _measure(run: Run, make: Make, settings: dict[str, str], url: str | None) -> None:
+    with running(make, settings) as broker:
         assert isinstance(broker, Kavka)
         console.fill(broker.bootstrap, 1)
         loads = Loads(broker, run.options.scale / 2)
-        beside = _Beside(broker, f"http://127.0.0.1:{port}")
+        beside = _Beside(broker, url)
         with Client(broker.bootstrap) as client:
             client.create_topic(
                 "rolling", 4, {"segment.bytes": 1 << 20, "retention.bytes": 4 << 20}
@@ -137,15 +148,18 @@ def run(run: Run) -> None:
             with contextlib.ExitStack() as stack:
                 for load in what:
                     stack.enter_context(load())
-                _produce(broker.bootstrap, SECONDS * run.options.scale)
-            _note(run, label, _log(broker)[mark:])
+                waits = sorted(_produce(broker.bootstrap, SECONDS * run.options.scale))
+            for what, wait in (("p99", waits[len(waits) * 99 // 100]), ("longest", waits[-1])):
+                run.figures.add(f"{label}: a producer waits, {what}, ms", make.name, wait * 1000)
+            if make is Kavka:
+                _note(run, label, _log(broker)[mark:])
 
 
-def _produce(bootstrap: str, seconds: float) -> None:
+def _produce(bootstrap: str, seconds: float) -> list[float]:
     """64 KB at a time to four partitions in turn, whose segments are full after 16."""
     frames = [produce_frame("rolling", index, batch_of(64 << 10)) for index in range(4)]
     with Client(bootstrap) as client:
-        paced(client, frames, int(REQUESTS_PER_SECOND * seconds), REQUESTS_PER_SECOND)
+        return paced(client, frames, int(REQUESTS_PER_SECOND * seconds), REQUESTS_PER_SECOND)
 
 
 def _log(broker: Kavka) -> str:
