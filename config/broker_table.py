@@ -207,6 +207,8 @@ _ROWS: Final[tuple[_Row, ...]] = (
      "How often recovery points are written down."),
     ("log.flush.start.offset.checkpoint.interval.ms", INT, 60000, AT_LEAST_0, HIGH, FIXED,
      "How often log start offsets are written down."),
+    ("log.initial.task.delay.ms", LONG, 30000, AT_LEAST_0, LOW, FIXED,
+     "How long after a start old records are first deleted, and checkpoints written."),
     ("log.index.interval.bytes", INT, 4096, AT_LEAST_0, MEDIUM, CLUSTER,
      "Bytes of log between two entries of its offset index."),
     ("log.index.size.max.bytes", INT, 10485760, Range(4), MEDIUM, CLUSTER,

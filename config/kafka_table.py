@@ -113,9 +113,7 @@ _ACCEPTED: Final = {
     "client quotas on changes of topics are measured as those on bytes are": """
         controller.quota.window.num controller.quota.window.size.seconds
         """,
-    "a start takes as long as it needs, and its tasks begin at once": """
-        log.initial.task.delay.ms server.max.startup.time.ms
-        """,
+    "a start takes as long as it needs": "server.max.startup.time.ms",
     "a broken data directory is reported at once": "log.dir.failure.timeout.ms",
     "connecting to other brokers is bounded by request.timeout.ms": """
         socket.connection.setup.timeout.max.ms socket.connection.setup.timeout.ms

@@ -16,7 +16,6 @@ from kavka.storage.upkeep.expiry import Owner, expire
 
 log = logging.getLogger("kavka.storage.upkeep.upkeep")
 
-FIRST_RUN: Final = 30.0  # seconds after start before most of it begins, as in Kafka
 PRODUCER_EXPIRY_INTERVAL: Final = 600.0  # seconds
 FLUSH_CHECK: Final = 1.0  # seconds
 _LOGS_AT_ONCE: Final = 200  # for what takes a microsecond or two
@@ -54,6 +53,7 @@ class Upkeep:
     def begin(self, loop: asyncio.AbstractEventLoop) -> None:
         """Start the tasks, at the intervals of the broker's settings."""
         number = self._config.get_int
+        delay = number("log.initial.task.delay.ms") / 1000
 
         def checkpoint(name: str) -> Callable[[], object]:
             return lambda: self._write_checkpoint(name)
@@ -63,15 +63,15 @@ class Upkeep:
                 interval = max(ms / 1000, 0.001)
                 self._tasks.append(loop.create_task(_repeat(interval, first, work)))
 
-        every(number("log.retention.check.interval.ms"), FIRST_RUN, self.check_retention)
+        every(number("log.retention.check.interval.ms"), delay, self.check_retention)
         every(
             number("log.flush.offset.checkpoint.interval.ms"),
-            FIRST_RUN,
+            delay,
             checkpoint(RECOVERY_POINTS),
         )
         every(
             number("log.flush.start.offset.checkpoint.interval.ms"),
-            FIRST_RUN,
+            delay,
             checkpoint(LOG_START_OFFSETS),
         )
         every(
@@ -80,7 +80,7 @@ class Upkeep:
             checkpoint(HIGH_WATERMARKS),
         )
         every(FLUSH_CHECK * 1000, FLUSH_CHECK, self.check_flush)
-        every(PRODUCER_EXPIRY_INTERVAL * 1000, FIRST_RUN, self.expire_producers)
+        every(PRODUCER_EXPIRY_INTERVAL * 1000, delay, self.expire_producers)
 
     async def end(self) -> None:
         """Stop the tasks."""

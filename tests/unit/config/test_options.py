@@ -101,6 +101,7 @@ LATER_OR_OWN = {
     "log.encryption.enable",
     "log.encryption.key.command",
     "log.encryption.key.location",
+    "log.initial.task.delay.ms",
     "log.level",
     "producer.id.expiration.ms",
     "profile",
