@@ -105,6 +105,8 @@ class Kavka:
             process.stdout.close()
 
     def remove(self) -> None:
+        if self._process is not None:
+            self._process.kill()  # a clean stop would first write what is about to go
         self.stop()
         shutil.rmtree(self.directory, ignore_errors=True)
 
