@@ -79,6 +79,7 @@ def show(name: str, home: "Home", as_json: bool) -> int:
         and f"{space.usable:.10g} {found.unit} = {space.total} - {space.reserved} reserved - "
         f"{space.formatting_loss:.10g} lost by formatting",
         "Public": held and ",".join(held.public.addresses.values()),
+        "Cross-VPC": held and ",".join(held.public.cross),
         "Holds": held and f"{held.partitions} partitions, {held.size} bytes with all replicas",
         "When full": held and held.policy,
         "Auto-create": held and {True: "yes", False: "no", None: None}[held.auto_create],

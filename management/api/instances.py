@@ -38,9 +38,9 @@ _ALTER: Final = "ALTER"
 
 class InstanceShown(msgspec.Struct, kw_only=True):
     """An instance. ``connect_address`` can be used as ``bootstrap.servers``; ``own``: it is that of
-    this console. The last six are what its brokers say: of one instance, not in lists, and while
-    it runs; settings if all have the same; the public ones if there is public access, the bandwidth
-    in Mbit/s, 0 for any."""
+    this console. The last seven are what its brokers say: of one instance, not in lists, and while
+    it runs; settings if all have the same; addresses for the public and for other networks if these
+    may come, the bandwidth in Mbit/s, 0 for any."""
 
     id: str
     name: str
@@ -74,6 +74,7 @@ class InstanceShown(msgspec.Struct, kw_only=True):
     used_storage_bytes: int | None = None
     public_connect_address: str | msgspec.UnsetType = msgspec.UNSET
     public_bandwidth: int | msgspec.UnsetType = msgspec.UNSET
+    cross_vpc_connect_address: str | msgspec.UnsetType = msgspec.UNSET
 
 
 def shown(found: Instance) -> InstanceShown:
@@ -224,6 +225,8 @@ async def one(call: Call, instance: str) -> InstanceShown:
         if held.public.listener:
             told.public_connect_address = ",".join(held.public.addresses.values())
             told.public_bandwidth = held.public.mbits
+        if held.public.cross:
+            told.cross_vpc_connect_address = ",".join(held.public.cross)
     return told
 
 

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final
 
-from kavka.config.profiles import PUBLIC
+from kavka.config.profiles import CROSS_VPC, PUBLIC
 from kavka.management.cluster.addresses import PUBLIC_BANDWIDTH, read_configs
 from kavka.management.cluster.brokers import log_directories
 from kavka.management.cluster.capacity import POLICY
@@ -39,22 +39,25 @@ async def reach(
 
 
 class PublicPlaces(NamedTuple):
-    """Where the public finds brokers."""
+    """Where the public finds brokers, and where other networks do."""
 
     listener: str  # empty: it may not come
     addresses: dict[int, str]  # by broker
     mbits: int  # 0: any
+    cross: list[str]  # empty: other networks may not come
 
 
 async def public_places(cluster: Cluster, brokers: Sequence[int]) -> PublicPlaces:
     """What the public is told. Raises KafkaError."""
-    name, told, mbits = "", {}, 0
+    name, told, mbits, cross = "", {}, 0, []
     for broker, config in (await read_configs(cluster, list(brokers))).items():
         for each in config.advertised_listeners:
             if each.name in PUBLIC:
                 name, told[broker] = each.name, place_of(each.host, each.port)
                 mbits = config.get_int(PUBLIC_BANDWIDTH)
-    return PublicPlaces(name, told, mbits)
+            elif each.name == CROSS_VPC:
+                cross.append(place_of(each.host, each.port))
+    return PublicPlaces(name, told, mbits, cross)
 
 
 async def _agreed(cluster: Cluster, brokers: Sequence[int]) -> dict[str, str | None]:

@@ -49,6 +49,9 @@ def test_new_listeners_and_brokers_are_like_the_others(tmp_path: Path) -> None:
         ):
             assert task_of(alice, alice.send("PUT", f"{API}/{path}", body).json)["error"] is None
         larger = {"brokers": 2, "public_addresses": [f"127.0.0.1:{public[1]}"]}
+        told = alice.get(f"{API}/instances/safe").json
+        assert told["cross_vpc_connect_address"] == f"127.0.0.1:{cross[0]}"
+        assert 'name="cross"' in alice.get("/instances/safe").text
         assert alice.send("POST", f"{API}/instances/safe:extend", larger).status == 400
         larger["cross_vpc_addresses"] = [f"127.0.0.1:{cross[1]}"]
         assert alice.send("POST", f"{API}/instances/safe:extend", larger).status == 200
