@@ -559,6 +559,7 @@ _SINCE: Final = {
     "group.consumer.migration.policy": "4.0",
     "group.consumer.session.timeout.ms": "4.0",
     "producer.id.expiration.ms": "3.4",
+    "log.initial.task.delay.ms": "3.8",
     "replica.selector.class": "2.4",
     "max.connection.creation.rate": "2.7",
     "log.message.timestamp.before.max.ms": "3.6",
