@@ -1,5 +1,6 @@
 """Partitions moved to other brokers: planned, reviewed, begun, watched, cancelled."""
 
+import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
@@ -30,6 +31,9 @@ Plan = Mapping[TopicPartition, Sequence[int]]
 """The brokers that each partition shall have, the preferred leader first."""
 
 _WAIT_MS: Final = 20_000
+
+_LOOKS_AGAIN: Final = 20
+_LOOK_AGAIN_SECONDS: Final = 0.1
 
 
 class Reassignment(msgspec.Struct, frozen=True):
@@ -291,6 +295,16 @@ async def _alter(
 
 async def progress(cluster: Cluster, plan: Plan) -> list[Progress]:
     """How far the partitions of a plan are; one that is gone has no replicas."""
+    for _ in range(_LOOKS_AGAIN):
+        found = await _progress(cluster, plan)
+        # The controller knows first that a move is over; others still name the old replicas, too.
+        if not any(not each.moving and set(each.target) < set(each.replicas) for each in found):
+            break
+        await asyncio.sleep(_LOOK_AGAIN_SECONDS)
+    return found
+
+
+async def _progress(cluster: Cluster, plan: Plan) -> list[Progress]:
     running = {
         TopicPartition(each.topic, each.partition): each
         for each in await list_reassignments(cluster)

@@ -1,0 +1,23 @@
+"""How far a move is, while brokers do not agree yet."""
+
+import asyncio
+
+from kavka.management.cluster import reassignment
+from kavka.management.cluster.topics import Partition, Topic
+from kavka.protocol.topics import TopicPartition
+
+
+def test_a_move_that_is_over_is_completed_though_a_broker_hears_of_it_late(monkeypatch) -> None:
+    told = [[1, 3, 2], [1, 3]]
+
+    async def none(cluster):
+        return []
+
+    async def described(cluster, names):
+        replicas = told.pop(0)
+        return {"t": Topic("t", None, False, [Partition(0, 1, replicas, replicas, [], 0)])}
+
+    monkeypatch.setattr(reassignment, "list_reassignments", none)
+    monkeypatch.setattr(reassignment, "describe_topics", described)
+    (found,) = asyncio.run(reassignment.progress(None, {TopicPartition("t", 0): [1, 3]}))
+    assert found.completed
