@@ -7,9 +7,11 @@ has crashed hears of nothing any more, one that is paused hears of everything la
 import asyncio
 import contextvars
 import heapq
+import itertools
 import random
 import traceback
 from asyncio import events
+from collections import deque
 from collections.abc import Callable, Coroutine
 from typing import Any
 
@@ -66,8 +68,9 @@ class World:
         self.last_change = 0.0
         self.loops: list[Loop] = []
         """Also of dead processes: were they collected, their coroutines would tidy up."""
-        self._queue: list[tuple[float, int, Handle]] = []
-        self._number = 0
+        self.ready: deque[Handle] = deque()  # to be called at this moment
+        self.timers: list[tuple[float, int, Handle]] = []  # a heap of what comes later
+        self.numbers = itertools.count()  # keep timers of one moment in their order
 
     def note(self, text: str) -> None:
         self.trace.append(f"{self.now:9.4f} {text}")
@@ -87,29 +90,28 @@ class World:
         self.note(f"TROUBLE {text}")
         self.troubles.append(text)
 
-    def add(self, handle: Handle, when: float) -> None:
-        self._number += 1
-        heapq.heappush(self._queue, (when, self._number, handle))
-
     def run(self, until: float, stop: Callable[[], bool] = lambda: False) -> bool:
         """Let time pass up to ``until``, or to when ``stop`` holds; whether it does.
 
         It is asked only now and then: the answer costs more than most events.
         """
-        queue, pop = self._queue, heapq.heappop
+        ready, timers, pop = self.ready, self.timers, heapq.heappop
         running: Loop | None = None
         calls = 0  # at this moment
         look_at = self.now
         try:
-            while queue and queue[0][0] <= until:
-                when, _, handle = pop(queue)
+            while ready or (timers and timers[0][0] <= until):
+                handle = ready.popleft() if ready else pop(timers)[2]
                 loop = handle.loop
                 callback = handle.callback
                 if callback is None or loop.dead:
                     continue
+                when = handle._when
                 if when > self.now:
                     self.now = when
                     calls = 0
+                    while timers and timers[0][0] == when:
+                        ready.append(pop(timers)[2])
                 calls += 1
                 if calls > CALLS_AT_ONE_MOMENT:
                     raise Trouble(f"time stands still at {when}: {callback!r}")
@@ -205,7 +207,8 @@ class Loop(asyncio.AbstractEventLoop):
         self.paused = False
         backlog, self.backlog = self.backlog, []
         for handle in backlog:
-            self.world.add(handle, self.world.now)
+            handle._when = self.world.now
+        self.world.ready.extend(backlog)
 
     # -- what asyncio asks of a loop --------------------------------------------------------
 
@@ -222,19 +225,27 @@ class Loop(asyncio.AbstractEventLoop):
         return False
 
     def call_at(self, when: float, callback: Any, *args: Any, context: Any = None) -> Any:
-        world = self.world
-        when = max(when, world.now)
-        handle = Handle(when, callback, args, context or contextvars.copy_context(), self)
-        world.add(handle, when)
-        return handle
+        return self._call(when, callback, args, context)
 
     def call_soon(self, callback: Any, *args: Any, context: Any = None) -> Any:
-        return self.call_at(self.world.now, callback, *args, context=context)
+        return self._call(0.0, callback, args, context)
 
     call_soon_threadsafe = call_soon
 
     def call_later(self, delay: float, callback: Any, *args: Any, context: Any = None) -> Any:
-        return self.call_at(self.world.now + delay, callback, *args, context=context)
+        return self._call(self.world.now + delay, callback, args, context)
+
+    def _call(self, when: float, callback: Any, args: tuple[Any, ...], context: Any) -> Handle:
+        world = self.world
+        if context is None:
+            context = contextvars.copy_context()
+        if when > world.now:
+            handle = Handle(when, callback, args, context, self)
+            heapq.heappush(world.timers, (when, next(world.numbers), handle))
+        else:
+            handle = Handle(world.now, callback, args, context, self)
+            world.ready.append(handle)
+        return handle
 
     def create_future(self) -> "asyncio.Future[Any]":
         return asyncio.Future(loop=self)

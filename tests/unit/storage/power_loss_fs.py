@@ -34,7 +34,6 @@ from kavka.storage.fs import PAGE_SIZE, Buffer, DiskSpace, File, FileStat, FileS
 
 _MAPPED: Final = 1 << 26  # bytes of cache of a mapped file; only what is touched is there
 _UNLIMITED: Final = 1 << 50
-_ZEROS: Final = bytes(1 << 19)  # nobody writes further past an end than this
 
 
 class Killed(BaseException):
@@ -56,6 +55,7 @@ class Inode:
         self.sizes: list[int] = []  # that the file had since, in order
         self.blocks: set[int] = set()  # pages with reserved space; a hole has none
         self.holder: MemoryFile | None = None  # of the lock
+        self.writable_to = 0  # through mappings, which outlive a cut of the file
 
     def resize(self, size: int) -> None:
         """Cut or grow with zeros, in the cache."""
@@ -73,10 +73,10 @@ class Inode:
 
     def check(self) -> None:
         """See that nothing was written through a mapping where there is no file."""
-        if isinstance(self.cache, mmap.mmap):
-            end = -(-self.size // PAGE_SIZE) * PAGE_SIZE
-            if self.cache[end : end + len(_ZEROS)] != _ZEROS[: _MAPPED - end]:
-                raise Impossible("SIGBUS: a write through a mapping past the end of the file")
+        end = -(-self.size // PAGE_SIZE) * PAGE_SIZE
+        beyond = self.cache[end : self.writable_to]
+        if beyond != bytes(len(beyond)):
+            raise Impossible("SIGBUS: a write through a mapping past the end of the file")
 
     def mappable(self) -> mmap.mmap:
         """Have the cache in one place for good, so that views of it stay true."""
@@ -487,7 +487,10 @@ class PowerLossFileSystem(FileSystem):
         if write and not inode.blocks.issuperset(pages):
             raise Impossible(f"SIGBUS on a full disk: a writable mapping over holes of {file.path}")
         view = memoryview(inode.mappable())[offset : offset + length]
-        return view if write else view.toreadonly()
+        if not write:
+            return view.toreadonly()
+        inode.writable_to = max(inode.writable_to, offset + length)
+        return view
 
     def is_cached(self, file: File, offset: int) -> bool:
         return True
