@@ -1,12 +1,12 @@
 """``kavka instance list``, ``show`` and ``failed``: how instances are."""
 
-from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 import click
 
 from kavka.cli.asking import JSON, pairs
 from kavka.cli.instance_options import TAGS, at_home
+from kavka.cli.showing import clean, print_json, print_table
 
 if TYPE_CHECKING:
     from kavka.management.instances.home import Home
@@ -26,7 +26,8 @@ def list_(
 
     found = select(home, state=state, text=text, tags=pairs(tags, "tag"))
     if as_json:
-        return _print_json(found)
+        print_json(found)
+        return 0
     rows = [
         (
             *(each.name, each.state, each.flavour, f"{each.storage} {each.unit}"),
@@ -34,7 +35,7 @@ def list_(
         )
         for each in found
     ]
-    _print_table(("NAME", "STATE", "FLAVOUR", "STORAGE", "ADDRESSES", ""), rows)
+    print_table(("NAME", "STATE", "FLAVOUR", "STORAGE", "ADDRESSES", ""), rows)
     return 0
 
 
@@ -59,7 +60,8 @@ def show(name: str, home: "Home", as_json: bool) -> int:
     if as_json:
         policy, auto = (None, None) if held is None else (held.policy, held.auto_create)
         more = {"space": space, "retention_policy": policy, "enable_auto_topic": auto}
-        return _print_json({**asdict(found), **more})
+        print_json({**asdict(found), **more})
+        return 0
     facts = {
         "Name": found.name,
         "Id": found.id,
@@ -90,37 +92,25 @@ def show(name: str, home: "Home", as_json: bool) -> int:
     }
     for label, value in facts.items():
         if value:
-            click.echo(f"{label + ':':<13}{value}")
+            click.echo(clean(f"{label + ':':<13}{value}"))
     for past in found.past:
-        click.echo(f"{past.operation} by {past.person}: {past.error or 'done'}")
+        click.echo(clean(f"{past.operation} by {past.person}: {past.error or 'done'}"))
     return 0
-
-
-def _print_json(value: object) -> int:
-    import msgspec
-
-    click.echo(msgspec.json.format(msgspec.json.encode(value)).decode())
-    return 0
-
-
-def _print_table(head: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
-    widths = [max(len(row[at]) for row in (head, *rows)) for at in range(len(head))]
-    for row in (head, *rows):
-        cells = (cell.ljust(width) for cell, width in zip(row, widths, strict=True))
-        click.echo("  ".join(cells).rstrip())
 
 
 @click.command()
-@click.option("--clean", metavar="NAME", multiple=True, help="Forget one; may be repeated.")
+@click.option(
+    "--clean", "names", metavar="NAME", multiple=True, help="Forget one; may be repeated."
+)
 @click.option("--clean-all", is_flag=True, help="Forget all.")
 @at_home
-def failed(home: "Home", clean: tuple[str, ...], clean_all: bool) -> int:
+def failed(home: "Home", names: tuple[str, ...], clean_all: bool) -> int:
     """List creations that have failed, with the reasons. Nothing else is left of them."""
     from kavka.management.instances import requests
     from kavka.management.instances.looking import failures
 
-    for name in [each.id for each in failures(home)] if clean_all else clean:
+    for name in [each.id for each in failures(home)] if clean_all else names:
         requests.forget(home.find(name), home.person)
     found = failures(home)
-    _print_table(("NAME", "REASON"), [(each.name, each.error or "") for each in found])
+    print_table(("NAME", "REASON"), [(each.name, each.error or "") for each in found])
     return 0

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from kavka.cli.main import execute
+from kavka.management.instances import requests
 from kavka.management.instances.home import Folder
 
 
@@ -34,6 +35,17 @@ def test_instances_are_listed_and_shown(type_, instance: Folder) -> None:
     assert f"MB = {found.storage} - 33 reserved - " in shown
     assert json.loads(type_("show", "orders", "--json")[1])["space"]["reserved"] == 33
     assert "create by me: done" in shown
+
+
+def test_a_terminal_obeys_nothing_in_descriptions_and_tags(type_, instance: Folder) -> None:
+    text = "\x9b2J\u202e"  # clears the screen, and turns what follows around
+    assert type_("edit", "orders", "--description", text, "--tag", f"key={text}")[0] == 0
+    try:
+        assert type_("show", "orders")[1].count(r"\x9b2J\u202e") == 2
+        for said in (type_("show", "orders", "--json")[1], type_("list", "--json")[1]):
+            assert said.count(r"\u009b2J\u202e") == 2
+    finally:
+        requests.edit(instance, requests.Edits(description="", tags={}), "me")
 
 
 @pytest.mark.parametrize(
