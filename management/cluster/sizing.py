@@ -1,16 +1,18 @@
 """How much disk messages need, and the other way round: the sum of ``docs/sizing.md``."""
 
 from math import ceil
-from typing import Annotated, Final
+from typing import Annotated, Final, cast
 
 import msgspec
 
 from kavka.config.flavours import FLAVOURS
+from kavka.config.options import BROKER_OPTIONS
 
 RESERVE_GB: Final = 33
 """Of each broker, for logs, ZooKeeper, and files that are about to be deleted."""
 _USABLE: Final = 0.95  # of a disk; the rest is lost by formatting
-_THRESHOLD: Final = 0.95  # of what is usable: where capacity.policy acts, by default
+# Of what is usable: where capacity.policy acts.
+_THRESHOLD: Final = cast(int, BROKER_OPTIONS["capacity.threshold.percent"].default) / 100
 _DAY_SECONDS: Final = 86_400
 _MB_PER_GB: Final = 1_000
 
