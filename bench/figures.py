@@ -18,6 +18,13 @@ class Figures:
         """One run's figure; the unit is part of ``what``."""
         self._runs.setdefault(what, {}).setdefault(who, []).append(value)
 
+    def add_times(self, what: str, who: str, seconds: list[float], *shown: str) -> None:
+        """One run's waiting times, as the figures that ``shown`` names: "p99.9", "worst"."""
+        cuts = statistics.quantiles(seconds, n=1000, method="inclusive")
+        for name in shown:
+            value = max(seconds) if name == "worst" else cuts[round(float(name[1:]) * 10) - 1]
+            self.add(f"{what} {name}, ms", who, value * 1000)
+
     def note(self, text: str) -> None:
         """A sentence to stand under the table."""
         if text not in self.notes:

@@ -6,7 +6,6 @@ nowhere in ``--count`` messages of 100 bytes, page after page.
 """
 
 import json
-import statistics
 import time
 import urllib.request
 from collections.abc import Callable
@@ -57,9 +56,7 @@ def run(run: Run) -> None:
             beside = Background(load) if load else None
             taken = _probe(broker.bootstrap)
             busy = (cpu_seconds(broker.pid) - cpu) / SECONDS
-            cuts = statistics.quantiles(taken, n=1000, method="inclusive")
-            for what, value in (("p50", cuts[499]), ("p99", cuts[989]), ("worst", max(taken))):
-                run.figures.add(f"{label}: produce {what}, ms", "kavka", value * 1000)
+            run.figures.add_times(f"{label}: produce", "kavka", taken, "p50", "p99", "worst")
             run.figures.add(f"{label}: broker's CPU, % of a core", "kavka", busy * 100)
             if label == "search":
                 assert beside is not None

@@ -4,7 +4,6 @@ Each time runs from when a message was due, not from when it could be sent: a st
 that it delayed.
 """
 
-import statistics
 import time
 from struct import Struct
 from typing import Final
@@ -24,7 +23,6 @@ from kavka.protocol.records.record import Record
 
 RATES: Final = (100, 1000, 5000)
 SECONDS: Final = 5.0
-PERCENTILES: Final = (("p50", 499), ("p99", 989), ("p99.9", 998))
 _TIME: Final = Struct(">d")
 END_TO_END_RATE: Final = 500
 
@@ -50,9 +48,7 @@ def run(run: Run) -> None:
 
 
 def _note(run: Run, label: str, name: str, taken: list[float]) -> None:
-    cuts = statistics.quantiles(taken, n=1000, method="inclusive")
-    for percentile, index in PERCENTILES:
-        run.figures.add(f"{label}: {percentile}, ms", name, cuts[index] * 1000)
+    run.figures.add_times(f"{label}:", name, taken, "p50", "p99", "p99.9")
 
 
 def _end_to_end(broker: Broker, topic: str, count: int) -> list[float]:

@@ -6,7 +6,6 @@ from 200 addresses of this machine, so that none has to wait and the broker judg
 
 import http.client
 import json
-import statistics
 import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -65,6 +64,4 @@ def _guess(port: int, name: str, number: int) -> None:
 
 
 def _note(run: Run, label: str, taken: list[float]) -> None:
-    cuts = statistics.quantiles(taken, n=100, method="inclusive")
-    for what, value in (("p50", cuts[49]), ("p99", cuts[98]), ("worst", max(taken))):
-        run.figures.add(f"{label}: produce {what}, ms", "kavka", value * 1000)
+    run.figures.add_times(f"{label}: produce", "kavka", taken, "p50", "p99", "worst")

@@ -10,7 +10,6 @@ with flush.messages=1.
 
 import contextlib
 import os
-import statistics
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -203,6 +202,4 @@ def _probe(bootstrap: str, scale: float) -> list[float]:
 
 
 def _note(run: Run, label: str, name: str, taken: list[float]) -> None:
-    cuts = statistics.quantiles(taken, n=1000, method="inclusive")
-    for what, value in (("p50", cuts[499]), ("p99.9", cuts[998]), ("worst", max(taken))):
-        run.figures.add(f"{label}: fetch {what}, ms", name, value * 1000)
+    run.figures.add_times(f"{label}: fetch", name, taken, "p50", "p99.9", "worst")
