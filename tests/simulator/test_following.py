@@ -29,6 +29,7 @@ from kavka.replication import znodes
 from kavka.replication.fetching.followed_partitions import FollowedPartitions
 from kavka.replication.fetching.manager import FetcherManager
 from kavka.replication.znodes import TopicNode
+from kavka.storage.log.fetch_slice import FetchSlice
 from kavka.storage.log.log import Log
 from tests.simulator.network import Network, NetworkLoop
 from tests.simulator.node import Node
@@ -509,3 +510,30 @@ def test_a_high_watermark_that_a_follower_left_aside_is_told_again(monkeypatch) 
     assert cluster.produce(b"the last one") is ErrorCode.NONE
     cluster.wait(lambda: len(missed) == 2)
     cluster.wait(lambda: all(cluster.log(node).high_watermark == 1 for node in (2, 3)))
+
+
+@pytest.mark.parametrize("cold", [False, True])
+def test_a_high_watermark_that_waited_for_the_disk_is_told_again(cold: bool, monkeypatch) -> None:
+    """While a thread reads, the follower may ask anew, and then it leaves the answer aside."""
+    cluster = Cluster(partitions=2)
+    assert cluster.produce(b"on the disk") is ErrorCode.NONE
+    cluster.nodes[3].process.loop.pause()
+    monkeypatch.setattr(FetchSlice, "is_cached", lambda self: not cold)
+
+    async def told_twice() -> list[int]:
+        link = await cluster.network.connect(1, 10.0)
+
+        async def fetch(offsets: dict[int, int], **session: int) -> FetchResponse:
+            asked = [
+                FetchPartition(partition=index, fetch_offset=offset, partition_max_bytes=1000)
+                for index, offset in offsets.items()
+            ]
+            topics = [FetchTopic(topic="t", partitions=asked)]
+            request = FetchRequest(replica_id=3, max_bytes=1000, topics=topics, **session)
+            return await link.send(request, FetchResponse, 11, 10.0)
+
+        first = await fetch({0: 0, 1: 0}, session_epoch=0)
+        second = await fetch({0: 1}, session_id=first.session_id, session_epoch=1)
+        return [data.partition_index for topic in second.responses for data in topic.partitions]
+
+    assert (1 in cluster.run(told_twice())) is cold

@@ -495,6 +495,9 @@ class PowerLossFileSystem(FileSystem):
     def is_cached(self, file: File, offset: int) -> bool:
         return True
 
+    def read_further_ahead(self, file: File) -> None:
+        pass
+
     def try_lock(self, file: File) -> bool:
         self._enter("try_lock", file.path)
         inode = self._inode(file)
