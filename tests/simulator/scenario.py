@@ -8,8 +8,10 @@ run, event by event.
 """
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, nullcontext
 from typing import NamedTuple
+from unittest import mock
 
 from kavka.protocol.topics import (
     GROUP_METADATA_TOPIC,
@@ -18,6 +20,7 @@ from kavka.protocol.topics import (
 )
 from kavka.replication import znodes
 from kavka.replication.znodes import TopicNode
+from kavka.storage.log.fetch_slice import FetchSlice
 from tests import encryption, secured
 from tests.simulator.clients import CarelessProducer, Consumer, History, Producer
 from tests.simulator.coordinated import Committer, Coordinated, Group
@@ -47,6 +50,7 @@ class Plan(NamedTuple):
     schedules: int = 1
     coordinated: bool = False  # with transactions and a group's offsets
     managed: bool = False  # with ACLs, and a bandwidth that is now and then used up
+    cold: bool = False  # records often are not in the page cache, and threads wait for them
 
     @classmethod
     def of(cls, seed: int) -> "Plan":
@@ -62,6 +66,7 @@ class Plan(NamedTuple):
             encrypted=seed % 3 == 0,
             coordinated=seed % 4 == 1,
             managed=seed % 5 == 2,
+            cold=seed % 7 == 6,
             schedules=SCHEDULES,
         )
 
@@ -195,11 +200,24 @@ class Finding(NamedTuple):
     schedules: int
 
 
+@contextmanager
+def _cold_disks(world: World) -> Iterator[None]:
+    """Slices here are so small that a broker would not even ask whether they are cached."""
+
+    def is_cached(piece: FetchSlice) -> bool:
+        return piece.empty or world.random.random() < 0.5
+
+    world.slow_threads = 0.1
+    with mock.patch.object(FetchSlice, "is_cached", is_cached):
+        yield
+
+
 def simulate(seed: int, plan: Plan | None = None) -> Finding:
     """Run one seed, by the plan drawn from it or by another one."""
     simulation = Simulation(seed, plan or Plan.of(seed))
     problem: str | None = None
-    with watching_leaders(simulation.promises):
+    disks = _cold_disks(simulation.world) if simulation.plan.cold else nullcontext()
+    with watching_leaders(simulation.promises), disks:
         try:
             simulation.run()
         except Trouble as trouble:

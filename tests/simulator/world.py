@@ -60,6 +60,7 @@ class World:
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)
         self.now = 0.0
+        self.slow_threads = 0.0  # the share of jobs for threads that wait long for the disk
         self.troubles: list[str] = []
         self.trace: list[str] = []
         # Who waits for a change in the cluster, and for records that a client sends.
@@ -275,7 +276,9 @@ class Loop(asyncio.AbstractEventLoop):
             else:
                 future.set_result(result)
 
-        self.call_later(self.world.random.uniform(0.0001, 0.005), work)
+        chance, slow = self.world.random, self.world.slow_threads
+        longest = 0.5 if slow and chance.random() < slow else 0.005
+        self.call_later(chance.uniform(0.0001, longest), work)
         return future
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
