@@ -190,7 +190,8 @@ def run(run: Run) -> None:
                     for name, one in (("kavka", broker), ("idle broker beside", other))
                 ]
                 for name, probe in probes:
-                    _note(run, label, name, probe.result())
+                    taken = probe.result()
+                    run.figures.add_times(f"{label}: fetch", name, taken, "p50", "p99.9", "worst")
                 busy = (cpu_seconds(broker.pid) - cpu) / (SECONDS * scale)
                 run.figures.add(f"{label}: broker's CPU, % of a core", "kavka", busy * 100)
 
@@ -199,7 +200,3 @@ def _probe(bootstrap: str, scale: float) -> list[float]:
     count = int(PROBES_PER_SECOND * SECONDS * scale)
     with Client(bootstrap) as client:
         return paced(client, [fetch_frame("hot", [(0, 0)])], count, PROBES_PER_SECOND)
-
-
-def _note(run: Run, label: str, name: str, taken: list[float]) -> None:
-    run.figures.add_times(f"{label}: fetch", name, taken, "p50", "p99.9", "worst")

@@ -496,7 +496,7 @@ class PowerLossFileSystem(FileSystem):
         return True
 
     def read_further_ahead(self, file: File) -> None:
-        pass
+        """Only a hint to the kernel, and files in memory have no descriptor to give it for."""
 
     def try_lock(self, file: File) -> bool:
         self._enter("try_lock", file.path)
