@@ -192,7 +192,11 @@ class FollowedPartitions:
         self._wake_at(following.not_before)
 
     def end_pauses(self, now: float) -> None:
-        """Go on with those that have waited long enough after a failure."""
+        """Go on with those that have waited long enough after a failure.
+
+        The answer to a second fetch may have moved one on during its pause. If it now waits for
+        the disk, the leader or the controller, they say when it goes on.
+        """
         paused = self._paused
         while paused and paused[0][0] <= now:
             _, _, following = heapq.heappop(paused)
@@ -200,7 +204,7 @@ class FollowedPartitions:
                 continue
             if following.stage is Stage.FETCH:
                 self._ready(following)
-            else:
+            elif following.stage in (Stage.COMPARE, Stage.LOCATE):
                 self.unreconciled[following] = None
         if paused:
             self._wake_at(paused[0][0])
