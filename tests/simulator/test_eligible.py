@@ -5,8 +5,8 @@ import pytest
 from kavka.protocol.errors import ErrorCode
 from kavka.replication import znodes
 from kavka.replication.znodes import StateNode
+from tests.simulator.cluster import TP, Cluster
 from tests.simulator.store import SimStore
-from tests.simulator.test_following import TP, Cluster
 
 pytestmark = pytest.mark.simulator
 

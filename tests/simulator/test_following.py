@@ -2,20 +2,12 @@
 
 import asyncio
 import errno
-from collections.abc import Callable
-from typing import Any
 
 import pytest
 
 from kavka.broker.fetch import reader
 from kavka.config import topic as topic_settings
 from kavka.protocol.errors import ErrorCode
-from kavka.protocol.messages.k00_produce import (
-    PartitionProduceData,
-    ProduceRequest,
-    ProduceResponse,
-    TopicProduceData,
-)
 from kavka.protocol.messages.k01_fetch import (
     FetchPartition,
     FetchRequest,
@@ -23,146 +15,14 @@ from kavka.protocol.messages.k01_fetch import (
     FetchTopic,
     PartitionData,
 )
-from kavka.protocol.records.batch import Record, build_batch
 from kavka.protocol.topics import TopicPartition
-from kavka.replication import znodes
 from kavka.replication.fetching.followed_partitions import FollowedPartitions
 from kavka.replication.fetching.manager import FetcherManager
-from kavka.replication.znodes import TopicNode
 from kavka.storage.log.fetch_slice import FetchSlice
-from kavka.storage.log.log import Log
-from tests.simulator.network import Network, NetworkLoop
-from tests.simulator.node import Node
-from tests.simulator.store import SESSION_TIMEOUT, SimStore, ZooKeeper
-from tests.simulator.world import Loop, World
+from tests.simulator.cluster import TP, Cluster
+from tests.simulator.store import SESSION_TIMEOUT
 
 pytestmark = pytest.mark.simulator
-
-TP = TopicPartition("t", 0)
-CLIENT = 1000
-
-
-class Cluster:
-    """Brokers 1, 2 and 3 without a nemesis; 1 is the preferred leader of everything."""
-
-    def __init__(self, partitions: int = 1, **settings: str) -> None:
-        self.world = World(1)
-        self.network = Network(self.world)
-        self.outside = NetworkLoop(self.network, CLIENT, "outside")
-        self.zookeeper = ZooKeeper(self.world, Loop(self.world, "zookeeper"))
-        given = {name.replace("_", "."): value for name, value in settings.items()}
-        self.nodes = {
-            number: Node(self.world, number, self.network, self.zookeeper, given)
-            for number in (1, 2, 3)
-        }
-        self.tps = [TopicPartition("t", index) for index in range(partitions)]
-        for node in self.nodes.values():
-            node.start()
-        self.wait(lambda: all(n.process and n.process.ready for n in self.nodes.values()))
-        self.run(self._create())
-        self.wait(lambda: all(self.isr(tp) == {1, 2, 3} for tp in self.tps))
-        self.wait(lambda: all(self.leads(1, tp) for tp in self.tps))
-
-    async def _create(self) -> None:
-        store = SimStore(self.zookeeper, 0, self.outside)
-        await store.create(znodes.config_path("topics", "t"), znodes.encode_config({}))
-        replicas = {tp.partition: [1, 2, 3] for tp in self.tps}
-        await store.create(
-            znodes.topic_path("t"), znodes.encode_topic(TopicNode(b"0123456789abcdef", replicas))
-        )
-
-    def wait(self, holds: Callable[[], Any], seconds: float = 20.0) -> float:
-        """Let time pass until something holds; how long that took."""
-        began = self.world.now
-        while not holds():
-            assert self.world.now - began < seconds, "it does not come about"
-            self.world.run(self.world.now + 0.01)
-        return self.world.now - began
-
-    def run(self, coro: Any) -> Any:
-        task = self.outside.start(coro)
-        self.wait(task.done)
-        return task.result()
-
-    def isr(self, tp: TopicPartition = TP) -> set[int]:
-        path = znodes.state_path(*tp)
-        if self.zookeeper.tree.exists(path) is None:
-            return set()
-        return set(znodes.decode_state(path, self.zookeeper.tree.get(path)[0]).isr)
-
-    def leads(self, number: int, tp: TopicPartition = TP) -> bool:
-        partition = self.nodes[number].partition(tp)
-        return partition is not None and partition.is_leader
-
-    def log(self, number: int, tp: TopicPartition = TP) -> Log:
-        log = self.nodes[number].log(tp)
-        assert log is not None
-        return log
-
-    def produce(
-        self, *values: bytes, tp: TopicPartition = TP, acks: int = -1, to: int = 1
-    ) -> ErrorCode:
-        return ErrorCode(self.run(self._produce(values, tp, acks, to)))
-
-    async def _produce(
-        self, values: tuple[bytes, ...], tp: TopicPartition, acks: int, to: int
-    ) -> int:
-        link = await self.network.connect(to, 10.0)
-        batch = build_batch(
-            [Record(index, 1, None, value) for index, value in enumerate(values)], base_offset=0
-        )
-        response = await link.send(
-            ProduceRequest(
-                acks=acks,
-                timeout_ms=3000,
-                topic_data=[
-                    TopicProduceData(
-                        name=tp.topic,
-                        partition_data=[PartitionProduceData(index=tp.partition, records=batch)],
-                    )
-                ],
-            ),
-            ProduceResponse,
-            7,
-            10.0,
-        )
-        link.close()
-        return response.responses[0].partition_responses[0].error_code
-
-    def consume(self, broker_id: int, offset: int, rack: str = "", wait_ms: int = 0) -> Any:
-        """One partition's part of a consumer's fetch; its records as bytes."""
-        return self.run(self._consume(broker_id, offset, rack, wait_ms))
-
-    async def _consume(self, broker_id: int, offset: int, rack: str, wait_ms: int) -> PartitionData:
-        link = await self.network.connect(broker_id, 10.0)
-        response = await link.send(
-            FetchRequest(
-                replica_id=-1,
-                max_wait_ms=wait_ms,
-                min_bytes=1,
-                max_bytes=1 << 20,
-                rack_id=rack,
-                topics=[
-                    FetchTopic(
-                        topic="t",
-                        partitions=[
-                            FetchPartition(
-                                partition=0, fetch_offset=offset, partition_max_bytes=1 << 20
-                            )
-                        ],
-                    )
-                ],
-            ),
-            FetchResponse,
-            11,
-            10.0,
-        )
-        link.close()
-        return response.responses[0].partitions[0]
-
-    def same_everywhere(self, tp: TopicPartition = TP) -> bool:
-        logs = [self.log(number, tp) for number in self.nodes]
-        return len({(log.log_end_offset, log.high_watermark) for log in logs}) == 1
 
 
 def test_an_acknowledgement_takes_one_round_trip_not_a_wait() -> None:
@@ -387,7 +247,7 @@ def test_a_follower_shows_what_is_replicated_as_soon_as_it_is() -> None:
     """It hears of a new high watermark at once, not with the next records."""
     cluster = Cluster(replica_selector_class=RACK_AWARE, replica_fetch_wait_max_ms="1900")
     for number in range(5):
-        waiting = cluster.outside.start(cluster._consume(2, number, "rack2", 1500))
+        waiting = cluster.outside.start(cluster.fetch(2, number, "rack2", 1500))
         cluster.world.run(cluster.world.now + 0.05)
         cluster.produce(b"x")
         began = cluster.world.now
