@@ -24,6 +24,12 @@ from kavka.protocol.messages.k02_list_offsets import (
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
+from kavka.protocol.messages.k21_delete_records import (
+    DeleteRecordsPartition,
+    DeleteRecordsRequest,
+    DeleteRecordsResponse,
+    DeleteRecordsTopic,
+)
 from kavka.protocol.records.batch import (
     Record,
     build_batch,
@@ -59,7 +65,7 @@ class History:
         self.world = world
         self.acknowledged: dict[TopicPartition, dict[bytes, int]] = {}  # value: offset, or -1
         self.shown: dict[tuple[TopicPartition, int], bytes] = {}
-        self.latest: dict[TopicPartition, int] = {}
+        self.kept_from: dict[TopicPartition, int] = {}  # nobody has asked to delete from there on
 
     def acknowledge(self, tp: TopicPartition, values: list[bytes], base_offset: int) -> None:
         known = self.acknowledged.setdefault(tp, {})
@@ -215,6 +221,42 @@ class CarelessProducer(Producer):
                 await (await self.link(leader)).send(self._request(batch, 1), ProduceResponse, 7)
 
 
+class Trimmer(Client):
+    """Has records deleted that were acknowledged, often all: who comes back finds none of its own
+    at the leader."""
+
+    def __init__(
+        self,
+        number: int,
+        tp: TopicPartition,
+        history: History,
+        world: World,
+        network: Network,
+        nodes: "dict[int, Node]",
+    ) -> None:
+        super().__init__(number, world, network, nodes)
+        self.tp = tp
+        self.history = history
+        self.loop.start(self._run())
+
+    async def _run(self) -> None:
+        chance, tp, kept_from = self.world.random, self.tp, self.history.kept_from
+        while True:
+            await asyncio.sleep(chance.uniform(0.0, 3.0))
+            leader = self.leader(tp)
+            if leader is None:
+                continue
+            end = max(self.history.acknowledged.get(tp, {}).values(), default=-1) + 1
+            offset = max(end - chance.choice((0, 3, 30, 100)), 0)
+            kept_from[tp] = max(kept_from.get(tp, 0), offset)
+            asked = DeleteRecordsPartition(partition_index=tp.partition, offset=offset)
+            request = DeleteRecordsRequest(
+                topics=[DeleteRecordsTopic(name=tp.topic, partitions=[asked])], timeout_ms=500
+            )
+            with contextlib.suppress(BrokerUnavailable):
+                await (await self.link(leader)).send(request, DeleteRecordsResponse, 1)
+
+
 class Consumer(Client):
     """Reads a partition, again and again from somewhere, and asks where it ends."""
 
@@ -319,7 +361,10 @@ class Consumer(Client):
             failed,
         )
         code = await future
-        if code == ErrorCode.OFFSET_OUT_OF_RANGE and self.is_the_leader(
+        kept_from = self.history.kept_from.get(self.tp, 0)
+        if code == ErrorCode.OFFSET_OUT_OF_RANGE and self.offset < kept_from:
+            self.offset = kept_from
+        elif code == ErrorCode.OFFSET_OUT_OF_RANGE and self.is_the_leader(
             self.tp, link.address.node_id
         ):
             self.world.trouble(

@@ -47,6 +47,7 @@ class Promises:
             state = self.zookeeper.state(tp)
             if state is not None:
                 self._check_complete(tp, state)
+            self._check_starts(tp)
         loop.call_later(CHECK, self.watch, loop)
 
     def note_leader(self, partition: Partition, epoch: int) -> None:
@@ -89,6 +90,17 @@ class Promises:
                     f"watermark is {highest}"
                 )
 
+    def _check_starts(self, tp: TopicPartition) -> None:
+        """No replica gives up more than clients have asked for."""
+        kept_from = self.history.kept_from.get(tp, 0)
+        for node in self.nodes.values():
+            log = node.log(tp)
+            if log is not None and log.log_start_offset > kept_from:
+                self.world.trouble(
+                    f"{tp} begins at {log.log_start_offset} at {node.broker_id}, but all from "
+                    f"{kept_from} on was to be kept"
+                )
+
     # -- in the end ---------------------------------------------------------------------------
 
     def in_order(self) -> bool:
@@ -120,48 +132,56 @@ class Promises:
     def check_records(self) -> None:
         """What was acknowledged is there, what was shown is true, and nothing is there twice."""
         for tp in self.tps:
-            copies = [self._content(node, tp) for node in self.nodes.values()]
+            if self._is_compacted(tp):  # by each replica on its own; clients know what it must say
+                continue
+            start = self.history.kept_from.get(tp, 0)
+            copies = [self._content(node, tp, start) for node in self.nodes.values()]
             if len(set(copies)) != 1:
                 raise Trouble(f"replicas of {tp} differ: {[len(copy) for copy in copies]}")
             if tp.topic == self.tps[0].topic:
-                self._compare(tp, _records(copies[0]))
+                self._compare(tp, _records(copies[0]), start)
             elif self.transactions is not None and tp in self.transactions.tps:
                 self.transactions.check(tp, copies[0])
         for node in self.nodes.values():  # who is equal to the others has lost nothing
             node.lost_power = False
             node.out_of.clear()
 
-    def _compare(self, tp: TopicPartition, found: dict[int, bytes]) -> None:
+    def _is_compacted(self, tp: TopicPartition) -> bool:
+        node = next(iter(self.nodes.values()))
+        return node.log(tp).config.compact and node.process.broker.logs.cleaner is not None
+
+    def _compare(self, tp: TopicPartition, found: dict[int, bytes], start: int) -> None:
         by_value: dict[bytes, int] = {}
         for offset, value in found.items():
             if value in by_value:
                 raise Trouble(f"{value!r} is in {tp} twice: at {by_value[value]} and {offset}")
             by_value[value] = offset
         for value, offset in self.history.acknowledged.get(tp, {}).items():
+            if start and offset < start:
+                continue
             if value not in by_value:
                 raise Trouble(f"{value!r} of {tp} was acknowledged at {offset} and is gone")
             if offset not in (-1, by_value[value]):
                 raise Trouble(f"{value!r} was acknowledged at {offset}, is at {by_value[value]}")
         for (shown_of, offset), value in self.history.shown.items():
-            if shown_of == tp and found.get(offset) != value:
+            if shown_of == tp and offset >= start and found.get(offset) != value:
                 raise Trouble(f"{tp} showed {value!r} at {offset}: there is {found.get(offset)!r}")
         last: dict[bytes, int] = {}
         for value in found.values():
             if value.startswith(CARELESS):
                 continue
             producer, _, number = value.partition(b".")
-            if int(number) != last.get(producer, -1) + 1:
+            if (producer in last or not start) and int(number) != last.get(producer, -1) + 1:
                 raise Trouble(f"{tp}: {value!r} comes after {last.get(producer)}")
             last[producer] = int(number)
 
-    def _content(self, node: Node, tp: TopicPartition) -> bytes:
+    def _content(self, node: Node, tp: TopicPartition, offset: int) -> bytes:
         log = node.log(tp)
         assert log is not None
         for segment in log.segments:
             if segment.size and bool(segment.key_id) != self.encrypted:
                 raise Trouble(f"{segment.path} is encrypted, or not, as it should not be")
         parts = []
-        offset = log.log_start_offset
         while offset < log.log_end_offset:
             piece = bytes(log.read(offset, 1 << 20, log.log_end_offset).view())
             for pos, _, _ in iter_batches(piece):

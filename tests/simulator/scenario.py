@@ -22,7 +22,8 @@ from kavka.replication import znodes
 from kavka.replication.znodes import TopicNode
 from kavka.storage.log.fetch_slice import FetchSlice
 from tests import encryption, secured
-from tests.simulator.clients import CarelessProducer, Consumer, History, Producer
+from tests.simulator.cleaning import cleaning_in_steps
+from tests.simulator.clients import CarelessProducer, Consumer, History, Producer, Trimmer
 from tests.simulator.coordinated import Committer, Coordinated, Group
 from tests.simulator.nemesis import KINDS, Fault, Nemesis
 from tests.simulator.network import Network, NetworkLoop
@@ -37,6 +38,22 @@ TOPIC = "t"
 LONGEST = 15.0  # virtual seconds that a schedule of faults may take
 SCHEDULES = 10  # of a cluster
 
+_SOON = {  # what else takes more minutes than a simulated broker lives
+    "log.segment.bytes": "1024",
+    "log.initial.task.delay.ms": "300",
+    "log.retention.check.interval.ms": "500",
+    "log.segment.delete.delay.ms": "200",
+    "log.flush.offset.checkpoint.interval.ms": "700",
+    "log.flush.start.offset.checkpoint.interval.ms": "900",
+    "log.cleaner.enable": "true",
+    "log.cleaner.backoff.ms": "400",
+    "log.cleaner.min.cleanable.ratio": "0.2",
+    "log.cleaner.delete.retention.ms": "20000",
+    "log.cleaner.dedupe.buffer.size": "2000000",
+    "offsets.topic.segment.bytes": "1024",
+    "transaction.state.log.segment.bytes": "1024",
+}
+
 
 class Plan(NamedTuple):
     """What is simulated, all of it drawn from the seed, but for a ``script`` of faults."""
@@ -50,7 +67,8 @@ class Plan(NamedTuple):
     schedules: int = 1
     coordinated: bool = False  # with transactions and a group's offsets
     managed: bool = False  # with ACLs, and a bandwidth that is now and then used up
-    cold: bool = False  # records often are not in the page cache, and threads wait for them
+    slow: bool = False  # disks and ZooKeeper now and then; records often are not in the page cache
+    trimmed: bool = False  # old records are deleted, those of coordinators compacted
 
     @classmethod
     def of(cls, seed: int) -> "Plan":
@@ -66,7 +84,8 @@ class Plan(NamedTuple):
             encrypted=seed % 3 == 0,
             coordinated=seed % 4 == 1,
             managed=seed % 5 == 2,
-            cold=seed % 7 == 6,
+            slow=seed % 7 == 6,
+            trimmed=seed % 11 >= 8,
             schedules=SCHEDULES,
         )
 
@@ -77,6 +96,7 @@ class Simulation:
     def __init__(self, seed: int, plan: Plan) -> None:
         self.plan = plan
         self.world = World(seed)
+        self.world.slowness = 0.05 if plan.slow else 0.0
         self.network = Network(self.world)
         self.outside = NetworkLoop(self.network, 0, "outside")
         self.zookeeper = ZooKeeper(self.world, Loop(self.world, "zookeeper"))
@@ -93,6 +113,8 @@ class Simulation:
             settings["authorizer.class.name"] = secured.AUTHORIZER
             settings["super.users"] = "User:ANONYMOUS"
             settings["instance.bandwidth.bytes"] = "20000"
+        if plan.trimmed:
+            settings |= _SOON
         self.nodes = {
             broker_id: Node(self.world, broker_id, self.network, self.zookeeper, settings)
             for broker_id in BROKERS
@@ -131,6 +153,8 @@ class Simulation:
             if number < len(self.tps):
                 Consumer(101 + number, tp, self.history, *clients)
         self.writers.append(CarelessProducer(100, self.tps[0], self.history, *clients))
+        if self.plan.trimmed:
+            Trimmer(150, self.tps[0], self.history, *clients)
         if self.plan.coordinated:
             self._coordinate(
                 *(Committer(200, *clients), Transactions(201, *clients), Group(202, *clients))
@@ -207,7 +231,6 @@ def _cold_disks(world: World) -> Iterator[None]:
     def is_cached(piece: FetchSlice) -> bool:
         return piece.empty or world.random.random() < 0.5
 
-    world.slow_threads = 0.1
     with mock.patch.object(FetchSlice, "is_cached", is_cached):
         yield
 
@@ -216,8 +239,9 @@ def simulate(seed: int, plan: Plan | None = None) -> Finding:
     """Run one seed, by the plan drawn from it or by another one."""
     simulation = Simulation(seed, plan or Plan.of(seed))
     problem: str | None = None
-    disks = _cold_disks(simulation.world) if simulation.plan.cold else nullcontext()
-    with watching_leaders(simulation.promises), disks:
+    disks = _cold_disks(simulation.world) if simulation.plan.slow else nullcontext()
+    cleaning = cleaning_in_steps() if simulation.plan.trimmed else nullcontext()
+    with watching_leaders(simulation.promises), disks, cleaning:
         try:
             simulation.run()
         except Trouble as trouble:

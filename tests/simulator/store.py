@@ -231,7 +231,7 @@ class SimStore:
         return future
 
     def _delay(self) -> float:
-        return self._world.random.uniform(0.0005, 0.004)
+        return self._world.random.uniform(0.0005, 0.004) + self._world.drag()
 
     def _carry(self, asked: _Asked) -> None:
         self._there_at = max(self._there_at, self._world.now + self._delay())

@@ -60,7 +60,7 @@ class World:
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)
         self.now = 0.0
-        self.slow_threads = 0.0  # the share of jobs for threads that wait long for the disk
+        self.slowness = 0.0  # the share of jobs for threads and of ZooKeeper's messages that drag
         self.troubles: list[str] = []
         self.trace: list[str] = []
         # Who waits for a change in the cluster, and for records that a client sends.
@@ -86,6 +86,12 @@ class World:
     def sending(self) -> None:
         """A client sends records."""
         wake(self.sendings)
+
+    def drag(self) -> float:
+        """Seconds by which something is late: mostly none."""
+        if self.slowness and self.random.random() < self.slowness:
+            return self.random.choice((0.05, 0.5)) * self.random.random()
+        return 0.0
 
     def trouble(self, text: str) -> None:
         self.note(f"TROUBLE {text}")
@@ -276,9 +282,7 @@ class Loop(asyncio.AbstractEventLoop):
             else:
                 future.set_result(result)
 
-        chance, slow = self.world.random, self.world.slow_threads
-        longest = 0.5 if slow and chance.random() < slow else 0.005
-        self.call_later(chance.uniform(0.0001, longest), work)
+        self.call_later(self.world.random.uniform(0.0001, 0.005) + self.world.drag(), work)
         return future
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
@@ -314,7 +318,7 @@ class SimWorkers:
         delay = self._loop.world.random.uniform(0.0002, 0.004)
         if self._loop.world.random.random() < 0.02:
             delay += 0.1  # a slow disk
-        self._loop.call_later(delay, self._run, job)
+        self._loop.call_later(delay + self._loop.world.drag(), self._run, job)
 
     def _run(self, job: Callable[[], None]) -> None:
         if job not in self._jobs:

@@ -1,0 +1,105 @@
+"""The cleaner's thread in virtual time.
+
+Other jobs for threads are done in one piece. A cleaning waits for its event loop half-way, so it
+gets a real thread, which runs only while the world stands still: the seed still decides the order.
+"""
+
+import asyncio
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from contextlib import contextmanager
+from unittest import mock
+
+from kavka.storage.compaction import cleaner
+from kavka.storage.compaction.control import Control
+from tests.simulator.world import Loop
+
+
+class _Over(BaseException):
+    """The world has ended while a thread waited for its turn."""
+
+
+class _Job(threading.Thread):
+    """One job, done step by step when its loop says so."""
+
+    def __init__(self, loop: Loop, job: Callable[[], None]) -> None:
+        super().__init__(daemon=True)
+        self._loop = loop
+        self._job = job
+        self._its_turn = threading.Semaphore(0)
+        self._worlds_turn = threading.Semaphore(0)
+        self._over = False
+        self.start()
+        self.go_on_later()
+
+    def run(self) -> None:
+        self._its_turn.acquire()
+        try:
+            if not self._over:
+                self._job()
+        finally:
+            self._over = True
+            self._worlds_turn.release()
+
+    def go_on_later(self) -> None:
+        world = self._loop.world
+        self._loop.call_later(world.random.uniform(0.0002, 0.02) + world.drag(), self._step)
+
+    def _step(self) -> None:
+        self._its_turn.release()
+        self._worlds_turn.acquire()
+
+    def wait(self) -> None:
+        """In the thread: let the world go on."""
+        if not self._over:
+            self._worlds_turn.release()
+            self._its_turn.acquire()
+        if self._over:
+            raise _Over
+
+    def end(self) -> None:
+        if not self._over:
+            self._over = True
+            self._step()
+        self.join()
+
+
+class _Awaited(Future):
+    """What a thread waits for."""
+
+    def result(self, timeout=None):
+        job = threading.current_thread()
+        if isinstance(job, _Job):
+            self.add_done_callback(lambda _: job.go_on_later())
+            job.wait()
+        return super().result(0)
+
+
+@contextmanager
+def cleaning_in_steps() -> Iterator[None]:
+    """Have cleaners work in steps, between which anything may happen."""
+    jobs: list[_Job] = []
+    account = Control.account
+
+    def account_and_wait(control: Control, size: int) -> None:
+        job = threading.current_thread()
+        job.go_on_later()
+        job.wait()
+        account(control, size)
+
+    async def run(lane, work):
+        done = Future()
+        jobs.append(_Job(asyncio.get_running_loop(), lambda: cleaner._do(work, done)))
+        return await asyncio.wrap_future(done)
+
+    with (
+        mock.patch.object(cleaner, "Future", _Awaited),
+        mock.patch.object(cleaner._Lane, "run", run),
+        mock.patch.object(Control, "account", account_and_wait),
+    ):
+        try:
+            yield
+        finally:
+            for job in jobs:
+                job.end()
