@@ -103,7 +103,7 @@ class InSyncSet:
         return True
 
     def refused(self, change: IsrChange, pause: float) -> bool:
-        """A change has certainly not been written, and will not be: the next one waits ``pause``
+        """A change is not in the store, and will not be: the next one waits ``pause``
         seconds. False when the controller has overtaken it."""
         if change is not self._pending:
             return False

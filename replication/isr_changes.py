@@ -28,8 +28,8 @@ RETRY_SECONDS: Final = 0.2
 
 
 class IsrOutcome(NamedTuple):
-    """What became of a write: the new version of the state node if it took place, else what
-    stands there instead (None: nothing, the topic is gone)."""
+    """What became of a write: the new version of the state node if it stands there, else what does
+    instead (None: nothing, the topic is gone). That may have been written over it."""
 
     partition_epoch: int | None
     found: FoundState | None = None
@@ -41,7 +41,7 @@ class IsrWriter(Protocol):
     def write(
         self, topic_partition: TopicPartition, leader: int, change: IsrChange
     ) -> "Future[IsrOutcome]":
-        """Write it, however long that takes: the future ends when the outcome is certain.
+        """Write it, however long that takes: the future ends when no attempt can succeed any more.
 
         Cancel it when the outcome does not matter any more. It never fails.
         """

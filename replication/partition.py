@@ -478,11 +478,14 @@ class Partition:
         return written
 
     def isr_refused(self, change: IsrChange, found: FoundState | None, pause: float) -> None:
-        """A change has certainly not been written, and will not be; ``found`` is what is there.
+        """A change will not be written any more; ``found`` is what is there.
 
-        Mostly that is the controller's next state, which it will tell soon. When it is one that
-        this leader may still go by, it goes by that; the next change waits ``pause`` seconds.
+        A state of this epoch is gone by, and the next change waits ``pause`` seconds. One of a
+        later epoch hides whether an attempt whose answer was lost has been written: a follower
+        that it took in may lead now. So the change stays under way until the controller tells.
         """
+        if found is not None and not self._is_of_this_epoch(found):
+            return
         if self.isr.refused(change, pause):
             if found is not None:
                 self.learn(found)
@@ -491,8 +494,11 @@ class Partition:
     def learn(self, found: FoundState) -> bool:
         """Go by the state node where it is later than what is known here, and of the same epoch.
         True if that is so."""
-        if (found.leader, found.leader_epoch) != (self.node_id, self.leader_epoch):
+        if not self._is_of_this_epoch(found):
             return False
         learned = self.isr.learn(found)
         self._sort_remotes()
         return learned
+
+    def _is_of_this_epoch(self, found: FoundState) -> bool:
+        return (found.leader, found.leader_epoch) == (self.node_id, self.leader_epoch)

@@ -114,3 +114,30 @@ def test_a_lower_minimum_lets_the_last_replica_go_on_alone() -> None:
     cluster.nodes[3].start()
     nothing_is_lost(cluster)
     assert cluster.log(2).log_end_offset == RECORDS + 1
+
+
+def test_a_leader_that_missed_the_answer_to_its_change_acknowledges_nothing_alone(monkeypatch):
+    """It takes 2 in, and is cut off before it hears that this is written. 2 is elected. When 1
+    asks ZooKeeper again, its change is refused, and yet it is what made 2 the leader."""
+    cluster = Cluster()
+    for number in (2, 3):
+        cluster.nodes[number].kill(power=False)
+    cluster.wait(lambda: cluster.isr() == {1})
+    apply = SimStore._apply
+
+    def apply_and_cut(store: SimStore, *asked: object) -> None:
+        apply(store, *asked)
+        if store.broker_id == 1 and store.is_connected() and cluster.isr() == {1, 2}:
+            cluster.zookeeper.cut.add(1)
+            cluster.network.cut(1, 2)
+            store.drop()
+
+    monkeypatch.setattr(SimStore, "_apply", apply_and_cut)
+    cluster.nodes[2].start()
+    cluster.wait(lambda: cluster.leads(2))
+    cluster.world.run(cluster.world.now + 2)
+    sending = cluster.outside.start(cluster.send(b"only here", to=1))
+    cluster.zookeeper.cut.clear()
+    cluster.wait(sending.done)
+    assert cluster.log(2).log_end_offset == 0
+    assert sending.result() == ErrorCode.REQUEST_TIMED_OUT

@@ -213,11 +213,28 @@ def test_while_a_follower_is_being_taken_in_it_is_waited_for_but_not_counted() -
     assert case.high == 2
 
 
+@pytest.mark.parametrize("leader", [ME, 3, -1])
+def test_a_change_that_a_later_epoch_hides_counts_until_the_controller_tells(leader: int) -> None:
+    """It may have been written, and 3 elected by it, before the attempt that was refused."""
+    case = Case(isr=(1,))
+    case.fetch(3, 0)
+    change = case.partition.expand(3)
+    case.partition.isr_refused(change, FoundState(leader, 6, (3,), 8), 5.0)
+    case.append(2)
+    case.clock.advance(2 * LAG_MAX)
+    assert case.partition.shrink() is None
+    case.partition.advance_high_watermark()
+    assert case.high == 0
+    case.partition.assign([1, 2, 3], (1,), 2, 9)
+    case.partition.become_leader(7)
+    assert case.high == 2
+
+
 def test_a_refused_change_leaves_the_old_set_and_waits_before_the_next() -> None:
     case = Case(isr=(1, 2))
     case.fetch(3, 0)
     change = case.partition.expand(3)
-    case.partition.isr_refused(change, FoundState(2, 6, (2,), 8), 5.0)
+    case.partition.isr_refused(change, None, 5.0)
     assert case.partition.isr.members == [1, 2]
     assert case.partition.isr.partition_epoch == 0
     assert not case.partition.wants_in_sync(3)
@@ -390,6 +407,7 @@ class Store:
     def __init__(self) -> None:
         self.isr: tuple[int, ...] = (1, 2, 3)
         self.version = 0
+        self.untold = False  # the controller has begun an epoch that the leader does not know
 
     def write(self, change: IsrChange) -> int | None:
         if change.partition_epoch != self.version:
@@ -452,9 +470,18 @@ class LeaderMachine(RuleBasedStateMachine):
         if version is not None:
             self.partition.isr_written(change, version)
         else:
-            found = FoundState(ME, self.partition.leader_epoch, self.store.isr, self.store.version)
+            epoch = self.partition.leader_epoch + self.store.untold
+            found = FoundState(ME, epoch, self.store.isr, self.store.version)
             self.partition.isr_refused(change, found, 1.0)
         self.partition.advance_high_watermark()
+
+    @precondition(lambda self: self.under_way and self.under_way[0][1] is not None)
+    @rule(overtaken=st.booleans())
+    def answer_is_lost(self, overtaken: bool) -> None:
+        """The write is made again, and refused if it was made."""
+        self.store.version += overtaken
+        self.store.untold |= overtaken
+        self.under_way[0] = (self.under_way[0][0], None)
 
     @rule()
     def somebody_counts_the_version_up(self) -> None:
@@ -463,6 +490,7 @@ class LeaderMachine(RuleBasedStateMachine):
     @rule()
     def controller_begins_an_epoch(self) -> None:
         self.store.version += 1
+        self.store.untold = False
         self.under_way.clear()
         self.partition.assign([1, 2, 3], self.store.isr, 1, self.store.version)
         self.partition.become_leader(self.partition.leader_epoch + 1)
