@@ -19,6 +19,7 @@ from kavka.replication.fetching.fetcher_context import Surroundings
 from kavka.replication.fetching.following import Following, Stage
 from kavka.replication.fetching.session import ClientSession, SessionRequest, Wanted
 from kavka.replication.throttling import ReplicationThrottle
+from kavka.storage.log.truncation import begin_anew
 
 log = logging.getLogger("kavka.replication.fetching")
 
@@ -284,14 +285,16 @@ class FollowedPartitions:
         size = 0
         records = data.records
         try:
-            # Records that were asked for before others came are here already; the rest of the
-            # answer is news all the same, which the leader tells only once.
-            if (
-                records is not None
-                and len(records) >= 8
-                and int.from_bytes(records[:8]) >= partition_log.log_end_offset
-            ):
-                size = partition_log.append_as_follower(memoryview(records)).size
+            if records is not None and len(records) >= 8:
+                first, end = int.from_bytes(records[:8]), partition_log.log_end_offset
+                if first < end <= data.log_start_offset:
+                    # The leader's log begins inside a batch, and nothing here is of use.
+                    begin_anew(partition_log, first)
+                    end = first
+                # Records that were asked for before others came are here already; the rest of the
+                # answer is news all the same, which the leader tells only once.
+                if first >= end:
+                    size = partition_log.append_as_follower(memoryview(records)).size
             moved = partition.follow_high_watermark(data.high_watermark)
             if data.log_start_offset > partition_log.log_start_offset:
                 moved = partition_log.increment_log_start_offset(data.log_start_offset)

@@ -88,6 +88,26 @@ def test_a_follower_behind_the_start_of_its_leaders_log_begins_anew_there() -> N
     assert cluster.log(3).log_end_offset == 12
 
 
+@pytest.mark.parametrize("start", [1, 5], ids=["in the first batch it lacks", "in a later one"])
+@pytest.mark.parametrize("has", [0, 1])
+def test_a_follower_gets_the_batch_in_which_its_leaders_log_begins(has: int, start: int) -> None:
+    """Records can be deleted up to any offset, but only whole batches are copied."""
+    cluster = Cluster()
+    for _ in range(has):
+        cluster.produce(b"a")
+    cluster.nodes[3].kill(power=False)
+    cluster.wait(lambda: cluster.isr() == {1, 2})
+    for _ in range(3):
+        cluster.produce(b"b", b"c", b"d")
+    cluster.log(1).increment_log_start_offset(has + start)
+    cluster.nodes[3].start()
+    cluster.wait(lambda: cluster.isr() == {1, 2, 3})
+    assert (cluster.log(3).log_start_offset, cluster.log(3).log_end_offset) == (
+        has + start,
+        has + 9,
+    )
+
+
 def test_a_raised_log_start_reaches_followers_with_the_next_answer() -> None:
     cluster = Cluster()
     cluster.produce(b"a", b"b", b"c")
