@@ -244,12 +244,14 @@ class ReplicaManager:
             self.waiting.park(waiter, (partition,), timeout_ms / 1000)
 
     def _request_flush(self, partition: Partition) -> None:
-        def flushed() -> None:
-            if partition.is_leader:
-                partition.advance_high_watermark()
-            self.waiting.notify(partition)
+        self._logs.flusher.request(partition.log, self._flushed, partition)
 
-        self._logs.flusher.request(partition.log, flushed)
+    def _flushed(self, partition: Partition) -> None:
+        if partition.is_leader:
+            partition.advance_high_watermark()
+            if partition.flush_due and partition.log.offline is None:  # as on a full disk
+                self._request_flush(partition)
+        self.waiting.notify(partition)
 
     # -- what the controller says -----------------------------------------------------------
 
@@ -458,8 +460,8 @@ class ReplicaManager:
         self.waiting.notify(partition)
 
     def sync(self, partition: Partition, callback: Callable[[], None]) -> None:
-        """Have all that is in a partition's log brought to disk; call back when it is, or when
-        the log is offline because it cannot be."""
+        """Have all that is in a partition's log brought to disk; call back when that has been
+        tried."""
         self._logs.flusher.request(partition.log, callback)
 
     # -- coordinators -----------------------------------------------------------------------

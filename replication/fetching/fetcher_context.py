@@ -42,7 +42,7 @@ class Replicas(Protocol):
         """``size`` bytes were appended, or the high watermark or the log start have moved."""
 
     def sync(self, partition: Partition, callback: Callable[[], None]) -> None:
-        """Have all that is in the log brought to disk; call back when it is, or cannot be."""
+        """Have all that is in the log brought to disk; call back when that has been tried."""
 
 
 class FetcherSettings(NamedTuple):

@@ -12,7 +12,7 @@ from typing import Final
 
 from kavka.config import properties
 from kavka.named import NamedTuple
-from kavka.storage.fs import File, FileSystem
+from kavka.storage.fs import File, FileSystem, is_passing
 
 META_PROPERTIES: Final = "meta.properties"
 CLEAN_SHUTDOWN: Final = ".kafka_cleanshutdown"
@@ -198,7 +198,11 @@ class DirectoryLock:
             )
         self._file: File | None = file
         fs.truncate(file, 0)
-        fs.pwrite(file, f"{os.getpid()}\n".encode(), 0)
+        try:
+            fs.pwrite(file, f"{os.getpid()}\n".encode(), 0)
+        except OSError as error:
+            if not is_passing(error):  # on a full disk the broker is needed to make room
+                raise
 
     def release(self) -> None:
         """Let the next one have it. Releasing twice is harmless."""

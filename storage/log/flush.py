@@ -5,9 +5,9 @@ one under way for a log, and it serves everything that was appended before it be
 the batches grow instead of the queue.
 """
 
-import contextlib
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Hashable, Iterator
+from contextlib import contextmanager
 from threading import Lock
 from typing import Final, Protocol
 
@@ -17,6 +17,7 @@ from kavka.storage.log.segment import Segment
 from kavka.storage.workers import Workers
 
 _STARTED_TOGETHER: Final = 5  # flushes: where files have to be opened, 1 ms
+_PAUSE: Final = 0.1  # seconds after a flush for which space was short
 
 
 class FlushJob:
@@ -127,7 +128,8 @@ class FlushJob:
 
     def _run(self) -> None:
         if self._wait is not None:
-            self._wait()
+            with self._needing_space():
+                self._wait()
         indexes = self._complete()
         for file in (*self._files, *indexes):
             self._fs.fdatasync(file)
@@ -135,7 +137,8 @@ class FlushJob:
             if self._without_names:
                 return
             if self._epochs is not None:
-                self._fs.atomic_write(*self._epochs, sync_name=False)
+                with self._needing_space():
+                    self._fs.atomic_write(*self._epochs, sync_name=False)
             for path in self._directories:
                 self._fs.sync_dir(path)
 
@@ -145,23 +148,33 @@ class FlushJob:
         with self._names:
             if self._without_names:
                 return []
-            try:
+            with self._needing_space():
                 for segment, file in self._full:
                     segment.complete(file)
                     indexes += segment.index_files()
                 for segment in self._indexed:
                     indexes += segment.index_files()
-            except OSError as error:
-                self.is_passing = is_passing(error)
-                raise
         return indexes
+
+    @contextmanager
+    def _needing_space(self) -> Iterator[None]:
+        """For what the next job can do again, unlike a sync of records."""
+        try:
+            yield
+        except OSError as error:
+            self.is_passing = is_passing(error)
+            raise
 
 
 class Flushable(Protocol):
     """A log, as the flusher sees it."""
 
+    @property
+    def offline(self) -> str | None:
+        """Why it can no longer be used."""
+
     def begin_flush(self) -> FlushJob:
-        """What to sync; raises KafkaError when the log is offline."""
+        """What to sync; raises KafkaError when that cannot begin."""
 
     def finish_flush(self, job: FlushJob) -> None:
         """Take in the result; raises KafkaError when the job failed."""
@@ -172,6 +185,13 @@ class Loop(Protocol):
 
     def call_soon(self, callback: Callable[..., object], *args: object) -> object: ...
     def call_soon_threadsafe(self, callback: Callable[..., object], *args: object) -> object: ...
+    def call_later(
+        self, delay: float, callback: Callable[..., object], *args: object
+    ) -> object: ...
+
+
+_Calls = dict[tuple[Callable[..., None], tuple[Hashable, ...]], None]
+"""Callbacks with their arguments: in order, and each once."""
 
 
 class Flusher:
@@ -183,25 +203,28 @@ class Flusher:
         self._loop = loop
         self._workers = workers
         self._due: deque[Flushable] = deque()
-        self._running: dict[Flushable, list[Callable[[], None]]] = {}
-        self._waiting: dict[Flushable, list[Callable[[], None]]] = {}
+        self._running: dict[Flushable, _Calls] = {}
+        self._waiting: dict[Flushable, _Calls] = {}
         self._when_idle: list[Callable[[], None]] = []
 
-    def request(self, log: Flushable, callback: Callable[[], None] | None = None) -> None:
+    def request(
+        self, log: Flushable, callback: Callable[..., None] | None = None, *args: Hashable
+    ) -> None:
         """Sync what has been appended to ``log`` by the end of this loop turn, or later.
 
-        ``callback`` runs on the loop once the log's ``recovery_point`` has moved, or the log has
-        gone offline because it could not.
+        ``callback(*args)`` runs on the loop when that has been tried. Then the log's
+        ``recovery_point`` has moved, or it has gone offline, or space was short: that is told after
+        a pause, so whoever needs the flush may ask again at once.
         """
         waiting = self._waiting.get(log)
         if waiting is None:
-            self._waiting[log] = [] if callback is None else [callback]
+            waiting = self._waiting[log] = {}
             if log not in self._running:
                 if not self._due:
                     self._loop.call_soon(self._start_some)
                 self._due.append(log)
-        elif callback is not None:
-            waiting.append(callback)
+        if callback is not None:
+            waiting[callback, args] = None
 
     def when_idle(self, callback: Callable[[], None]) -> None:
         """Call back once nothing is under way or waiting, at once if so. For the end."""
@@ -218,34 +241,44 @@ class Flusher:
             self._loop.call_soon(self._start_some)
 
     def _start(self, log: Flushable) -> None:
-        callbacks = self._waiting.pop(log)
+        self._running[log] = self._waiting.pop(log)
         try:
             job = log.begin_flush()
-        except KafkaError:  # it is offline, and those who wait will see that
-            self._tell(callbacks)
-            self._check_idle()
-            return
-        self._running[log] = callbacks
-        self._workers.submit(lambda: self._work(log, job))
+        except KafkaError:
+            self._failed(log)
+        else:
+            self._workers.submit(lambda: self._work(log, job))
 
     def _work(self, log: Flushable, job: FlushJob) -> None:
         job.run()
         self._loop.call_soon_threadsafe(self._done, log, job)
 
     def _done(self, log: Flushable, job: FlushJob) -> None:
-        callbacks = self._running.pop(log)
-        with contextlib.suppress(KafkaError):  # then the log is offline, and those who wait see it
+        try:
             log.finish_flush(job)
-        self._tell(callbacks)
-        if log in self._waiting and log not in self._running:
-            self._start(log)
-        self._check_idle()
+        except KafkaError:
+            self._failed(log)
+        else:
+            self._end(log)
 
-    def _check_idle(self) -> None:
+    def _failed(self, log: Flushable) -> None:
+        if log.offline is None:
+            self._loop.call_later(_PAUSE, self._end, log, True)
+        else:
+            self._end(log)
+
+    def _end(self, log: Flushable, was_short: bool = False) -> None:
+        try:
+            # It counts as running meanwhile: what a callback asks for is started here, and once.
+            for callback, args in self._running[log]:
+                callback(*args)
+        finally:
+            del self._running[log]
+        if was_short and self._when_idle:  # a broker that stops does not wait for space
+            self._waiting.pop(log, None)
+        if log in self._waiting:
+            self._start(log)
         if self._when_idle and not self._running and not self._waiting:
             callbacks, self._when_idle = self._when_idle, []
-            self._tell(callbacks)
-
-    def _tell(self, callbacks: list[Callable[[], None]]) -> None:
-        for callback in callbacks:
-            callback()
+            for each in callbacks:
+                each()

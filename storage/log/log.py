@@ -19,7 +19,7 @@ from kavka.protocol.records.batch import CONTROL_MASK, TIMESTAMP_TYPE_MASK, Batc
 from kavka.protocol.topics import TopicPartition
 from kavka.storage.clock import Clock
 from kavka.storage.encryption.keys import NO_KEYS, Keyring
-from kavka.storage.fs import FileSystem
+from kavka.storage.fs import FileSystem, is_passing
 from kavka.storage.log.append import (
     NO_TIMESTAMP,
     AppendInfo,
@@ -466,7 +466,7 @@ class Log:
 
     def finish_flush(self, job: FlushJob) -> None:
         """Take in what a flush did. Raises KafkaError when it failed: the log is offline then,
-        unless there was only no space to complete a segment's files."""
+        unless there was only no space for indexes, leader epochs or checkpoints."""
         is_current = self.unsynced.end(job, self.leader_epochs)
         if job.error is not None:
             # What a failed sync was to write may be lost although a later one succeeds.
@@ -526,9 +526,12 @@ class Log:
     def note_topic_id(self, topic_id: bytes) -> None:
         """Be of this topic from now on: for a log whose id was lost with the power, or that an
         older version wrote. Raises KafkaError KAFKA_STORAGE_ERROR."""
-        with self.trouble.during("note the topic of"):
+        try:
             if self.segments.first.exists:  # or it comes with the first record
                 write_topic_id(self.fs, self.directory, topic_id)
+        except OSError as error:
+            if not is_passing(error):  # else the next start notes it again
+                raise self.trouble.told(error, "note the topic of") from error
         self.topic_id = topic_id
 
     def __repr__(self) -> str:

@@ -269,3 +269,19 @@ def test_a_full_file_system_without_the_guard(real_disk: SmallDisk) -> None:
     broker.start()
     assert set(read(broker, "small")) == kept
     assert broker.stop() == 0
+
+
+def test_a_flush_without_space_for_the_leader_epochs_waits_for_it(real_disk: SmallDisk) -> None:
+    broker = real_disk.broker(capacity_threshold_percent="100", log_flush_interval_messages="2")
+    broker.start()
+    create(broker, "synced")
+    assert not send(broker, "synced", 1, value=b"").errors  # the next one fits into its page
+    filler = real_disk.path / "filler"
+    with pytest.raises(OSError, match="No space"):
+        filler.write_bytes(bytes(SIZE))
+    assert send(broker, "synced", 1, first=1, value=b"", **{"message.timeout.ms": 1000}).errors
+    assert is_alive(broker)
+    filler.unlink()
+    wait_for("the record to be kept", lambda: 1 in read(broker, "synced", commit=False))
+    assert "offline" not in broker.log()
+    assert broker.stop() == 0

@@ -14,7 +14,7 @@ from kavka.replication.partition import Partition
 from kavka.replication.registration import RegistrationError
 from kavka.replication.store.base import StoreError
 from kavka.storage.clock import Clock
-from kavka.storage.directories.meta import BOOT_ID
+from kavka.storage.directories.meta import BOOT_ID, LogDirectoryError
 from kavka.storage.log.log import Log
 from kavka.storage.workers import NewWorkers
 from tests.simulator.network import PORT, ListeningSocket, Network, NetworkLoop, host_of
@@ -65,6 +65,8 @@ class Node:
         }
         self.clock = LoopClock(world)
         self.fs = PowerLossFileSystem(self.clock.wall_ms)
+        self._room = self.fs.capacity
+        self.was_full = False  # since it last began to start
         self.process: Process | None = None
         self.starts = 0
         self.boots = 0  # of the machine
@@ -74,8 +76,18 @@ class Node:
 
     def _boot(self) -> None:
         self.boots += 1
+        capacity, self.fs.capacity = self.fs.capacity, self._room  # the id is on no disk
         self.fs.mkdir(BOOT_ID.rpartition("/")[0], parents=True)
         self.fs.atomic_write(BOOT_ID, b"%d" % self.boots)
+        self.fs.capacity = capacity
+
+    def fill_disk(self) -> None:
+        """Somebody else takes all space, also what the broker will free."""
+        self.fs.capacity = 0
+        self.was_full = True
+
+    def make_room(self) -> None:
+        self.fs.capacity = self._room
 
     @property
     def is_up(self) -> bool:
@@ -159,9 +171,12 @@ class Process:
 
     async def _start(self) -> None:
         while not self.ready:
+            self.node.was_full = self.node.fs.capacity == 0
             try:
                 await self.assembly.build()
-            except (StoreError, RegistrationError) as error:
+                if self.assembly.failed.is_set() and self.node.was_full:
+                    raise LogDirectoryError("there is no room to recover the logs")
+            except (StoreError, RegistrationError, LogDirectoryError) as error:
                 self.world.note(f"{self.loop.name} cannot start: {error}")
                 await self.assembly.take_apart()
                 self.node.fs.restart()
@@ -170,6 +185,9 @@ class Process:
             else:
                 self.ready = True
         self.world.changed(f"{self.loop.name} is ready")
+        await self.assembly.failed.wait()
+        offline = [each.offline for each in self.broker.logs.directories]
+        self.world.trouble(f"{self.loop.name} gives up: {offline}")
 
     async def stop(self) -> None:
         """A clean stop: leadership is handed over, then everything ends."""

@@ -18,11 +18,20 @@ class ManualLoop:
 
     def __init__(self) -> None:
         self.ready: list[Callable[[], object]] = []
+        self.later: list[Callable[[], object]] = []
 
     def call_soon(self, callback: Callable[..., object], *args: object) -> None:
         self.ready.append(lambda: callback(*args))
 
     call_soon_threadsafe = call_soon
+
+    def call_later(self, delay: float, callback: Callable[..., object], *args: object) -> None:
+        self.later.append(lambda: callback(*args))
+
+    def time_passes(self) -> None:
+        self.ready += self.later
+        self.later = []
+        self.turn()
 
     def turn(self) -> None:
         ready, self.ready = self.ready, []
@@ -53,7 +62,8 @@ class Counted:
         self.end = 0
         self.flushed = 0
         self.begun = 0
-        self.offline = False
+        self.offline: str | None = None
+        self.is_full = False
 
     def begin_flush(self) -> FlushJob:
         if self.offline:
@@ -62,7 +72,7 @@ class Counted:
         return FlushJob(FileSystem(), self.end, 0)
 
     def finish_flush(self, job: FlushJob) -> None:
-        if self.offline:
+        if self.offline or self.is_full:
             raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR)
         self.flushed = job.offset
 
@@ -113,10 +123,64 @@ def test_those_who_wait_for_a_log_that_fails_are_told_too() -> None:
     flusher.request(log, lambda: told.append("first"))
     loop.turn()
     flusher.request(log, lambda: told.append("second"))
-    log.offline = True
+    log.offline = "broken"
     workers.work()
     loop.turn()
     assert told == ["first", "second"]
+
+
+def test_who_asks_again_on_a_full_disk_is_served_after_a_pause_and_once() -> None:
+    loop, workers, log = ManualLoop(), ManualWorkers(), Counted()
+    flusher = Flusher(loop, workers)
+    log.end, log.is_full = 1, True
+    told: list[int] = []
+
+    def until_flushed() -> None:
+        told.append(log.flushed)
+        if not log.flushed:
+            flusher.request(log, until_flushed)
+
+    flusher.request(log, until_flushed)
+    loop.turn()
+    for attempt in (1, 2):
+        flusher.request(log, until_flushed)  # as by a producer that repeats its records
+        workers.work()
+        loop.turn()
+        assert (log.begun, workers.jobs, loop.ready) == (attempt, [], [])
+        loop.time_passes()
+    log.is_full = False
+    workers.work()
+    loop.turn()
+    assert told == [0, 0, 1]
+    assert not workers.jobs and not loop.ready
+
+
+def test_a_callback_may_ask_for_the_next_flush() -> None:
+    loop, workers, log = ManualLoop(), ManualWorkers(), Counted()
+    flusher = Flusher(loop, workers)
+    flusher.request(log, lambda: flusher.request(log))
+    for _ in range(4):
+        loop.turn()
+        workers.work()
+    assert log.begun == 2
+
+
+def test_the_end_does_not_wait_for_space() -> None:
+    loop, workers, log = ManualLoop(), ManualWorkers(), Counted()
+    flusher = Flusher(loop, workers)
+    log.is_full = True
+    idle: list[int] = []
+
+    def again() -> None:
+        flusher.request(log, again)
+
+    again()
+    flusher.when_idle(lambda: idle.append(log.begun))
+    loop.turn()
+    workers.work()
+    loop.turn()
+    loop.time_passes()
+    assert idle == [1]
 
 
 def test_the_end_waits_for_what_is_under_way() -> None:
