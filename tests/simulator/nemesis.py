@@ -76,6 +76,8 @@ class Nemesis:
             story = chance.choice(STORIES)
             self.world.note(f"{story.__name__} {self._faults}")
             self._story = self.loop.start(story(self))
+            for _ in range(chance.randint(1, 2) if self.plan.cramped else 0):
+                self._later(chance.choice((0.0, 0.5, 3.0)) * chance.random(), self.strike, "full")
 
     @property
     def is_over(self) -> bool:
@@ -94,6 +96,7 @@ class Nemesis:
         self.network.heal_all()
         self.zookeeper.cut.clear()
         for node in self.nodes.values():
+            node.make_room()
             self._raise(node)
 
     def _assign_all(self) -> None:
@@ -210,6 +213,9 @@ class Nemesis:
                 assert node.process is not None
                 node.process.loop.pause()
                 later(lasting, _resume, node)
+            case "full":
+                node.fill_disk()
+                later(lasting, node.make_room)
             case "cut":
                 self.network.cut(broker_id, other)
                 later(lasting, self.network.heal, broker_id, other)

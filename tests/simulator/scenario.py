@@ -69,6 +69,7 @@ class Plan(NamedTuple):
     managed: bool = False  # with ACLs, and a bandwidth that is now and then used up
     slow: bool = False  # disks and ZooKeeper now and then; records often are not in the page cache
     trimmed: bool = False  # old records are deleted, those of coordinators compacted
+    cramped: bool = False  # disks are full now and then, beside all other faults
 
     @classmethod
     def of(cls, seed: int) -> "Plan":
@@ -86,6 +87,7 @@ class Plan(NamedTuple):
             managed=seed % 5 == 2,
             slow=seed % 7 == 6,
             trimmed=seed % 11 >= 8,
+            cramped=seed % 13 >= 10,
             schedules=SCHEDULES,
         )
 

@@ -51,6 +51,7 @@ from kavka.replication.client import BrokerUnavailable
 from tests.simulator.coordinated import PASSING, TRANSACTION, Coordinated, Group
 from tests.simulator.world import Trouble
 
+_OF_FULL_DISKS = (ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.POLICY_VIOLATION)
 _OF_COORDINATORS = (ErrorCode.INVALID_TXN_STATE, ErrorCode.INVALID_PRODUCER_EPOCH)
 
 
@@ -190,7 +191,8 @@ class Transactions(Coordinated):
                     is_outdated = code in _OF_COORDINATORS and not all(
                         map(self._knows, coordinators)
                     )
-                    if code not in PASSING and self.is_the_leader(tp, leader) and not is_outdated:
+                    passes = code in PASSING or code in _OF_FULL_DISKS or is_outdated
+                    if not passes and self.is_the_leader(tp, leader):
                         self.world.trouble(f"{self.name} is told {code.name} by {leader} of {tp}")
             await self.pause()
 
