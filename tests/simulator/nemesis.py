@@ -60,12 +60,15 @@ class Nemesis:
         self._faults: Sequence[str] = plan.faults  # of this schedule
         self._story: asyncio.Task[None] | None = None
         self._ends: list[asyncio.TimerHandle] = []  # of what lasts
+        if plan.flaky:
+            zookeeper.on_write = self._ambush
 
     # -- when ---------------------------------------------------------------------------------
 
     def begin(self) -> None:
         """A new schedule of faults."""
         self.resting = False
+        self.network.brittleness = 0.01 if self.plan.flaky else 0.0
         if self.plan.script:
             for fault in self.plan.script:
                 self.loop.call_at(fault.at, self._blow, fault)
@@ -87,6 +90,7 @@ class Nemesis:
     def rest(self) -> None:
         """Everything is mended at once."""
         self.resting = True
+        self.network.brittleness = 0.0
         if self._story is not None:
             self._story.cancel()
         for end in self._ends:
@@ -172,6 +176,16 @@ class Nemesis:
         lasting = chance.choice((0.05, 0.5, 2.5, 5.0))
         kind = kind or chance.choice(self._faults)
         self._blow(Fault(self.world.now, kind, broker, other, lasting))
+
+    def _ambush(self, broker: int) -> None:
+        """A broker has written to ZooKeeper: it may never hear of that, or much later."""
+        chance = self.world.random
+        if self.resting or chance.random() > 0.25:
+            return
+        lasting = chance.choice((0.05, 0.5, 2.5))
+        for kind in ("zookeeper drop", chance.choice(self._faults))[: chance.randint(1, 2)]:
+            other = chance.choice([each for each in self.nodes if each != broker])
+            self.loop.call_soon(self._blow, Fault(0, kind, broker, other, lasting))
 
     # -- what it does -------------------------------------------------------------------------
 

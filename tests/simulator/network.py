@@ -71,6 +71,7 @@ class Network:
         self.listening: dict[tuple[str, int], ListeningSocket] = {}
         self._cut: set[frozenset[int]] = set()
         self.links: dict[Link, None] = {}
+        self.brittleness = 0.0  # the share of messages at which their connection breaks
         self.messages = 0  # that have arrived at brokers
         self._descriptor = _FIRST_DESCRIPTOR
 
@@ -163,6 +164,9 @@ class Link:
         if self.network.is_cut(self.ends):
             self._stalled.append((to, data))
             return
+        brittleness = self.network.brittleness
+        if brittleness and self.network.world.random.random() < brittleness:
+            self.break_off()
         at = max(self._arrivals[to], self.network.world.now + self.network.delay())
         self._arrivals[to] = at
         to.loop.call_at(at, to.arrive, data)

@@ -70,6 +70,7 @@ class Plan(NamedTuple):
     slow: bool = False  # disks and ZooKeeper now and then; records often are not in the page cache
     trimmed: bool = False  # old records are deleted, those of coordinators compacted
     cramped: bool = False  # disks are full now and then, beside all other faults
+    flaky: bool = False  # answers get lost, of ZooKeeper and of brokers
 
     @classmethod
     def of(cls, seed: int) -> "Plan":
@@ -88,6 +89,7 @@ class Plan(NamedTuple):
             slow=seed % 7 == 6,
             trimmed=seed % 11 >= 8,
             cramped=seed % 13 >= 10,
+            flaky=seed % 17 >= 11,
             schedules=SCHEDULES,
         )
 

@@ -45,6 +45,7 @@ class ZooKeeper:
         self.tree = Tree(":memory:")
         self.sessions: dict[int, SimStore] = {}
         self.cut: set[int] = set()  # brokers that cannot reach it
+        self.on_write: Callable[[int], None] = lambda broker_id: None  # before it is answered
         self._states: dict[TopicPartition, StateNode] = {}
         self._led_since: dict[TopicPartition, float] = {}
         self._last_session = 0
@@ -75,12 +76,15 @@ class ZooKeeper:
             self.tree.delete(Delete(path))
         self.tell()
 
-    def tell(self) -> None:
-        for event in self.tree.take_events():
+    def tell(self) -> bool:
+        """Tell everybody what has changed; whether anything has."""
+        events = self.tree.take_events()
+        for event in events:
             if event.path.endswith("/state"):
                 self._note_state(event.path)
             for store in list(self.sessions.values()):
                 store.event(event)
+        return bool(events)
 
     def _note_state(self, path: str) -> None:
         *_, topic, _, index, _ = path.split("/")
@@ -254,7 +258,8 @@ class SimStore:
             error = refused
         if asked.watch is not None and (error is None):
             self._watches.add(asked.path, asked.watch, of_children=asked.of_children)
-        self._zookeeper.tell()
+        if self._zookeeper.tell():
+            self._zookeeper.on_write(self.broker_id)
         self._back(self._answer, asked, result, error, connection)
 
     def _back(self, callback: Callable[..., None], *args: Any) -> None:
