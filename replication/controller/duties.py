@@ -340,7 +340,10 @@ class Duties:
     async def leaders_applied(
         self, broker_id: int, request: LeaderAndIsrRequest, response: LeaderAndIsrResponse
     ) -> None:
-        """Replicas that their broker cannot open are offline."""
+        """Replicas that their broker cannot open are offline, until it is started again."""
+        broker = self.cluster.brokers.get(broker_id)
+        if broker is None or broker.epoch != request.broker_epoch:
+            return  # it has gone since it answered
         if response.error_code != ErrorCode.NONE:
             logger.error(
                 "A broker refused its partitions broker=%d error=%s",

@@ -604,6 +604,26 @@ def test_a_disk_that_fails_costs_the_leadership(tmp_path: Path) -> None:
     run(harness, scenario, 2)
 
 
+def test_a_disk_that_failed_before_a_restart_does_not_count_after_it(tmp_path: Path) -> None:
+    """The controller may come to the broker's answer when it has seen it go and return."""
+    harness = Harness(tmp_path)
+
+    async def scenario() -> None:
+        await create(harness, "t", [2])
+        await harness.settle()
+        (request,) = [each for each in harness.channels[2].requests if hasattr(each, "live_leaders")]
+        harness.replicas[2].broken.add(T0)
+        response = harness.replicas[2].apply_leader_and_isr(request)
+        await harness.broker_goes(2)
+        await harness.broker_comes(2)
+        await harness.settle()
+        harness.controller._duties.responded(2, request, response)
+        await harness.settle()
+        assert (await harness.state("t")).leader == 2
+
+    run(harness, scenario, 2)
+
+
 def test_writes_of_somebody_else_are_seen_before_deciding(tmp_path: Path) -> None:
     harness = Harness(tmp_path)
 
