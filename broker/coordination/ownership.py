@@ -155,6 +155,8 @@ class Ownership(Generic[P, R]):
     ) -> None:
         if isinstance(outcome, BaseException):
             self._failed(owned, outcome)
+            if isinstance(outcome, OSError):
+                self._log.unreadable(owned.index, outcome)
         elif outcome <= offset:
             self._failed(owned, KafkaError(ErrorCode.CORRUPT_MESSAGE, "no whole batch to read"))
         else:

@@ -46,6 +46,9 @@ class StateLog(Protocol):
         None when there is nothing at or after ``offset``. Raises KafkaError.
         """
 
+    def unreadable(self, partition: int, error: OSError) -> None:
+        """The disk has refused what :meth:`read` gave. If it has failed, others must lead."""
+
 
 class ReplicaStateLog:
     """The partitions of ``topic`` that this broker leads."""
@@ -81,3 +84,8 @@ class ReplicaStateLog:
         log = self._replicas.partition(self._topic, partition).log
         found = log.read(offset, max_bytes, log.log_end_offset, min_one=True)
         return None if found.empty else found
+
+    def unreadable(self, partition: int, error: OSError) -> None:
+        found = self._replicas.find(self._topic, partition)
+        if found is not None:
+            found.log.trouble.told(error, "read")

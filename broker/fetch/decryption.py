@@ -7,7 +7,7 @@ more in a thread.
 import logging
 from typing import TYPE_CHECKING, Final
 
-from kavka.protocol.errors import KafkaError
+from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.log.fetch_slice import EncryptedSlice
 
 if TYPE_CHECKING:
@@ -30,14 +30,17 @@ def takes_long(reads: "Iterable[PartitionRead]") -> bool:
 
 def decrypt_reads(reads: "Iterable[PartitionRead]") -> None:
     """Replace what is encrypted. *May block.* A batch that was changed on the disk is an error of
-    its partition, once all before it have been read. Raises OSError."""
+    its partition, once all before it have been read; so is a disk that fails."""
     for read in reads:
         if isinstance(read.records, EncryptedSlice):
             try:
                 read.records = read.records.undamaged()
-            except KafkaError as error:
+            except (KafkaError, OSError) as error:
                 assert read.partition is not None
                 place = read.partition.topic_partition
                 log.error("Records cannot be read: %s partition=%s", error, place)
-                read.records, read.error = b"", error.code
+                read.records = b""
+                read.error = (
+                    error.code if isinstance(error, KafkaError) else ErrorCode.KAFKA_STORAGE_ERROR
+                )
             read.size = len(read.records)

@@ -116,6 +116,9 @@ class MemoryLog:
         found = [b for b in self.batches.get(partition, []) if read_header(b).next_offset > offset]
         return View(b"".join(found[: self.batches_a_read])) if found else None
 
+    def unreadable(self, partition: int, error: OSError) -> None:
+        self.refuse_reads = ErrorCode.KAFKA_STORAGE_ERROR
+
     # -- for tests --------------------------------------------------------------------------
 
     def replicate(self, code: ErrorCode = ErrorCode.NONE, number: int | None = None) -> None:
