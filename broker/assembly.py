@@ -39,7 +39,12 @@ from kavka.replication.controller.channels import BrokerChannel, LocalChannel
 from kavka.replication.controller.controller import Controller
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.controller.producer_ids import ProducerIds
-from kavka.replication.controller_inbox import ConfiguredChannel, FencedChannel, OwnChannel
+from kavka.replication.controller_inbox import (
+    ConfiguredChannel,
+    FencedChannel,
+    OwnChannel,
+    SyncedDeletions,
+)
 from kavka.replication.metadata import MetadataCache
 from kavka.replication.replica_manager import ReplicaManager
 from kavka.replication.store.base import MetadataStore, StoreError
@@ -47,6 +52,7 @@ from kavka.replication.store.outlasting import OutlastingStore
 from kavka.replication.waiting import WaitingRoom
 from kavka.replication.znodes import Registration
 from kavka.storage.directories.capacity_guard import CapacityGuard
+from kavka.storage.directories.meta import LogDirectoryError
 from kavka.storage.manager import LogManager
 
 if TYPE_CHECKING:
@@ -262,7 +268,10 @@ class Assembly:
         fenced = FencedChannel(
             LocalChannel(broker.replicas, broker.metadata), broker.replicas, broker.metadata
         )
-        inbox = broker.inbox = ConfiguredChannel(fenced, override_store)
+        directories = broker.logs.directories
+        inbox = broker.inbox = SyncedDeletions(
+            ConfiguredChannel(fenced, override_store), directories.sync_names
+        )
         assert self._listeners is not None
         self._listeners.meet(broker.metadata)
         registration_of_now = self._listeners.registration
@@ -278,12 +287,13 @@ class Assembly:
             network.listen()
             return
         membership = self._member(override_store, fenced, inbox)
-        directories = broker.logs.directories
         if directories.lost_memory:
             from kavka.replication.unclean_start import leave_in_sync_sets
 
             await leave_in_sync_sets(broker.store, broker.node_id, directories.whole())
         await directories.forgive()
+        if self.failed.is_set():  # it would be elected, and others put out of sync for it
+            raise LogDirectoryError("; ".join(str(each.offline) for each in directories))
         self._teardown.push_async_callback(self._stop_serving, network, dispatcher)
         # The controller talks to this broker as soon as it is registered.
         network.listen()

@@ -4,6 +4,7 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.protocol.errors import ErrorCode
@@ -91,6 +92,37 @@ class ConfiguredChannel:
             else:
                 self._channel.send(request, on_response)
         self._working = None
+
+
+class SyncedDeletions:
+    """Tells of deleted replicas only when a power loss cannot bring them back. The controller then
+    forgets their topic, and the next one of that name would meet them.
+
+    A ``BrokerChannel`` in front of another one. ``sync`` calls back when names are on disk.
+    """
+
+    def __init__(self, channel: BrokerChannel, sync: Callable[[Callable[[], None]], None]) -> None:
+        self._channel = channel
+        self._sync = sync
+
+    def send(self, request: ControlRequest, on_response: OnResponse) -> None:
+        """Send a request; later ones do not wait for the disk with it."""
+        if isinstance(request, StopReplicaRequest) and any(
+            state.delete_partition
+            for topic in request.topic_states
+            for state in topic.partition_states
+        ):
+            self._channel.send(request, lambda answer: self._sync(partial(on_response, answer)))
+        else:
+            self._channel.send(request, on_response)
+
+    async def settled(self) -> None:
+        """Wait until everything sent so far has arrived."""
+        await self._channel.settled()
+
+    def close(self) -> None:
+        """Close what is behind."""
+        self._channel.close()
 
 
 class OwnChannel:

@@ -189,6 +189,19 @@ class LogDirectories:
         if not is_passing(error):
             self.failed(directory, error)
 
+    def sync_names(self, synced: Callable[[], None]) -> None:
+        """Have on disk which partitions there are, by a thread; then call back."""
+        loop, directories = self.loop, [*self.online()]
+
+        def run() -> None:
+            for directory in directories:
+                try:
+                    self._fs.sync_dir(directory.path)
+                except OSError as error:
+                    loop.call_soon_threadsafe(self.note_error, directory, error)
+
+        loop.run_in_executor(None, run).add_done_callback(lambda _: synced())
+
     # -- checkpoints --------------------------------------------------------------------------
 
     async def begin_writing(self) -> None:
