@@ -184,9 +184,11 @@ class Producer(Client):
                         )
             await self.pause()
 
-    def _request(self, values: list[bytes], acks: int = -1) -> ProduceRequest:
+    def _request(
+        self, values: list[bytes], acks: int = -1, *, idempotent: bool = True
+    ) -> ProduceRequest:
         now = self.network.world.now
-        identity = (self.number, 0, self.sent) if acks == -1 else (-1, -1, -1)
+        identity = (self.number, 0, self.sent) if idempotent else (-1, -1, -1)
         batch = build_batch(
             [
                 Record(index, 1_600_000_000_000 + int(now * 1000), None, value)
@@ -218,7 +220,8 @@ class CarelessProducer(Producer):
         if leader is not None:
             batch = [CARELESS + value for value in values]
             with contextlib.suppress(BrokerUnavailable):
-                await (await self.link(leader)).send(self._request(batch, 1), ProduceResponse, 7)
+                link = await self.link(leader)
+                await link.send(self._request(batch, 1, idempotent=False), ProduceResponse, 7)
 
 
 class Trimmer(Client):

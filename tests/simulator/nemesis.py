@@ -80,7 +80,8 @@ class Nemesis:
             self.world.note(f"{story.__name__} {self._faults}")
             self._story = self.loop.start(story(self))
             for _ in range(chance.randint(1, 2) if self.plan.cramped else 0):
-                self._later(chance.choice((0.0, 0.5, 3.0)) * chance.random(), self.strike, "full")
+                moment = chance.choice((0.0, 0.5, 3.0)) * chance.random()
+                self._later(moment, self.strike, chance.choice(("full", "disk error")))
 
     @property
     def is_over(self) -> bool:
@@ -101,6 +102,7 @@ class Nemesis:
         self.zookeeper.cut.clear()
         for node in self.nodes.values():
             node.make_room()
+            node.fs.failures.clear()
             self._raise(node)
 
     def _assign_all(self) -> None:
@@ -165,7 +167,7 @@ class Nemesis:
         self._raise(self.nodes[broker])
 
     def _raise(self, node: Node) -> None:
-        _start(node)
+        node.start_unless_up()
         _resume(node)
         if node.process is not None and node.process.stopping:
             self.loop.call_later(0.05, self._raise, node)
@@ -208,7 +210,7 @@ class Nemesis:
                     node.lost_power = True
                     node.out_of.clear()
                 node.kill(power=power)
-                later(lasting, _start, node)
+                later(lasting, node.start_unless_up)
             case "last":  # the others die, and then it loses power, missed already or not
                 for each in self.nodes.values():
                     if each is not node:
@@ -220,7 +222,7 @@ class Nemesis:
                     return False
                 node.process.stopping = True  # now: the healing may come before its first step
                 node.process.loop.start(node.process.stop())
-                later(lasting + 5, _start, node)
+                later(lasting + 5, node.start_unless_up)
             case "pause":
                 if not node.is_running:
                     return False
@@ -230,6 +232,8 @@ class Nemesis:
             case "full":
                 node.fill_disk()
                 later(lasting, node.make_room)
+            case "disk error":
+                node.fail_disk()
             case "cut":
                 self.network.cut(broker_id, other)
                 later(lasting, self.network.heal, broker_id, other)
@@ -273,11 +277,6 @@ class Nemesis:
             and state.complete != (node.broker_id,)
             for state in map(self.zookeeper.state, self.tps)
         )
-
-
-def _start(node: Node) -> None:
-    if node.process is None:
-        node.start()
 
 
 def _resume(node: Node) -> None:

@@ -1,6 +1,8 @@
 """One simulated broker: the real one, on a virtual disk, network, metadata store and clock."""
 
 import asyncio
+import errno
+import os
 import random
 from typing import cast
 
@@ -66,7 +68,6 @@ class Node:
         self.clock = LoopClock(world)
         self.fs = PowerLossFileSystem(self.clock.wall_ms)
         self._room = self.fs.capacity
-        self.was_full = False  # since it last began to start
         self.process: Process | None = None
         self.starts = 0
         self.boots = 0  # of the machine
@@ -84,7 +85,10 @@ class Node:
     def fill_disk(self) -> None:
         """Somebody else takes all space, also what the broker will free."""
         self.fs.capacity = 0
-        self.was_full = True
+
+    def fail_disk(self) -> None:
+        """One of the next calls fails. The broker stops, and whoever runs it starts it again."""
+        self.fs.failures[self.fs.calls + self.world.random.randint(1, 40)] = errno.EIO
 
     def make_room(self) -> None:
         self.fs.capacity = self._room
@@ -106,6 +110,10 @@ class Node:
         assert self.process is None
         self.starts += 1
         self.process = Process(self)
+
+    def start_unless_up(self) -> None:
+        if self.process is None:
+            self.start()
 
     def kill(self, *, power: bool) -> None:
         process = self.process
@@ -171,12 +179,9 @@ class Process:
 
     async def _start(self) -> None:
         while not self.ready:
-            self.node.was_full = self.node.fs.capacity == 0
             try:
                 await self.assembly.build()
-                if self.assembly.failed.is_set() and self.node.was_full:
-                    raise LogDirectoryError("there is no room to recover the logs")
-            except (StoreError, RegistrationError, LogDirectoryError) as error:
+            except (StoreError, RegistrationError, LogDirectoryError, OSError) as error:
                 self.world.note(f"{self.loop.name} cannot start: {error}")
                 await self.assembly.take_apart()
                 self.node.fs.restart()
@@ -186,8 +191,12 @@ class Process:
                 self.ready = True
         self.world.changed(f"{self.loop.name} is ready")
         await self.assembly.failed.wait()
-        offline = [each.offline for each in self.broker.logs.directories]
-        self.world.trouble(f"{self.loop.name} gives up: {offline}")
+        (directory,) = self.broker.logs.directories
+        if os.strerror(errno.EIO) not in directory.offline:
+            self.world.trouble(f"{self.loop.name} gives up: {directory.offline}")
+        if not self.stopping:
+            await self.stop()
+            self.node.zookeeper.loop.call_later(0.5, self.node.start_unless_up)
 
     async def stop(self) -> None:
         """A clean stop: leadership is handed over, then everything ends."""

@@ -36,7 +36,7 @@ class Promises:
         self.history = history
         self.encrypted = encrypted
         self.transactions: Transactions | None = None
-        self.leaders: dict[tuple[TopicPartition, int], tuple[int, int]] = {}
+        self.leaders: dict[tuple[TopicPartition, bytes, int], tuple[int, int]] = {}
 
     # -- at any time --------------------------------------------------------------------------
 
@@ -54,7 +54,7 @@ class Promises:
         """A broker begins to lead: nobody else may in that epoch, nor itself after a power loss."""
         node = self.nodes[partition.node_id]
         me = (partition.node_id, node.boots)
-        key = (partition.topic_partition, epoch)
+        key = (partition.topic_partition, partition.topic_id, epoch)
         before = self.leaders.setdefault(key, me)
         self.world.changed(f"{me} leads {partition.topic_partition} in epoch {epoch}")
         if before != me:

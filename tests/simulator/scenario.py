@@ -29,6 +29,7 @@ from tests.simulator.nemesis import KINDS, Fault, Nemesis
 from tests.simulator.network import Network, NetworkLoop
 from tests.simulator.node import Node
 from tests.simulator.promises import Promises, watching_leaders
+from tests.simulator.recreating import PASSING, Recreator
 from tests.simulator.store import SimStore, ZooKeeper
 from tests.simulator.transactions import Transactions
 from tests.simulator.world import Loop, Trouble, World
@@ -69,8 +70,9 @@ class Plan(NamedTuple):
     managed: bool = False  # with ACLs, and a bandwidth that is now and then used up
     slow: bool = False  # disks and ZooKeeper now and then; records often are not in the page cache
     trimmed: bool = False  # old records are deleted, those of coordinators compacted
-    cramped: bool = False  # disks are full now and then, beside all other faults
+    cramped: bool = False  # disks are full or fail now and then, beside all other faults
     flaky: bool = False  # answers get lost, of ZooKeeper and of brokers
+    recreating: bool = False  # another topic comes and goes
 
     @classmethod
     def of(cls, seed: int) -> "Plan":
@@ -90,6 +92,7 @@ class Plan(NamedTuple):
             trimmed=seed % 11 >= 8,
             cramped=seed % 13 >= 10,
             flaky=seed % 17 >= 11,
+            recreating=seed % 19 >= 15,
             schedules=SCHEDULES,
         )
 
@@ -159,6 +162,8 @@ class Simulation:
         self.writers.append(CarelessProducer(100, self.tps[0], self.history, *clients))
         if self.plan.trimmed:
             Trimmer(150, self.tps[0], self.history, *clients)
+        if self.plan.recreating:
+            self.writers.append(Recreator(151, PASSING, self.history, *clients))
         if self.plan.coordinated:
             self._coordinate(
                 *(Committer(200, *clients), Transactions(201, *clients), Group(202, *clients))

@@ -417,18 +417,3 @@ def test_a_high_watermark_that_waited_for_the_disk_is_told_again(cold: bool, mon
         return [data.partition_index for topic in second.responses for data in topic.partitions]
 
     assert (1 in cluster.run(told_twice())) is cold
-
-
-def test_a_broker_starts_on_a_full_disk_and_follows_when_there_is_room() -> None:
-    cluster = Cluster()
-    cluster.produce(b"a")
-    node = cluster.nodes[3]
-    stopping = node.process.loop.start(node.process.stop())
-    cluster.wait(stopping.done)
-    node.fs.unlink("/data/t-0/partition.metadata")  # as when there was no room for it
-    node.fill_disk()
-    node.start()
-    cluster.wait(lambda: node.is_ready and cluster.isr() == {1, 2, 3})
-    node.make_room()
-    assert cluster.produce(b"b") is ErrorCode.NONE
-    assert cluster.log(3).log_end_offset == 2

@@ -611,7 +611,9 @@ def test_a_disk_that_failed_before_a_restart_does_not_count_after_it(tmp_path: P
     async def scenario() -> None:
         await create(harness, "t", [2])
         await harness.settle()
-        (request,) = [each for each in harness.channels[2].requests if hasattr(each, "live_leaders")]
+        (request,) = [
+            each for each in harness.channels[2].requests if hasattr(each, "live_leaders")
+        ]
         harness.replicas[2].broken.add(T0)
         response = harness.replicas[2].apply_leader_and_isr(request)
         await harness.broker_goes(2)

@@ -1,0 +1,79 @@
+"""A topic that is deleted and made again under the same name, while brokers fail."""
+
+import contextlib
+
+from kavka.protocol.errors import ErrorCode
+from kavka.protocol.messages.k00_produce import ProduceResponse
+from kavka.protocol.records.batch import iter_batches, iter_records, read_header
+from kavka.protocol.topics import TopicPartition
+from kavka.replication import znodes
+from kavka.replication.client import BrokerUnavailable
+from kavka.replication.store.base import Create
+from kavka.replication.znodes import TopicNode
+from tests.simulator.clients import Producer
+
+PASSING = TopicPartition("passing", 0)
+
+
+class Recreator(Producer):
+    """Writes a little into each topic of that name. None may have the records of the one before
+    it, and each can be written to and is deleted in the end."""
+
+    generation = 0
+
+    async def _run(self) -> None:
+        zookeeper = next(iter(self.nodes.values())).zookeeper
+        chance, path = self.world.random, znodes.topic_path(PASSING.topic)
+
+        def write(path: str, data: bytes = b"") -> None:
+            zookeeper.tree.create(Create(path, data), zookeeper.now_ms())
+            zookeeper.tell()
+
+        while True:
+            self.idle = True
+            await self.pause()
+            if self.stopping:
+                continue
+            self.idle = False
+            self.generation += 1
+            replicas = chance.sample(list(self.nodes), chance.choice((2, 3)))
+            write(znodes.config_path("topics", PASSING.topic), znodes.encode_config({}))
+            write(path, znodes.encode_topic(TopicNode(chance.randbytes(16), {0: replicas})))
+            while zookeeper.state(PASSING) is None:  # the controller knows it
+                await self.pause()
+            for _ in range(chance.choice((0, 1, 5))):
+                await self._write_one()
+                self._check()
+            while chance.random() < 0.8 and len(zookeeper.state(PASSING).isr) < len(replicas):
+                await self.pause()
+            write(znodes.delete_topic_path(PASSING.topic))
+            while zookeeper.tree.exists(path) is not None:
+                await self.pause()
+            self.sent += 1
+
+    async def _write_one(self) -> None:
+        while True:
+            await self.pause()
+            leader = self.leader(PASSING)
+            if leader is None:
+                continue
+            request = self._request([b"%d" % self.generation], idempotent=False)
+            with contextlib.suppress(BrokerUnavailable):
+                response = await (await self.link(leader)).send(request, ProduceResponse, 7)
+                if response.responses[0].partition_responses[0].error_code == ErrorCode.NONE:
+                    return
+
+    def _check(self) -> None:
+        """The first record of each replica is this topic's."""
+        for node in self.nodes.values():
+            partition = node.partition(PASSING)
+            if partition is None or partition.log.offline or node.fs.failures:
+                continue
+            if not partition.log.log_end_offset:
+                continue
+            data = bytes(partition.log.read(0, 1, partition.log.log_end_offset).view())
+            position, _, _ = next(iter_batches(data))
+            header = read_header(data, position)
+            value = next(iter_records(data, position, header, 1 << 20)).value
+            if int(value) != self.generation:
+                self.world.trouble(f"{node.broker_id} has {value!r} in topic {self.generation}")

@@ -1,0 +1,105 @@
+"""Disks that are full, fail or forget at a bad moment, case by case."""
+
+import errno
+
+import pytest
+
+from kavka.protocol.errors import ErrorCode
+from kavka.protocol.topics import GROUP_METADATA_TOPIC, TopicPartition
+from kavka.replication import znodes
+from kavka.replication.store.base import Create
+from kavka.storage.log.fetch_slice import FetchSlice
+from tests import encryption
+from tests.simulator.cluster import Cluster
+from tests.simulator.node import Node
+from tests.simulator.scenario import Plan, Simulation
+
+pytestmark = [
+    pytest.mark.simulator,
+    # Of killed brokers, some coroutines want to tidy up when they are dropped.
+    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
+]
+
+
+def stop(cluster: Cluster, node: Node) -> None:
+    cluster.wait(node.process.loop.start(node.process.stop()).done)
+
+
+def test_a_broker_starts_on_a_full_disk_and_follows_when_there_is_room() -> None:
+    cluster = Cluster()
+    cluster.produce(b"a")
+    node = cluster.nodes[3]
+    stop(cluster, node)
+    node.fs.unlink("/data/t-0/partition.metadata")  # as when there was no room for it
+    node.fill_disk()
+    node.start()
+    cluster.wait(lambda: node.is_ready and cluster.isr() == {1, 2, 3})
+    node.make_room()
+    assert cluster.produce(b"b") is ErrorCode.NONE
+    assert cluster.log(3).log_end_offset == 2
+
+
+def test_a_broker_that_cannot_load_its_only_directory_does_not_register() -> None:
+    cluster = Cluster()
+    cluster.produce(b"a")
+    node = cluster.nodes[3]
+    node.kill(power=False)
+    cluster.wait(lambda: cluster.isr() == {1, 2})
+    registered = []
+    cluster.zookeeper.on_write = registered.append
+    node.fill_disk()  # so the indexes cannot be rebuilt
+    node.start()
+    cluster.wait(lambda: any("cannot start" in note for note in cluster.world.trace))
+    assert "/data is offline: No space left" in "".join(cluster.world.trace)
+    assert not registered
+    node.make_room()
+    cluster.wait(lambda: cluster.isr() == {1, 2, 3})
+
+
+def test_a_deleted_topic_does_not_come_back_with_the_power() -> None:
+    cluster = Cluster(log_flush_interval_messages="1")
+    cluster.produce(b"a")
+    zookeeper = cluster.zookeeper
+    zookeeper.tree.create(Create(znodes.delete_topic_path("t"), b""), zookeeper.now_ms())
+    zookeeper.tell()
+    cluster.wait(lambda: zookeeper.tree.exists(znodes.topic_path("t")) is None)
+    for node in cluster.nodes.values():
+        for _ in range(20):
+            assert "t-0" not in node.fs.crash(cluster.world.random).listdir("/data")
+
+
+def test_a_reader_that_waits_is_told_when_encrypted_records_cannot_be_read(monkeypatch) -> None:
+    cluster = Cluster(log_encryption_enable="true", log_encryption_key_location=encryption.ONE)
+    for number in (2, 3):
+        cluster.nodes[number].kill(power=False)
+    cluster.wait(lambda: cluster.isr() == {1})
+    waiting = cluster.outside.start(cluster.fetch(1, 0, "", 5000))
+    cluster.world.run(cluster.world.now + 0.5)
+
+    def refuse(piece: FetchSlice) -> memoryview:
+        raise OSError(errno.EIO, "Input/output error")
+
+    monkeypatch.setattr(FetchSlice, "view", refuse)
+    assert cluster.produce(b"a") is ErrorCode.NONE
+    cluster.wait(waiting.done)
+    assert waiting.result().error_code == ErrorCode.KAFKA_STORAGE_ERROR
+
+
+def test_a_coordinator_whose_disk_fails_while_it_loads_makes_way(monkeypatch) -> None:
+    simulation = Simulation(1, Plan(1, None, 2, coordinated=True))
+    simulation._begin()
+    groups = TopicPartition(GROUP_METADATA_TOPIC, 0)
+    view, refused = FetchSlice.view, []
+
+    def refuse_once(piece: FetchSlice) -> memoryview:
+        if GROUP_METADATA_TOPIC in piece.file.path and not refused:
+            refused.append(piece)
+            raise OSError(errno.EIO, "Input/output error")
+        return view(piece)
+
+    monkeypatch.setattr(FetchSlice, "view", refuse_once)
+    simulation.nodes[simulation.zookeeper.state(groups).leader].kill(power=False)
+    simulation._until("another one loads", 20, lambda: bool(refused))
+    simulation.nemesis.rest()
+    simulation._recover()  # offsets are committed again
+    simulation.world.end()
