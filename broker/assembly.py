@@ -286,11 +286,12 @@ class Assembly:
             self._teardown.push_async_callback(self._stop_serving, network, dispatcher)
             network.listen()
             return
-        membership = self._member(override_store, fenced, inbox)
-        if directories.lost_memory:
-            from kavka.replication.unclean_start import leave_in_sync_sets
+        from kavka.replication.unclean_start import leave_in_sync_sets
 
-            await leave_in_sync_sets(broker.store, broker.node_id, directories.whole())
+        membership = self._member(override_store, fenced, inbox)
+        await leave_in_sync_sets(
+            broker.store, broker.node_id, directories.whole(), directories.may_lack
+        )
         await directories.forgive()
         if self.failed.is_set():  # it would be elected, and others put out of sync for it
             raise LogDirectoryError("; ".join(str(each.offline) for each in directories))

@@ -1,4 +1,4 @@
-"""Starting after the machine went down: no leader any more of what may be gone.
+"""Starting with fewer records than before: no leader any more of what may be gone.
 
 In-sync replicas are believed to have every acknowledged record, in memory at least. A broker
 whose machine lost power before its last records had reached the disk does not have them, but is
@@ -10,11 +10,15 @@ was away, which a new controller cannot. KIP-966 closes the same gap for KRaft.)
 Where it led, it ends its epoch, even if it has all that was acknowledged. Followers may have copied
 records that it has lost; others of the same offsets and the same epoch could not be told from them.
 
-A process that was killed has lost nothing: the kernel still has what it wrote.
+The same goes for a log that is not there any more: the disk is a new one, or somebody has removed a
+directory. Nothing on the disk need tell of that, so at every start the broker looks which
+partitions it should have. A process that was killed has lost nothing: the kernel still has what it
+wrote.
 """
 
+import asyncio
 import logging
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
@@ -24,6 +28,7 @@ from kavka.replication.znodes import BadNode, StateNode
 log = logging.getLogger("kavka.replication")
 
 NO_LEADER = -1
+_READ_TOGETHER = 200  # topics
 
 
 def without(state: StateNode, broker_id: int, *, whole: bool = False) -> StateNode | None:
@@ -44,35 +49,51 @@ def without(state: StateNode, broker_id: int, *, whole: bool = False) -> StateNo
 
 
 async def leave_in_sync_sets(
-    store: MetadataStore, broker_id: int, whole: Collection[TopicPartition]
+    store: MetadataStore,
+    broker_id: int,
+    whole: Collection[TopicPartition],
+    may_lack: Callable[[TopicPartition], bool],
 ) -> list[TopicPartition]:
-    """Take the broker out of the in-sync sets of all partitions but those that have kept what was
-    acknowledged (``whole``), and end its leaderships; give the partitions that have changed. Some
-    logs may have vanished altogether.
+    """Where the broker ``may_lack`` records, end its leadership, and take it out of the in-sync set
+    unless it has kept what was acknowledged (``whole``). Give the partitions that have changed.
 
     Raises StoreError.
     """
-    left: list[TopicPartition] = []
-    for topic in sorted(await store.children(znodes.TOPICS)):
-        path = znodes.topic_path(topic)
-        try:
-            node = znodes.decode_topic(path, (await store.get(path))[0])
-        except (NoNode, BadNode):
-            continue  # gone, or nothing that anybody could lead
-        for index, replicas in sorted(node.partitions.items()):
-            tp = TopicPartition(topic, index)
-            if broker_id in replicas and await _leave(store, broker_id, tp, tp in whole):
-                left.append(tp)
+    left = [
+        tp
+        for tp in await _replicas_of(store, broker_id)
+        if may_lack(tp) and await _leave(store, broker_id, tp, tp in whole)
+    ]
     if left:
         body = znodes.encode_partitions(left)
         await store.create(f"{znodes.ISR_CHANGES}/isr_change_", body, sequence=True)
         log.warning(
-            "The machine went down with records that were not on disk yet: this broker steps back "
+            "Records may be gone, with the power or with their directory: this broker steps back "
             "until it has them again or is elected anew partitions=%d first=%s",
             len(left),
             left[0],
         )
     return left
+
+
+async def _replicas_of(store: MetadataStore, broker_id: int) -> list[TopicPartition]:
+    own: list[TopicPartition] = []
+    topics = sorted(await store.children(znodes.TOPICS))
+    for start in range(0, len(topics), _READ_TOGETHER):
+        some = topics[start : start + _READ_TOGETHER]
+        paths = [znodes.topic_path(topic) for topic in some]
+        found = await asyncio.gather(*map(store.get, paths), return_exceptions=True)
+        for topic, path, answer in zip(some, paths, found, strict=True):
+            try:
+                if isinstance(answer, BaseException):
+                    raise answer
+                node = znodes.decode_topic(path, answer[0])
+            except (NoNode, BadNode):
+                continue  # gone, or nothing that anybody could lead
+            for index, replicas in sorted(node.partitions.items()):
+                if broker_id in replicas:
+                    own.append(TopicPartition(topic, index))
+    return own
 
 
 async def _leave(store: MetadataStore, broker_id: int, tp: TopicPartition, whole: bool) -> bool:

@@ -117,6 +117,13 @@ class LogDirectories:
         """Whether the machine went down after the last start, with what was not on disk yet."""
         return any(directory.lost_memory for directory in self)
 
+    def may_lack(self, topic_partition: TopicPartition) -> bool:
+        """Whether a partition that belongs here may have had more records than it has. One that is
+        not found may lie unharmed in a directory that is offline."""
+        return self.lost_memory or not any(
+            directory.offline or directory.has(topic_partition) for directory in self
+        )
+
     def whole(self) -> set[TopicPartition]:
         """The partitions that have kept all acknowledged records nevertheless."""
         return {

@@ -110,6 +110,10 @@ class LogDirectory:
         """How many partitions live here: new ones go where there are fewest."""
         return len(self._logs)
 
+    def has(self, topic_partition: TopicPartition) -> bool:
+        """Whether a partition lives here."""
+        return topic_partition in self._logs
+
     def add(self, added: Log) -> None:
         """A log lives here from now on."""
         self._logs[added.topic_partition] = added

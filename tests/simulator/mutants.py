@@ -197,7 +197,7 @@ def _unknown_producers(before: Any) -> Any:
 
 
 def _still_in_sync(before: Any) -> Any:
-    async def leave(store: Any, broker_id: int, whole: Any) -> list[Any]:
+    async def leave(store: Any, broker_id: int, whole: Any, may_lack: Any) -> list[Any]:
         return []
 
     return leave

@@ -60,6 +60,8 @@ class Nemesis:
         self._faults: Sequence[str] = plan.faults  # of this schedule
         self._story: asyncio.Task[None] | None = None
         self._ends: list[asyncio.TimerHandle] = []  # of what lasts
+        # Where records are not synced, to lose the disk is the worst case of losing power.
+        self._loses_disks = plan.cramped and plan.flush_messages is None
         if plan.flaky:
             zookeeper.on_write = self._ambush
 
@@ -210,6 +212,9 @@ class Nemesis:
                     node.lost_power = True
                     node.out_of.clear()
                 node.kill(power=power)
+                if power and self._loses_disks and self.world.random.random() < 0.5:
+                    self.world.note(f"{broker_id} gets a new disk")
+                    node.replace_disk()
                 later(lasting, node.start_unless_up)
             case "last":  # the others die, and then it loses power, missed already or not
                 for each in self.nodes.values():

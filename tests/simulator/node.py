@@ -127,6 +127,11 @@ class Node:
         else:
             self.fs.restart()
 
+    def replace_disk(self) -> None:
+        """It comes back with an empty one."""
+        self.fs = PowerLossFileSystem(self.clock.wall_ms)
+        self._boot()
+
     def partition(self, tp: TopicPartition) -> Partition | None:
         process = self.process
         if process is None or not hasattr(process.broker, "replicas"):

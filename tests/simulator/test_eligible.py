@@ -116,6 +116,26 @@ def test_a_lower_minimum_lets_the_last_replica_go_on_alone() -> None:
     assert cluster.log(2).log_end_offset == RECORDS + 1
 
 
+@pytest.mark.parametrize("gone", ["disk", "directory"])
+def test_the_last_leader_comes_back_without_its_log(gone: str) -> None:
+    """After a clean stop, so that nothing on its disk tells of a loss."""
+    cluster = two_in_sync()
+    for number in (2, 1):
+        process = cluster.nodes[number].process
+        cluster.wait(process.loop.start(process.stop()).done, 60)
+    last = cluster.nodes[1]
+    if gone == "disk":
+        last.replace_disk()
+    else:
+        last.fs.rename("/data/t-0", "/data/.put-aside")
+    last.start()
+    cluster.wait(lambda: last.is_ready)
+    assert (state(cluster).leader, state(cluster).complete) == (-1, (2,))
+    cluster.nodes[3].start()
+    cluster.nodes[2].start()
+    nothing_is_lost(cluster)
+
+
 def test_a_leader_that_missed_the_answer_to_its_change_acknowledges_nothing_alone(monkeypatch):
     """It takes 2 in, and is cut off before it hears that this is written. 2 is elected. When 1
     asks ZooKeeper again, its change is refused, and yet it is what made 2 the leader."""

@@ -51,7 +51,8 @@ def test_all_partitions_but_those_that_are_whole_are_left_and_the_controller_hea
             isr = (2, 3) if index == 2 else (1, 2)
             state = znodes.encode_state(StateNode(2, 0, isr, 1))
             await store.create(znodes.state_path("t", index), state)
-        left = await leave_in_sync_sets(store, ME, {TopicPartition("t", 1)})
+        assert await leave_in_sync_sets(store, ME, set(), lambda _: False) == []
+        left = await leave_in_sync_sets(store, ME, {TopicPartition("t", 1)}, lambda _: True)
         assert left == [TopicPartition("t", 0)]
         isrs = []
         for index in range(3):
@@ -61,7 +62,8 @@ def test_all_partitions_but_those_that_are_whole_are_left_and_the_controller_hea
         [notice] = await store.children(znodes.ISR_CHANGES)
         path = f"{znodes.ISR_CHANGES}/{notice}"
         assert znodes.decode_partitions(path, (await store.get(path))[0]) == left
-        assert await leave_in_sync_sets(store, ME, set()) == [TopicPartition("t", 1)]
+        left = await leave_in_sync_sets(store, ME, set(), lambda _: True)
+        assert left == [TopicPartition("t", 1)]
         await store.close()
 
     asyncio.run(run())
