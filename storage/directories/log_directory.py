@@ -23,6 +23,7 @@ from kavka.storage.names import parse_directory
 log = logging.getLogger("kavka.storage.directories.log_directory")
 
 CHECKPOINTS: Final = (RECOVERY_POINTS, LOG_START_OFFSETS, HIGH_WATERMARKS, CLEANER_OFFSETS)
+_LOST: Final = b"lost"  # noted for a run of the machine whose loss has not been dealt with
 _NOT_OURS: Final = frozenset({"lost+found"})
 
 
@@ -84,8 +85,10 @@ class LogDirectory:
         try:
             self.meta = meta.read_meta(fs, path)
             self.was_clean = meta.was_clean_shutdown(fs, path)
-            if self.meta is not None and not self.was_clean:
-                self.lost_memory = not boot or meta.noted_boot_id(fs, path) != boot
+            if self.meta is not None:
+                noted = meta.noted_boot_id(fs, path)
+                is_same_boot = bool(boot) and noted == boot
+                self.lost_memory = noted == _LOST or not (self.was_clean or is_same_boot)
         except BaseException:
             self.unlock()
             raise
@@ -307,6 +310,8 @@ class LogDirectory:
 
     def mark_clean(self) -> None:
         """Everything is flushed, checkpointed and closed. *May block long.* Raises OSError."""
+        if self.lost_memory:  # a start that has failed must not hide it from the next one
+            meta.note_boot_id(self._fs, self.path, _LOST)
         meta.mark_clean_shutdown(self._fs, self.path)
 
     def unlock(self) -> None:
