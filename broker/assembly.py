@@ -389,6 +389,8 @@ class Assembly:
             self.broker.replicas.directory_failed()
             if self._membership is not None:
                 self._membership.directory_failed()
+                # Not at once: it may be a coordinator's own write that has just failed.
+                self.broker.loop.call_soon(self.broker.replicas.resign_offline)
 
     # -- stopping -----------------------------------------------------------------------------
 

@@ -425,6 +425,13 @@ class ReplicaManager:
                 self._let_go(partition)
                 self.waiting.notify(partition)
 
+    def resign_offline(self) -> None:
+        """Tell coordinators of the partitions led here whose directory has failed. Others take
+        them over, and what the controller says of that is refused here."""
+        for partition in list(self):
+            if partition.is_leader and partition.log.offline is not None:
+                self._tell_resigned(partition)
+
     def log_moved(self, old: Log, new: Log) -> None:
         """A partition has moved to another log directory."""
         partition = self.find(*new.topic_partition)

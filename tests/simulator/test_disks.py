@@ -103,3 +103,18 @@ def test_a_coordinator_whose_disk_fails_while_it_loads_makes_way(monkeypatch) ->
     simulation.nemesis.rest()
     simulation._recover()  # offsets are committed again
     simulation.world.end()
+
+
+def test_a_coordinator_whose_directory_fails_is_none_any_more() -> None:
+    """With another directory the broker lives on, and nobody can tell it to follow in this one."""
+    simulation = Simulation(1, Plan(1, None, 2, coordinated=True, directories=2))
+    simulation._begin()
+    groups = TopicPartition(GROUP_METADATA_TOPIC, 0)
+    node = simulation.nodes[simulation.zookeeper.state(groups).leader]
+    process, resigned = node.process, []
+    process.broker.replicas.subscribe_leadership(groups.topic, lambda *_: None, resigned.append)
+    trouble = node.log(groups).trouble
+    process.loop.call_soon(trouble.told, OSError(errno.EIO, "broken"), "read")
+    simulation.world.run(simulation.world.now + 0.01)
+    assert resigned == [0]
+    simulation.world.end()
