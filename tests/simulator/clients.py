@@ -126,7 +126,9 @@ class Client:
 
 
 class Producer(Client):
-    """Idempotent, acks=all, one batch at a time, repeated until it is acknowledged."""
+    """Idempotent, acks=all; repeats its batches until they are acknowledged."""
+
+    pipelines = False  # has several under way
 
     def __init__(
         self,
@@ -157,38 +159,47 @@ class Producer(Client):
             self.sent += count
 
     async def _send(self, values: list[bytes]) -> None:
-        base_offset = await self._until_acknowledged(values)
-        self.history.acknowledge(self.tp, values, base_offset)
-
-    async def _until_acknowledged(self, values: list[bytes]) -> int:
+        # A leader that knows nothing of a producer takes any sequence: the first batch goes alone.
+        size = 1 if self.pipelines and self.sent else len(values)
+        left = {self.sent + at: values[at : at + size] for at in range(0, len(values), size)}
         while True:
             leader = self.leader(self.tp)
             if leader is not None:
-                try:
-                    link = await self.link(leader)
-                    self.world.sending()
-                    response = await link.send(self._request(values), ProduceResponse, 7)
-                except BrokerUnavailable:
-                    pass
-                else:
-                    result = response.responses[0].partition_responses[0]
-                    code = ErrorCode(result.error_code)
-                    if code is ErrorCode.NONE:
-                        return result.base_offset
-                    if code is ErrorCode.DUPLICATE_SEQUENCE_NUMBER:
-                        return -1
-                    if code in LOST and self.is_the_leader(self.tp, leader):
-                        self.world.trouble(
-                            f"producer {self.number} is told {code.name} by {leader}: what it "
-                            f"had acknowledged is gone from {self.tp}"
-                        )
+                with contextlib.suppress(BrokerUnavailable):
+                    await self._try(await self.link(leader), left)
+            if not left:
+                return
             await self.pause()
 
+    async def _try(self, link: BrokerClient, left: dict[int, list[bytes]]) -> None:
+        """Send all batches, by their sequences, and take out those that are acknowledged."""
+        self.world.sending()
+        requests = [self._request(values, sequence) for sequence, values in left.items()]
+        sendings = [link.send(request, ProduceResponse, 7) for request in requests]
+        responses = await asyncio.gather(*sendings, return_exceptions=True)
+        codes = []
+        for sequence, response in zip(list(left), responses, strict=True):
+            if isinstance(response, BaseException):
+                raise response
+            result = response.responses[0].partition_responses[0]
+            codes.append(ErrorCode(result.error_code))
+            if codes[-1] in (ErrorCode.NONE, ErrorCode.DUPLICATE_SEQUENCE_NUMBER):
+                # So are those before it, though a leader that has restarted knows only the last.
+                for earlier in [each for each in left if each < sequence]:
+                    self.history.acknowledge(self.tp, left.pop(earlier), -1)
+                self.history.acknowledge(self.tp, left.pop(sequence), result.base_offset)
+        leader = link.address.node_id
+        if all(code in LOST for code in codes) and self.is_the_leader(self.tp, leader):
+            self.world.trouble(
+                f"producer {self.number} is told {codes[0].name} by {leader}: what it had "
+                f"acknowledged is gone from {self.tp}"
+            )
+
     def _request(
-        self, values: list[bytes], acks: int = -1, *, idempotent: bool = True
+        self, values: list[bytes], sequence: int | None = None, acks: int = -1
     ) -> ProduceRequest:
         now = self.network.world.now
-        identity = (self.number, 0, self.sent) if idempotent else (-1, -1, -1)
+        identity = (-1, -1, -1) if sequence is None else (self.number, 0, sequence)
         batch = build_batch(
             [
                 Record(index, 1_600_000_000_000 + int(now * 1000), None, value)
@@ -221,7 +232,7 @@ class CarelessProducer(Producer):
             batch = [CARELESS + value for value in values]
             with contextlib.suppress(BrokerUnavailable):
                 link = await self.link(leader)
-                await link.send(self._request(batch, 1, idempotent=False), ProduceResponse, 7)
+                await link.send(self._request(batch, acks=1), ProduceResponse, 7)
 
 
 class Trimmer(Client):

@@ -195,10 +195,18 @@ class Process:
             else:
                 self.ready = True
         self.world.changed(f"{self.loop.name} is ready")
-        await self.assembly.failed.wait()
-        (directory,) = self.broker.logs.directories
-        if os.strerror(errno.EIO) not in directory.offline:
-            self.world.trouble(f"{self.loop.name} gives up: {directory.offline}")
+        await self._mind_disks()
+
+    async def _mind_disks(self) -> None:
+        """Do what an operator does when a directory is offline: start the broker again."""
+        directories, failed = self.broker.logs.directories, asyncio.Event()
+        if not any(each.offline for each in directories):  # at the start a full disk is enough
+            directories.on_offline(lambda _: failed.set())
+            await failed.wait()
+            if not any(os.strerror(errno.EIO) in str(each.offline) for each in directories):
+                self.world.trouble(f"{self.loop.name} gives a sound disk up")
+        if not self.assembly.failed.is_set():
+            await asyncio.sleep(self.world.random.uniform(0.0, 3.0))
         if not self.stopping:
             await self.stop()
             self.node.zookeeper.loop.call_later(0.5, self.node.start_unless_up)

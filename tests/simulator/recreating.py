@@ -57,7 +57,7 @@ class Recreator(Producer):
             leader = self.leader(PASSING)
             if leader is None:
                 continue
-            request = self._request([b"%d" % self.generation], idempotent=False)
+            request = self._request([b"%d" % self.generation])
             with contextlib.suppress(BrokerUnavailable):
                 response = await (await self.link(leader)).send(request, ProduceResponse, 7)
                 if response.responses[0].partition_responses[0].error_code == ErrorCode.NONE:

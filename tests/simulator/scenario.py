@@ -1,6 +1,6 @@
 """A simulated cluster under faults, and what must hold nevertheless.
 
-:func:`simulate` runs one seed: three brokers with the real replication, controller and storage
+:func:`simulate` runs one seed: some brokers with the real replication, controller and storage
 code, producers and consumers, and a nemesis that kills, pauses, cuts off and takes power away. A
 cluster lives through several schedules of faults, since its beginning costs more than one of them.
 After each everything is healed, and everything must be well again. The same seed gives the same
@@ -34,7 +34,6 @@ from tests.simulator.store import SimStore, ZooKeeper
 from tests.simulator.transactions import Transactions
 from tests.simulator.world import Loop, Trouble, World
 
-BROKERS = (1, 2, 3)
 TOPIC = "t"
 LONGEST = 15.0  # virtual seconds that a schedule of faults may take
 SCHEDULES = 10  # of a cluster
@@ -73,6 +72,8 @@ class Plan(NamedTuple):
     cramped: bool = False  # disks are full or fail now and then, beside all other faults
     flaky: bool = False  # answers get lost, of ZooKeeper and of brokers
     recreating: bool = False  # another topic comes and goes
+    brokers: int = 3  # each has a replica of everything, unless it has been moved away
+    directories: int = 1  # of each broker
 
     @classmethod
     def of(cls, seed: int) -> "Plan":
@@ -93,6 +94,8 @@ class Plan(NamedTuple):
             cramped=seed % 13 >= 10,
             flaky=seed % 17 >= 11,
             recreating=seed % 19 >= 15,
+            brokers=4 if seed % 23 >= 19 else 3,
+            directories=2 if seed % 29 >= 22 else 1,
             schedules=SCHEDULES,
         )
 
@@ -110,6 +113,9 @@ class Simulation:
         settings = {
             "min.insync.replicas": str(plan.min_isr),
             "transaction.state.log.min.isr": str(plan.min_isr),
+            "transaction.state.log.replication.factor": str(plan.brokers),
+            "offsets.topic.replication.factor": str(plan.brokers),
+            "log.dirs": ",".join(("/data", "/more")[: plan.directories]),
         }
         if plan.flush_messages is not None:
             settings["log.flush.interval.messages"] = str(plan.flush_messages)
@@ -124,7 +130,7 @@ class Simulation:
             settings |= _SOON
         self.nodes = {
             broker_id: Node(self.world, broker_id, self.network, self.zookeeper, settings)
-            for broker_id in BROKERS
+            for broker_id in range(1, plan.brokers + 1)
         }
         self.history = History(self.world)
         # All partitions there are, in the end also those that coordinators write to.
@@ -156,7 +162,10 @@ class Simulation:
         self._until("the topic is led", 20, self.promises.in_order)
         clients = self.world, self.network, self.nodes
         for number, tp in enumerate(self.tps * 2):
-            self.writers.append(Producer(number, tp, self.history, *clients))
+            producer = Producer(number, tp, self.history, *clients)
+            # Who begins anew behind deleted records knows no producers.
+            producer.pipelines = number >= len(self.tps) and not self.plan.trimmed
+            self.writers.append(producer)
             if number < len(self.tps):
                 Consumer(101 + number, tp, self.history, *clients)
         self.writers.append(CarelessProducer(100, self.tps[0], self.history, *clients))
@@ -189,9 +198,8 @@ class Simulation:
     async def _create_topic(self, topic: str, tps: list[TopicPartition]) -> None:
         store = SimStore(self.zookeeper, 0, self.outside)
         await store.create(znodes.config_path("topics", topic), znodes.encode_config({}))
-        replicas = {
-            tp.partition: [BROKERS[(tp.partition + step) % 3] for step in range(3)] for tp in tps
-        }
+        brokers = list(self.nodes)
+        replicas = {tp.partition: brokers[tp.partition :] + brokers[: tp.partition] for tp in tps}
         node = TopicNode(topic.ljust(16, "-").encode()[:16], replicas)
         await store.create(znodes.topic_path(topic), znodes.encode_topic(node))
 
