@@ -9,6 +9,7 @@ it depends on the machine.
 import argparse
 import contextlib
 import random
+import shutil
 import tempfile
 import time
 from collections.abc import Callable, Iterator
@@ -49,6 +50,7 @@ class Faults:
             (2, self.restart),
             (2, self.kill_two),
             (2, self.kill_all),
+            (1, self.replace_disk),
             (3, self.cut),
             (3, self.cut_during_election),
             (2, self.elect),
@@ -101,6 +103,19 @@ class Faults:
             time.sleep(self.random.uniform(0.0, 2.0))
         for broker in order:
             self.cluster[broker].await_ready()
+
+    def replace_disk(self) -> None:
+        """The last one in sync comes back first, with an empty disk."""
+        self.cluster.wait_for_isr(TOPIC, 3, 90)
+        order = [self.cluster[each] for each in self.random.sample(sorted(self.cluster.members), 3)]
+        self.note(f"kill {[each.broker_id for each in order]}; the last gets a new disk")
+        for member in order:
+            time.sleep(self.random.uniform(0.0, 2 * SESSION_SECONDS))
+            member.kill()
+        shutil.rmtree(order[-1].data_dir)
+        for member in reversed(order):
+            member.start()
+        self.cluster.wait_for_isr(TOPIC, 3, 90)
 
     def pause(self) -> None:
         member, away = self.one(), self.random.uniform(0.1, 4.0)

@@ -14,6 +14,7 @@ from kavka.replication.fetching.truncation import Truncation
 from kavka.replication.in_sync_set import InSyncSet
 from kavka.replication.partition import Partition
 from kavka.replication.remote_replica import RemoteReplica
+from kavka.storage.directories.log_directories import LogDirectories
 from kavka.storage.log.log import Log
 from tests.simulator.nemesis import Fault
 from tests.simulator.scenario import Plan
@@ -28,8 +29,11 @@ class Mutant(NamedTuple):
     name: str
     broken: Callable[[Any], Any]
     """Makes the replacement of what was there."""
-    coordinated: bool = False  # whether it takes transactions or groups to notice
+    traits: tuple[str, ...] = ()  # of a cluster that notices; see ``Plan``
     seed: int = 0  # of a cluster that notices; another one after a change of what is simulated
+
+    def plan(self, seed: int) -> Plan:
+        return Plan.plain(seed)._replace(**dict.fromkeys(self.traits, True))
 
 
 # Two schedules that chance once brought about, and in which a cluster lost what it had
@@ -224,6 +228,17 @@ def _committed_at_once(before: Any) -> Any:
     return put
 
 
+def _refused_for_good(before: Any) -> Any:
+    def refused(self: Partition, change: Any, found: Any, pause: float) -> None:
+        before(self, change, found if found and self._is_of_this_epoch(found) else None, pause)
+
+    return refused
+
+
+def _only_with_the_power(before: Any) -> Any:
+    return lambda self, topic_partition: self.lost_memory
+
+
 MUTANTS: Final = (
     Mutant(
         "the high watermark waits for followers",
@@ -235,7 +250,6 @@ MUTANTS: Final = (
     Mutant(
         "no more is cut than the leader lacks (KIP-101)",
         *(reconciliation, "truncation", _cut_to_high_watermark),
-        seed=1,
     ),
     Mutant("only who is in sync is elected", elections, "elect_offline", _anybody_elected),
     Mutant(
@@ -246,49 +260,58 @@ MUTANTS: Final = (
     Mutant(
         "the high watermark waits until enough are in sync",
         *(Partition, "min_isr", _one_is_enough),
-        seed=7,
+        seed=1,
     ),
     Mutant("in sync means caught up", Partition, "wants_in_sync", _in_sync_at_once),
     Mutant(
         "an in-sync set holds when it is written", *(InSyncSet, "maximal", _believed_before_written)
     ),
-    Mutant("in-sync sets are written on condition", SimStore, "set", _unconditional, seed=3),
-    Mutant(
-        "a new leader knows nothing", RemoteReplica, "begin_epoch", _remembered_followers, seed=2
-    ),
+    Mutant("in-sync sets are written on condition", SimStore, "set", _unconditional),
+    Mutant("a new leader knows nothing", RemoteReplica, "begin_epoch", _remembered_followers),
     Mutant("a follower tells of what is on its disk", Partition, "flush_due", _not_synced),
     Mutant(
         "a new leader names no earlier end (KIP-207)",
         *(Partition, "is_settled", _always_settled),
-        seed=3,
+        seed=1,
     ),
     Mutant("epochs of what is copied are kept", Log, "append_as_follower", _no_epoch_kept),
     Mutant(
         "after a restart no more is shown than before",
         *(Log, "restore_high_watermark", _shown_after_a_restart),
-        seed=2,
+        seed=1,
     ),
     Mutant("a new leader knows the producers", Log, "_note_producer", _unknown_producers),
     Mutant(
         "who lost power is not in sync any more",
         *(unclean_start, "leave_in_sync_sets", _still_in_sync),
-        seed=1,
+        seed=3,
+    ),
+    Mutant(
+        "who has lost a disk is not in sync any more",
+        *(LogDirectories, "may_lack", _only_with_the_power),
+        traits=("cramped",),
+        seed=3,
+    ),
+    Mutant(
+        "a change that a later epoch hides may have been written",
+        *(Partition, "isr_refused", _refused_for_good),
+        traits=("flaky",),
+        seed=42,
     ),
     Mutant(
         "a coordinator tells what a new one will know",
         *(Journal, "write", _told_before_replicated),
-        coordinated=True,
+        traits=("coordinated",),
     ),
     Mutant(
         "a new coordinator ends what the old one began to end",
         *(Transaction, "resume", _left_undone),
-        coordinated=True,
-        seed=8,
+        traits=("coordinated",),
+        seed=3,
     ),
     Mutant(
         "offsets in a transaction count when it is committed",
         *(GroupOffsets, "put_transactional", _committed_at_once),
-        coordinated=True,
-        seed=1,
+        traits=("coordinated",),
     ),
 )

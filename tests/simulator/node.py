@@ -16,7 +16,7 @@ from kavka.replication.partition import Partition
 from kavka.replication.registration import RegistrationError
 from kavka.replication.store.base import StoreError
 from kavka.storage.clock import Clock
-from kavka.storage.directories.meta import BOOT_ID, LogDirectoryError
+from kavka.storage.directories.meta import BOOT_ID, LogDirectoryError, was_clean_shutdown
 from kavka.storage.log.log import Log
 from kavka.storage.workers import NewWorkers
 from tests.simulator.network import PORT, ListeningSocket, Network, NetworkLoop, host_of
@@ -71,6 +71,7 @@ class Node:
         self.process: Process | None = None
         self.starts = 0
         self.boots = 0  # of the machine
+        self.losses = 0  # of power while logs were open
         self.lost_power = False  # since it was last taken into the in-sync sets
         self.out_of: set[TopicPartition] = set()  # whose sets it has been seen out of since
         self._boot()
@@ -123,6 +124,8 @@ class Node:
         self.process = None
         if power:
             self.fs = self.fs.crash(self.world.random)
+            directories = self.settings["log.dirs"].split(",")
+            self.losses += not all(was_clean_shutdown(self.fs, path) for path in directories)
             self._boot()
         else:
             self.fs.restart()
@@ -130,6 +133,7 @@ class Node:
     def replace_disk(self) -> None:
         """It comes back with an empty one."""
         self.fs = PowerLossFileSystem(self.clock.wall_ms)
+        self.losses += 1
         self._boot()
 
     def partition(self, tp: TopicPartition) -> Partition | None:

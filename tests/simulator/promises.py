@@ -53,7 +53,7 @@ class Promises:
     def note_leader(self, partition: Partition, epoch: int) -> None:
         """A broker begins to lead: nobody else may in that epoch, nor itself after a power loss."""
         node = self.nodes[partition.node_id]
-        me = (partition.node_id, node.boots)
+        me = (partition.node_id, node.losses)
         key = (partition.topic_partition, partition.topic_id, epoch)
         before = self.leaders.setdefault(key, me)
         self.world.changed(f"{me} leads {partition.topic_partition} in epoch {epoch}")

@@ -69,14 +69,15 @@ class Plan(NamedTuple):
     managed: bool = False  # with ACLs, and a bandwidth that is now and then used up
     slow: bool = False  # disks and ZooKeeper now and then; records often are not in the page cache
     trimmed: bool = False  # old records are deleted, those of coordinators compacted
-    cramped: bool = False  # disks are full or fail now and then, beside all other faults
+    cramped: bool = False  # disks are full, fail or are replaced now and then
     flaky: bool = False  # answers get lost, of ZooKeeper and of brokers
     recreating: bool = False  # another topic comes and goes
     brokers: int = 3  # each has a replica of everything, unless it has been moved away
     directories: int = 1  # of each broker
 
     @classmethod
-    def of(cls, seed: int) -> "Plan":
+    def plain(cls, seed: int) -> "Plan":
+        """With sound disks and few clients: quick, and enough for most broken rules."""
         chance = random.Random(seed)
         flush_messages, min_isr = chance.choice((*[(None, 2)] * 4, (None, 1), (1, 2), (1, 1)))
         # What only one has, and only in memory, a power loss may take.
@@ -86,18 +87,29 @@ class Plan(NamedTuple):
             flush_messages=flush_messages,
             min_isr=min_isr,
             faults=KINDS if may_lose_power else KINDS[:-2],
-            encrypted=seed % 3 == 0,
-            coordinated=seed % 4 == 1,
-            managed=seed % 5 == 2,
-            slow=seed % 7 == 6,
-            trimmed=seed % 11 >= 8,
-            cramped=seed % 13 >= 10,
-            flaky=seed % 17 >= 11,
-            recreating=seed % 19 >= 15,
-            brokers=4 if seed % 23 >= 19 else 3,
-            directories=2 if seed % 29 >= 22 else 1,
             schedules=SCHEDULES,
         )
+
+    @classmethod
+    def of(cls, seed: int) -> "Plan":
+        """With some of the traits."""
+        chance = random.Random(f"traits {seed}")
+        traits = {name: value for name, (value, share) in TRAITS.items() if chance.random() < share}
+        return cls.plain(seed)._replace(**traits)
+
+
+TRAITS = {  # what a cluster may be like, and the share of those that are
+    "encrypted": (True, 0.25),
+    "coordinated": (True, 0.2),
+    "managed": (True, 0.15),
+    "slow": (True, 0.3),
+    "trimmed": (True, 0.25),
+    "cramped": (True, 0.35),
+    "flaky": (True, 0.4),
+    "recreating": (True, 0.15),
+    "brokers": (4, 0.15),
+    "directories": (2, 0.2),
+}
 
 
 class Simulation:

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.simulator.mutants import MUTANTS, Mutant, broken
-from tests.simulator.scenario import Plan, simulate
+from tests.simulator.scenario import simulate
 
 pytestmark = [
     pytest.mark.simulator,
@@ -19,7 +19,6 @@ def test_a_broken_rule_is_noticed(mutant: Mutant) -> None:
     """By one of some clusters: which one, changes with every change of what is simulated."""
     with broken(mutant):
         runs = (
-            simulate(seed, Plan.of(seed)._replace(coordinated=mutant.coordinated))
-            for seed in range(mutant.seed, mutant.seed + CLUSTERS)
+            simulate(seed, mutant.plan(seed)) for seed in range(mutant.seed, mutant.seed + CLUSTERS)
         )
         assert any(finding.problem is not None for finding in runs), mutant.rule
