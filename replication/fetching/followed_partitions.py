@@ -14,11 +14,13 @@ from typing import Final
 
 from kavka.protocol.errors import ErrorCode, KafkaError, error_name
 from kavka.protocol.messages.k01_fetch import FetchResponse, PartitionData
+from kavka.protocol.records.batch import HEADER_SIZE, BatchHeader, read_header
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.fetching.fetcher_context import Surroundings
 from kavka.replication.fetching.following import Following, Stage
 from kavka.replication.fetching.session import ClientSession, SessionRequest, Wanted
 from kavka.replication.throttling import ReplicationThrottle
+from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import begin_anew
 
 log = logging.getLogger("kavka.replication.fetching")
@@ -285,16 +287,17 @@ class FollowedPartitions:
         size = 0
         records = data.records
         try:
-            if records is not None and len(records) >= 8:
-                first, end = int.from_bytes(records[:8]), partition_log.log_end_offset
-                if first < end <= data.log_start_offset:
-                    # The leader's log begins inside a batch, and nothing here is of use.
-                    begin_anew(partition_log, first)
-                    end = first
-                # Records that were asked for before others came are here already; the rest of the
-                # answer is news all the same, which the leader tells only once.
-                if first >= end:
-                    size = partition_log.append_as_follower(memoryview(records)).size
+            # Records that were asked for before others came are here already; the rest of the
+            # answer is news all the same, which the leader tells only once.
+            if (
+                records is not None
+                and len(records) >= HEADER_SIZE
+                and (
+                    int.from_bytes(records[:8]) >= partition_log.log_end_offset
+                    or _fit_in(partition_log, read_header(records), data.log_start_offset)
+                )
+            ):
+                size = partition_log.append_as_follower(memoryview(records)).size
             moved = partition.follow_high_watermark(data.high_watermark)
             if data.log_start_offset > partition_log.log_start_offset:
                 moved = partition_log.increment_log_start_offset(data.log_start_offset)
@@ -317,3 +320,17 @@ class FollowedPartitions:
         if following.is_start_news:  # DeleteRecords waits for it at the leader
             self._changed[following.topic_partition] = None
             self.urgent = True
+
+
+def _fit_in(ours: Log, first: BatchHeader, leaders_start: int) -> bool:
+    """Whether a batch that begins before our end is to be appended nevertheless.
+
+    Records are deleted up to any offset, so a log with none that count may end inside a batch of
+    its leader. It then begins anew with that batch. Any other log will refuse it.
+    """
+    end = ours.log_end_offset
+    if first.next_offset <= end:
+        return False
+    if end <= max(ours.log_start_offset, leaders_start):
+        begin_anew(ours, first.base_offset)
+    return True

@@ -19,6 +19,7 @@ from kavka.protocol.topics import TopicPartition
 from kavka.replication.fetching.followed_partitions import FollowedPartitions
 from kavka.replication.fetching.manager import FetcherManager
 from kavka.storage.log.fetch_slice import FetchSlice
+from kavka.storage.log.truncation import begin_anew
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.store import SESSION_TIMEOUT
 
@@ -106,6 +107,16 @@ def test_a_follower_gets_the_batch_in_which_its_leaders_log_begins(has: int, sta
         has + start,
         has + 9,
     )
+
+
+def test_an_empty_follower_whose_end_is_inside_a_batch_gets_that_batch() -> None:
+    """As after an unclean election, when it had deleted more than the new leader."""
+    cluster = Cluster()
+    cluster.nodes[3].process.loop.pause()
+    begin_anew(cluster.log(3), 1)
+    assert cluster.produce(b"a", b"b", b"c", acks=1) is ErrorCode.NONE
+    cluster.nodes[3].process.loop.resume()
+    cluster.wait(lambda: cluster.log(3).high_watermark == 3)
 
 
 def test_a_raised_log_start_reaches_followers_with_the_next_answer() -> None:
