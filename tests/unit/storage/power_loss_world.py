@@ -13,6 +13,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any
+from unittest import mock
 
 from kavka.config.broker import BrokerConfig
 from kavka.config.topic import TopicConfig
@@ -23,6 +24,7 @@ from kavka.protocol.topics import TopicPartition
 from kavka.storage.checkpoints import HIGH_WATERMARKS, LOG_START_OFFSETS, RECOVERY_POINTS
 from kavka.storage.clock import ManualClock
 from kavka.storage.directories.meta import LogDirectoryError
+from kavka.storage.log import flush
 from kavka.storage.log.append import AppendOrigin
 from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import begin_anew, truncate
@@ -108,6 +110,7 @@ class World:
 
     # -- running it ---------------------------------------------------------------------------
 
+    @mock.patch.object(flush, "_PAUSE", 0)  # or the machine's clock would decide an order
     def play(self, length: int) -> None:
         try:
             self.start()
