@@ -24,7 +24,7 @@ def tell(finding: Finding) -> None:
 
 
 def main() -> int:
-    logging.getLogger("kavka").setLevel(logging.CRITICAL)
+    logging.getLogger("kavka").setLevel(logging.CRITICAL + 1)  # disks fail on purpose
     sys.unraisablehook = lambda _: None  # coroutines of killed brokers want to tidy up
     gc.disable()  # little is garbage before a cluster ends: looking for it takes a tenth
     numbers = [int(text) for text in sys.argv[1:]]
