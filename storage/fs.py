@@ -194,9 +194,17 @@ class FileSystem:
             return True
         return True
 
-    def read_further_ahead(self, file: File) -> None:
-        """Have the kernel read twice as far ahead of those who read a file that is not cached."""
+    def warm_up(self, file: File, size: int, offset: int) -> None:
+        """Wait until ``size`` bytes at ``offset`` are in the page cache. They are not copied."""
+        # Twice the read-ahead: with a quick disk, what is read next needs no waiting.
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_SEQUENTIAL)
+        end = offset + size
+        nowhere = os.open(os.devnull, os.O_WRONLY)
+        try:
+            while offset < end and (n := os.sendfile(nowhere, file.fileno(), offset, end - offset)):
+                offset += n
+        finally:
+            os.close(nowhere)
 
     def try_lock(self, file: File) -> bool:
         """Take the exclusive lock of ``file``; False when another broker has it.

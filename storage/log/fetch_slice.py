@@ -7,7 +7,6 @@ from kavka.storage.encryption.keys import Keyring
 from kavka.storage.fs import File, FileSystem
 
 _PROBE_STEP: Final = 1 << 16  # bytes between two probes of the page cache
-_READ_AHEAD: Final = 1 << 20  # bytes read at a time to warm the page cache
 
 
 class FetchSlice:
@@ -70,10 +69,7 @@ class FetchSlice:
 
     def warm_up(self) -> None:
         """Read it into the page cache. *May block long*: for a thread, when not cached."""
-        self._fs.read_further_ahead(self.file)  # with a quick disk the next slice needs no thread
-        end = self.position + self.size
-        for at in range(self.position, end, _READ_AHEAD):
-            self._fs.pread(self.file, min(_READ_AHEAD, end - at), at)
+        self._fs.warm_up(self.file, self.size, self.position)
 
 
 class EncryptedSlice(FetchSlice):

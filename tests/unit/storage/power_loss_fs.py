@@ -495,8 +495,8 @@ class PowerLossFileSystem(FileSystem):
     def is_cached(self, file: File, offset: int) -> bool:
         return True
 
-    def read_further_ahead(self, file: File) -> None:
-        """Only a hint to the kernel, and files in memory have no descriptor to give it for."""
+    def warm_up(self, file: File, size: int, offset: int) -> None:
+        self.pread(file, size, offset)  # it fails as any read does
 
     def try_lock(self, file: File) -> bool:
         self._enter("try_lock", file.path)
