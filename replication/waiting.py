@@ -148,14 +148,28 @@ class WaitingRoom:
         self._touched = {}
         for key in touched:
             for waiter in tuple(self._by_key.get(key, ())):
-                if waiter._bucket is not None and waiter.try_complete(key):
-                    self.leave(waiter)
+                try:
+                    if waiter._bucket is not None and waiter.try_complete(key):
+                        self.leave(waiter)
+                except Exception as error:  # it waits on for its deadline
+                    self._report(error)
 
     def _expire_bucket(self, bucket: dict[Waiter, None]) -> None:
         for waiter in tuple(bucket):
             if waiter._bucket is not None:
                 self.leave(waiter)
-                waiter.expire()
+                try:
+                    waiter.expire()
+                except Exception as error:
+                    self._report(error)
+
+    def _report(self, error: Exception) -> None:
+        """Hand one operation's failure to the event loop, so that the others are still served."""
+
+        def fail() -> None:
+            raise error
+
+        self._scheduler.call_soon(fail)
 
     def _drop_empty_buckets(self) -> None:
         """Far deadlines whose operations have left must not pile up until they come."""

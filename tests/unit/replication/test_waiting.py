@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Hashable
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -179,4 +180,33 @@ def test_everybody_is_finished_exactly_once(steps: list[tuple[str, int, int]]) -
         assert len(waiting) == sum(1 for w, _ in waiters if not w.outcome)
     loop.advance(1000)
     assert all(w.outcome for w, _ in waiters)
+    assert len(waiting) == 0
+
+
+class Failing(Waiter):
+    def try_complete(self, key: Hashable) -> bool:
+        raise ValueError("looked at")
+
+    def expire(self) -> None:
+        raise ValueError("expired")
+
+
+def test_an_operation_that_fails_is_reported_and_holds_up_no_other() -> None:
+    waiting, loop = room()
+    woken, expired, later = Recorder(), Recorder(), Recorder()
+    for waiter in (Failing(), woken, expired):
+        waiting.park(waiter, ["a"], 1)
+    waiting.park(later, ["a"], 5)
+    woken.ready = True
+    waiting.notify("a")
+    loop.turn()
+    assert woken.outcome == "completed"
+    with pytest.raises(ValueError, match="looked at"):
+        loop.turn()
+    loop.advance(2)
+    assert expired.outcome == "expired"
+    with pytest.raises(ValueError, match="expired"):
+        loop.turn()
+    loop.advance(4)
+    assert later.outcome == "expired"
     assert len(waiting) == 0
