@@ -16,19 +16,18 @@ partitions it should have. A process that was killed has lost nothing: the kerne
 wrote.
 """
 
-import asyncio
 import logging
 from collections.abc import Callable, Collection
 
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
+from kavka.replication.store.asking import ask_all
 from kavka.replication.store.base import BadVersion, MetadataStore, NoNode
 from kavka.replication.znodes import BadNode, StateNode
 
 log = logging.getLogger("kavka.replication")
 
 NO_LEADER = -1
-_READ_TOGETHER = 200  # topics
 
 
 def without(state: StateNode, broker_id: int, *, whole: bool = False) -> StateNode | None:
@@ -79,20 +78,17 @@ async def leave_in_sync_sets(
 async def _replicas_of(store: MetadataStore, broker_id: int) -> list[TopicPartition]:
     own: list[TopicPartition] = []
     topics = sorted(await store.children(znodes.TOPICS))
-    for start in range(0, len(topics), _READ_TOGETHER):
-        some = topics[start : start + _READ_TOGETHER]
-        paths = [znodes.topic_path(topic) for topic in some]
-        found = await asyncio.gather(*map(store.get, paths), return_exceptions=True)
-        for topic, path, answer in zip(some, paths, found, strict=True):
-            try:
-                if isinstance(answer, BaseException):
-                    raise answer
-                node = znodes.decode_topic(path, answer[0])
-            except (NoNode, BadNode):
-                continue  # gone, or nothing that anybody could lead
-            for index, replicas in sorted(node.partitions.items()):
-                if broker_id in replicas:
-                    own.append(TopicPartition(topic, index))
+    paths = [znodes.topic_path(topic) for topic in topics]
+    for topic, path, answer in zip(topics, paths, await ask_all(store.get, paths), strict=True):
+        try:
+            if isinstance(answer, BaseException):
+                raise answer
+            node = znodes.decode_topic(path, answer[0])
+        except (NoNode, BadNode):
+            continue  # gone, or nothing that anybody could lead
+        for index, replicas in sorted(node.partitions.items()):
+            if broker_id in replicas:
+                own.append(TopicPartition(topic, index))
     return own
 
 

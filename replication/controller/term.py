@@ -10,7 +10,7 @@ import logging
 from asyncio import Future
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from random import Random
-from typing import Final, TypeVar
+from typing import Final
 
 from kavka.config.broker import BrokerConfig
 from kavka.named import NamedTuple
@@ -24,6 +24,7 @@ from kavka.replication.controller.elections import NO_LEADER, Choice
 from kavka.replication.controller.operations import Outcome
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.eligible import eligible_beside
+from kavka.replication.store.asking import ask_all
 from kavka.replication.store.base import (
     BadVersion,
     Check,
@@ -43,8 +44,6 @@ from kavka.storage.turns import in_turns
 
 logger = logging.getLogger("kavka.controller")
 
-T = TypeVar("T")
-
 OpenChannel = Callable[[int, Registration], BrokerChannel]
 Event = Callable[[], Awaitable[None]]
 Decision = Callable[[TopicPartition, Partition], Choice | None]
@@ -54,9 +53,6 @@ Decision = Callable[[TopicPartition, Partition], Choice | None]
 TOGETHER: Final = 50
 """Partitions that are dealt with before others have their turn. Written in one transaction, their
 states are far from the largest request that ZooKeeper takes (1 MB)."""
-
-
-_ASKED_TOGETHER: Final = 200  # nodes; each of them costs less
 
 
 class ControllerMoved(Exception):
@@ -337,7 +333,7 @@ class Term:
         """Delete a node with everything below it, and then other nodes, where they exist."""
         level, found = [path], [path]
         while level:
-            children = await _ask_all(self.store.children, level)
+            children = await ask_all(self.store.children, level)
             level = [
                 f"{parent}/{name}"
                 for parent, names in zip(level, children, strict=True)
@@ -346,7 +342,7 @@ class Term:
             ]
             found += level
         paths = [*reversed(found), *also]
-        stats = await _ask_all(self.store.exists, paths)
+        stats = await ask_all(self.store.exists, paths)
         for stat in stats:
             if isinstance(stat, BaseException):
                 raise stat
@@ -384,17 +380,6 @@ class Term:
             elif default:
                 allowed.add(topic)
         return allowed
-
-
-async def _ask_all(
-    ask: "Callable[[str], Future[T]]", paths: Sequence[str]
-) -> "list[T | BaseException]":
-    """Ask the store about many nodes, some at a time."""
-    answers: list[T | BaseException] = []
-    for start in range(0, len(paths), _ASKED_TOGETHER):
-        asked = paths[start : start + _ASKED_TOGETHER]
-        answers += await asyncio.gather(*map(ask, asked), return_exceptions=True)
-    return answers
 
 
 def _next_state(
