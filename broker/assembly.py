@@ -276,6 +276,8 @@ class Assembly:
         self._listeners.meet(broker.metadata)
         registration_of_now = self._listeners.registration
         if self.config.embedded:
+            if directories.lost_memory:  # nobody else has more
+                await directories.forgive()
             await registration.register(
                 broker.store, broker.node_id, registration_of_now(), self.clock.wall_ms()
             )
@@ -294,7 +296,7 @@ class Assembly:
         )
         await directories.forgive()
         if self.failed.is_set():  # it would be elected, and others put out of sync for it
-            raise LogDirectoryError("; ".join(str(each.offline) for each in directories))
+            raise LogDirectoryError(directories.why_offline())
         self._teardown.push_async_callback(self._stop_serving, network, dispatcher)
         # The controller talks to this broker as soon as it is registered.
         network.listen()
@@ -382,8 +384,9 @@ class Assembly:
     def _directory_offline(self, directory: "LogDirectory") -> None:
         directories = self.broker.logs.directories
         if all(each.offline for each in directories):
-            reasons = "; ".join(str(each.offline) for each in directories)
-            log.critical("no log directory is left, the broker stops: %s", reasons)
+            log.critical(
+                "no log directory is left, the broker stops: %s", directories.why_offline()
+            )
             self.failed.set()
         if hasattr(self.broker, "replicas"):  # else it failed while the broker was starting
             self.broker.replicas.directory_failed()

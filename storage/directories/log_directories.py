@@ -105,6 +105,10 @@ class LogDirectories:
         for directory in self.online():
             directory.claim(broker_id, cluster_id, self._clock.wall_ms())
 
+    def why_offline(self) -> str:
+        """What has happened to those that are offline."""
+        return "; ".join(directory.offline for directory in self if directory.offline)
+
     def unlock(self) -> None:
         """Let another broker have them."""
         for directory in self:
