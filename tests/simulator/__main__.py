@@ -1,4 +1,7 @@
-"""Run seeds by hand: ``python -m tests.simulator FIRST COUNT``, or one seed and see its events."""
+"""Run seeds by hand: ``python -m tests.simulator FIRST COUNT``, or one seed and see its events.
+
+With ``--plain`` no cluster has traits, and a schedule takes half the time.
+"""
 
 import asyncio
 import gc
@@ -18,8 +21,8 @@ class IntoTrace(logging.Handler):
             loop.world.note(f"  {loop.name}: {record.getMessage()}")
 
 
-def tell(finding: Finding) -> None:
-    outcome = f"{finding.problem} {Plan.of(finding.seed)}" if finding.problem else "all is well"
+def tell(finding: Finding, plan: Plan) -> None:
+    outcome = f"{finding.problem} {plan}" if finding.problem else "all is well"
     print(f"{finding.seed}: {finding.schedules} schedules; {outcome}", flush=True)
 
 
@@ -27,23 +30,26 @@ def main() -> int:
     logging.getLogger("kavka").setLevel(logging.CRITICAL + 1)  # disks fail on purpose
     sys.unraisablehook = lambda _: None  # coroutines of killed brokers want to tidy up
     gc.disable()  # little is garbage before a cluster ends: looking for it takes a tenth
-    numbers = [int(text) for text in sys.argv[1:]]
+    plan_of = Plan.plain if "--plain" in sys.argv else Plan.of
+    numbers = [int(text) for text in sys.argv[1:] if text != "--plain"]
     if len(numbers) == 1:
         logging.getLogger("kavka").setLevel(logging.INFO)
         logging.getLogger("kavka").addHandler(IntoTrace())
-        finding = simulate(numbers[0])
+        plan = plan_of(numbers[0])
+        finding = simulate(numbers[0], plan)
         print("\n".join(finding.trace))
-        tell(finding)
+        tell(finding, plan)
         return finding.problem is not None
     first, count = numbers or (0, 20)
     bad = schedules = 0
     for seed in range(first, first + count):
-        finding = simulate(seed)
+        plan = plan_of(seed)
+        finding = simulate(seed, plan)
         gc.collect(0 if seed % 20 else 2)
         schedules += finding.schedules
         bad += finding.problem is not None
         if finding.problem is not None or count <= 100:
-            tell(finding)
+            tell(finding, plan)
         elif seed % 20 == 0:
             print(f"{seed}: {schedules} schedules so far, {bad} problems", flush=True)
     cpu = time.process_time()
