@@ -110,6 +110,7 @@ class Faults:
         order = [self.cluster[each] for each in self.random.sample(sorted(self.cluster.members), 3)]
         self.note(f"kill {[each.broker_id for each in order]}; the last gets a new disk")
         for member in order:
+            # Before or after the controller has noticed the one before.
             time.sleep(self.random.uniform(0.0, 2 * SESSION_SECONDS))
             member.kill()
         shutil.rmtree(order[-1].data_dir)

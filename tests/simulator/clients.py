@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import functools
 from typing import TYPE_CHECKING
 
 from kavka.protocol import codec
@@ -56,6 +57,20 @@ LOST = (
 )
 """What an idempotent producer that repeats until it is answered can only be told when something
 acknowledged is gone."""
+
+
+def values_of(batches: bytes) -> list[tuple[int, bytes]]:
+    """The offset and the value of each record."""
+    found: list[tuple[int, bytes]] = []
+    for pos, size, _ in iter_batches(batches):
+        found += _values_of_batch(batches[pos : pos + size])
+    return found
+
+
+@functools.lru_cache(2000)  # the same batches are read again after every schedule
+def _values_of_batch(batch: bytes) -> list[tuple[int, bytes]]:
+    records = iter_records(batch, 0, read_header(batch), 1 << 20)
+    return [(record.offset, record.value or b"") for record in records]
 
 
 class History:
@@ -342,7 +357,7 @@ class Consumer(Client):
                 for data in topic.partitions:
                     code = data.error_code
                     if data.records is not None:
-                        self._take(memoryview(bytes(data.records)))
+                        self._take(bytes(data.records))
             if not future.done():
                 future.set_result(code)
 
@@ -388,10 +403,8 @@ class Consumer(Client):
         if self.world.random.random() < 0.05:
             self.offset = self.world.random.randint(0, self.offset)
 
-    def _take(self, records: memoryview) -> None:
-        for pos, _, _ in iter_batches(records):
-            header = read_header(records, pos)
-            for record in iter_records(records, pos, header, 1 << 20):
-                if record.offset >= self.offset:
-                    self.history.show(self.tp, record.offset, record.value or b"")
-                    self.offset = record.offset + 1
+    def _take(self, records: bytes) -> None:
+        for offset, value in values_of(records):
+            if offset >= self.offset:
+                self.history.show(self.tp, offset, value)
+                self.offset = offset + 1

@@ -3,11 +3,11 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from kavka.protocol.records.batch import iter_batches, iter_records, read_header
+from kavka.protocol.records.batch import iter_batches, read_header
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.partition import Partition
 from kavka.replication.znodes import StateNode
-from tests.simulator.clients import CARELESS, History
+from tests.simulator.clients import CARELESS, History, values_of
 from tests.simulator.node import Node
 from tests.simulator.store import ZooKeeper
 from tests.simulator.transactions import Transactions
@@ -139,7 +139,7 @@ class Promises:
             if len(set(copies)) != 1:
                 raise Trouble(f"replicas of {tp} differ: {[len(copy) for copy in copies]}")
             if tp.topic == self.tps[0].topic:
-                self._compare(tp, _records(copies[0]), start)
+                self._compare(tp, dict(values_of(copies[0])), start)
             elif self.transactions is not None and tp in self.transactions.tps:
                 self.transactions.check(tp, copies[0])
         for node in self.nodes.values():  # who is equal to the others has lost nothing
@@ -184,8 +184,8 @@ class Promises:
         parts = []
         while offset < log.log_end_offset:
             piece = bytes(log.read(offset, 1 << 20, log.log_end_offset).view())
-            for pos, _, _ in iter_batches(piece):
-                offset = read_header(piece, pos).next_offset
+            *_, (last, _, _) = iter_batches(piece)
+            offset = read_header(piece, last).next_offset
             parts.append(piece)
         return b"".join(parts)
 
@@ -198,15 +198,6 @@ class Promises:
             for node in self.nodes.values()
         ]
         return "; ".join(states + nodes)
-
-
-def _records(content: bytes) -> dict[int, bytes]:
-    found: dict[int, bytes] = {}
-    for pos, _, _ in iter_batches(content):
-        header = read_header(content, pos)
-        for record in iter_records(content, pos, header, 1 << 20):
-            found[record.offset] = record.value or b""
-    return found
 
 
 @contextmanager
