@@ -361,3 +361,12 @@ def test_the_fixture_gives_a_broker_to_other_peoples_tests(tmp_path: Path) -> No
     )
     assert done.returncode == 0, done.stdout + done.stderr
     assert "1 passed" in done.stdout
+
+
+def test_a_single_broker_does_not_carry_a_power_loss_from_start_to_start(tmp_path: Path) -> None:
+    with EmbeddedBroker(data_dir=str(tmp_path)):
+        pass
+    (tmp_path / CLEAN_MARK).unlink()
+    with EmbeddedBroker(data_dir=str(tmp_path)):
+        pass
+    assert (tmp_path / ".kavka_boot").read_bytes() != b"lost"

@@ -679,3 +679,20 @@ def test_the_active_segment_is_not_taken_to_be_in_memory(place: Callable[..., Pl
     append(log, bytes(100_000))
     assert len(log.segments) == 1
     assert not log.read(0, 1 << 20, log.log_end_offset).is_cached()
+
+
+def test_a_slice_is_cached_once_it_is_warmed_up(place: Callable[..., Place]) -> None:
+    log = place().open()
+    for _ in range(40):
+        append(log, bytes(100_000))
+    piece = log.read(0, 3 << 20, log.log_end_offset)
+    log.close()  # mapped pages would stay
+    with open(piece.file.path, "r+b") as file:
+        os.fdatasync(file.fileno())
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        if piece.is_cached():
+            pytest.skip("this file system keeps everything in memory")
+        piece.warm_up()
+        assert piece.is_cached()
+        file.truncate(1000)
+        piece.warm_up()  # it ends where the file does
