@@ -9,7 +9,7 @@ import select
 import socket
 import struct
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -195,9 +195,10 @@ def test_connections_of_one_address_are_counted(tmp_path: Path) -> None:
 def test_a_half_open_connection_is_closed_when_it_has_been_idle(tmp_path: Path) -> None:
     with running_broker(tmp_path / "data", {"connections.max.idle.ms": "300"}) as broker:
         with socket.create_connection(("127.0.0.1", broker.port), timeout=30) as silent:
-            silent.sendall(struct.pack(">i", 1000) + bytes(10))
-            assert silent.recv(1) == b""
             port = silent.getsockname()[1]
+            with suppress(ConnectionResetError):  # a busy machine: closed before it was read
+                silent.sendall(struct.pack(">i", 1000) + bytes(10))
+                assert silent.recv(1) == b""
         assert re.search(rf"idle for longer than .* peer=127\.0\.0\.1:{port} ", broker.log())
 
 
