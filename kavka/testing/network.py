@@ -78,11 +78,16 @@ class LinkedLoop(ControlledLoop):
     ) -> Any:
         """See ``asyncio``."""
         peer = self._links.peer(port)
-        if self.alone or self._links.are_cut(self._broker, peer):
-            raise OSError(errno.EHOSTUNREACH, os.strerror(errno.EHOSTUNREACH))
-        made = await super().create_connection(protocol_factory, host, port, **options)
-        self._open.setdefault(peer, WeakSet()).add(made[0])
-        return made
+        if self._reaches(peer):
+            made = await super().create_connection(protocol_factory, host, port, **options)
+            if self._reaches(peer):  # the link may have been cut meanwhile
+                self._open.setdefault(peer, WeakSet()).add(made[0])
+                return made
+            made[0].abort()
+        raise OSError(errno.EHOSTUNREACH, os.strerror(errno.EHOSTUNREACH))
+
+    def _reaches(self, peer: int) -> bool:
+        return not (self.alone or self._links.are_cut(self._broker, peer))
 
     def drop(self, peer: int, done: threading.Event | None = None) -> None:
         """Lose the connections to a broker."""
