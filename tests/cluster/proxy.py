@@ -78,7 +78,8 @@ class Proxies:
         both = {writer, behind[1]}
         self._writers[broker_id] |= both
         try:
-            await asyncio.gather(self._copy(reader, behind[1]), self._copy(behind[0], writer))
+            if broker_id not in self._closed:  # it may have been blocked meanwhile
+                await asyncio.gather(self._copy(reader, behind[1]), self._copy(behind[0], writer))
         finally:
             self._writers[broker_id] -= both
             for each in both:
