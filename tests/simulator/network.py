@@ -267,7 +267,7 @@ class Socket:
         if not self.readable:
             raise BlockingIOError
         data = bytes(self._received[:size])
-        if flags != socket.MSG_PEEK:
+        if not flags & socket.MSG_PEEK:
             del self._received[:size]
         return data
 
