@@ -8,6 +8,7 @@ from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import GROUP_METADATA_TOPIC, TopicPartition
 from kavka.replication import znodes
 from kavka.replication.store.base import Create
+from kavka.storage.directories.meta import boot_id
 from kavka.storage.log.fetch_slice import FetchSlice
 from tests import encryption
 from tests.simulator.cluster import Cluster
@@ -54,6 +55,17 @@ def test_a_broker_that_cannot_load_its_only_directory_does_not_register() -> Non
     assert not registered
     node.make_room()
     cluster.wait(lambda: cluster.isr() == {1, 2, 3})
+
+
+@pytest.mark.parametrize("call", [1, 2])
+def test_a_failing_disk_does_not_hide_which_run_of_the_machine_this_is(call: int) -> None:
+    """Or the next kill would count as a loss of power, one more than a nemesis may cause."""
+    node = Cluster().nodes[1]
+    node.kill(power=False)
+    node.fs.failures[node.fs.calls + call] = errno.EIO
+    assert boot_id(node.fs) == b"1"
+    with pytest.raises(OSError, match="Input/output error"):
+        node.fs.listdir("/data")
 
 
 def test_a_deleted_topic_does_not_come_back_with_the_power() -> None:

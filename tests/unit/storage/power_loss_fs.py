@@ -345,8 +345,11 @@ class PowerLossFileSystem(FileSystem):
                 return True
             raise Killed
         number = self.failures.pop(self.calls, None)
-        if number is not None:
+        if number is None:
+            return False
+        if not path.startswith("/proc/"):
             raise OSError(number, os.strerror(number), path)
+        self.failures[self.calls + 1] = number  # that file is on no disk: the next call fails
         return False
 
     def _inode(self, file: File, write: bool = False) -> Inode:
