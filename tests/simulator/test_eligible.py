@@ -5,6 +5,7 @@ import pytest
 from kavka.protocol.errors import ErrorCode
 from kavka.replication import znodes
 from kavka.replication.znodes import StateNode
+from kavka.storage.directories.meta import BOOT, BOOT_ID
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.store import SimStore
 
@@ -74,6 +75,41 @@ def test_an_eligible_replica_leads_when_nobody_in_sync_is_left() -> None:
     assert state(cluster).eligible == ()  # enough are in sync: the others fall behind from now on
     assert cluster.produce(b"taken", to=2) is ErrorCode.NONE
     cluster.nodes[1].start()
+    nothing_is_lost(cluster)
+
+
+@pytest.mark.parametrize(("boot_id_known", "may_lead"), [(True, (1, 2)), (False, (1,))])
+def test_a_kill_counts_as_a_loss_of_power_where_the_two_cannot_be_told_apart(
+    boot_id_known: bool, may_lead: tuple[int, ...]
+) -> None:
+    cluster = two_in_sync()
+    killed = cluster.nodes[2]
+    killed.kill(power=False)
+    cluster.wait(lambda: cluster.isr() == {1})
+    cluster.wait(lambda: not cluster.zookeeper.tree.exists(znodes.broker_path(2)))
+    cluster.network.cut(1, 2)  # so that it is not in sync again at once
+    if not boot_id_known:
+        killed.fs.unlink(BOOT_ID)
+    killed.start()
+    cluster.wait(lambda: cluster.zookeeper.tree.exists(znodes.broker_path(2)))
+    assert state(cluster).complete == may_lead
+
+
+def test_a_disk_that_forgot_without_its_machine_is_distrusted_once_its_note_is_removed() -> None:
+    cluster = two_in_sync()
+    cluster.nodes[2].kill(power=False)
+    cluster.wait(lambda: cluster.isr() == {1})
+    last = cluster.nodes[1]
+    boot = last.fs.read_bytes(BOOT_ID)
+    cluster.world.random.seed(0)
+    last.kill(power=True)
+    last.fs.atomic_write(BOOT_ID, boot)
+    last.fs.unlink(f"/data/{BOOT}")
+    last.start()
+    cluster.wait(lambda: last.is_ready)
+    assert cluster.log(1).log_end_offset < RECORDS
+    cluster.nodes[2].start()
+    cluster.nodes[3].start()
     nothing_is_lost(cluster)
 
 
