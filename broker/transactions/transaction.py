@@ -15,6 +15,11 @@ what the record says. When all are marked the record COMPLETE_COMMIT or COMPLETE
 
 Clients of the second transaction protocol (KIP-890) get a new epoch with every end, and the
 markers carry it: what is still under way of the old transaction is fenced on every partition.
+The end at the last epoch also brings a new producer id. The client learns it from the response,
+but it becomes current only with the COMPLETE record, so "busy" is checked before the identity.
+
+An abort by the coordinator at the last epoch leaves the id at the reserved one. The producer id
+then rolls over with the producer's next request, so that a timeout never waits for a new id.
 """
 
 from collections.abc import Iterable
@@ -73,8 +78,8 @@ class Transaction:
         """Begin with what is stored; see :meth:`resume`."""
         self.transactional_id = transactional_id
         self.current = current
-        # The identity before the present one, if its owner itself asked for the change (KIP-360):
-        # it may come again with it, when the answer was lost. Not stored, as before Kafka 4.0.
+        # The identity before the present one, while no other producer has taken over: its owner
+        # may have missed the change (KIP-360). As in Kafka, it is not stored.
         self._last = NOBODY
         self._pending: _Pending | None = None
         self._unmarked: set[TopicPartition] = set()
@@ -134,9 +139,26 @@ class Transaction:
     def _check_identity(self, identity: ProducerIdentity) -> ErrorCode:
         if identity.producer_id != self.current.producer_id:
             return ErrorCode.INVALID_PRODUCER_ID_MAPPING
-        if identity.epoch != self.current.producer_epoch:
+        if identity.epoch != self.current.producer_epoch or identity.epoch == MAX_EPOCH:
             return ErrorCode.PRODUCER_FENCED
         return ErrorCode.NONE
+
+    def _is_predecessor(self, identity: ProducerIdentity) -> bool:
+        """Return whether the owner of ``identity`` has only missed the change to the present one,
+        by a lost response or because the coordinator aborted its transaction."""
+        current = self.current
+        if current.state in _COMPLETED.values() and current.client_version >= _BUMPING:
+            # The record alone shows it, so this survives a change of coordinator.
+            if current.producer_epoch == 0:
+                return identity == (current.previous_id, LAST_EPOCH_FOR_PRODUCERS)
+            return identity == (current.producer_id, current.producer_epoch - 1)
+        # Kafka checks the epoch only after it has aborted an open transaction, which lets a
+        # fenced producer end the transaction of its successor.
+        return identity == self._last != NOBODY and current.state is not _ONGOING
+
+    def _has_usable_successor(self, identity: ProducerIdentity) -> bool:
+        """Return whether the owner of ``identity`` can continue with the present identity."""
+        return self._is_predecessor(identity) and self.current.producer_epoch != MAX_EPOCH
 
     # -- who may write ------------------------------------------------------------------------
 
@@ -147,7 +169,7 @@ class Transaction:
             not self.busy
             and self.current.state is not TransactionState.ONGOING
             and self.current.producer_epoch >= LAST_EPOCH_FOR_PRODUCERS
-            and (claim is None or (claim != self._last and self._accepts(claim)))
+            and (claim is None or (self._accepts(claim) and not self._has_usable_successor(claim)))
         )
 
     def init_producer(
@@ -172,8 +194,8 @@ class Transaction:
         if current.state is TransactionState.ONGOING:
             return self._fence(waiter, now_ms)
         last = NOBODY if claim is None or current.producer_epoch == NO_EPOCH else claim
-        if claim is not None and claim == self._last:
-            identity = current.identity  # the answer to the first such request was lost
+        if claim is not None and self._has_usable_successor(claim):
+            identity = current.identity
         elif current.producer_epoch >= LAST_EPOCH_FOR_PRODUCERS:
             assert fresh_id is not None, "see needs_producer_id()"
             identity = ProducerIdentity(fresh_id, 0)
@@ -191,22 +213,22 @@ class Transaction:
 
     def _accepts(self, claim: ProducerIdentity) -> bool:
         current = self.current
-        if current.producer_epoch == NO_EPOCH or claim == current.identity:
-            return True
-        # Kafka looks at the epoch only after it has aborted an open transaction; so a fenced
-        # producer could end the transaction of the one that fenced it.
-        return claim == self._last and current.state is not TransactionState.ONGOING
+        return (
+            current.producer_epoch == NO_EPOCH
+            or claim == current.identity
+            or self._is_predecessor(claim)
+        )
 
     def _fence(self, waiter: Waiter | None, now_ms: int) -> list[Effect]:
-        """Abort the open transaction by markers of an epoch that no producer has."""
+        """Abort the open transaction with markers of an epoch that no producer has yet."""
         current = self.current
-        assert current.producer_epoch < MAX_EPOCH
         image = current._replace(
-            producer_epoch=current.producer_epoch + 1,
+            producer_epoch=_next_epoch(current),
             state=TransactionState.PREPARE_ABORT,
             updated_ms=now_ms,
         )
-        return self._begin(image, waiter, Result(ErrorCode.CONCURRENT_TRANSACTIONS), NOBODY)
+        last = NOBODY if current.producer_epoch == MAX_EPOCH else current.identity
+        return self._begin(image, waiter, Result(ErrorCode.CONCURRENT_TRANSACTIONS), last)
 
     # -- the transaction ----------------------------------------------------------------------
 
@@ -223,9 +245,7 @@ class Transaction:
 
         ``bumping`` if its leader asks for a producer of the second protocol (KIP-890).
         """
-        error = self._check_identity(identity)
-        if error is ErrorCode.NONE and self.busy:
-            error = ErrorCode.CONCURRENT_TRANSACTIONS
+        error = ErrorCode.CONCURRENT_TRANSACTIONS if self.busy else self._check_identity(identity)
         if error is not ErrorCode.NONE:
             return [Answer(waiter, Result(error))]
         current = self.current
@@ -266,12 +286,12 @@ class Transaction:
         return self._begin(image, waiter, Result(ErrorCode.NONE), self._last)
 
     def needs_producer_id_to_end(self, identity: ProducerIdentity) -> bool:
-        """Whether :meth:`end_and_bump` must be given a fresh producer id: the epochs of the
-        present one are used up."""
+        """Return whether :meth:`end_and_bump` needs a fresh producer id, because the epochs of
+        the present one are exhausted."""
         return (
             not self.busy
-            and identity == self.current.identity
-            and identity.epoch >= LAST_EPOCH_FOR_PRODUCERS
+            and identity == (self.current.producer_id, LAST_EPOCH_FOR_PRODUCERS)
+            and self.current.producer_epoch >= LAST_EPOCH_FOR_PRODUCERS
         )
 
     def end_and_bump(
@@ -282,59 +302,40 @@ class Transaction:
         waiter: Waiter,
         now_ms: int,
     ) -> list[Effect]:
-        """EndTxn of the second protocol (KIP-890): the answer has the identity to go on with.
+        """Handle EndTxn of the second protocol (KIP-890); the response has the next identity.
 
         A producer of this protocol does not know whether its sends have reached the transaction,
-        so it may abort one that is not there. Who lost the answer asks again with the identity
-        of before.
+        so it may abort one that is not there. It still has the previous identity if it retries,
+        or if the coordinator has aborted its transaction.
         """
+        if self.busy:
+            return [Answer(waiter, Result(ErrorCode.CONCURRENT_TRANSACTIONS))]
         current = self.current
-        again = not self.busy and self._was_ended_by(identity)
-        error = ErrorCode.NONE if again else self._check_identity(identity)
-        if self.busy and (error is ErrorCode.NONE or self._is_being_ended_by(identity)):
-            error = ErrorCode.CONCURRENT_TRANSACTIONS
-        if error is ErrorCode.NONE and again:
-            ended = (
-                TransactionState.COMPLETE_COMMIT if committed else TransactionState.COMPLETE_ABORT
-            )
-            if current.state is ended:
+        state = TransactionState.PREPARE_COMMIT if committed else TransactionState.PREPARE_ABORT
+        if current.state in _COMPLETED.values() and self._is_predecessor(identity):
+            if current.state is not _COMPLETED[state]:
+                return [Answer(waiter, Result(ErrorCode.INVALID_TXN_STATE))]
+            if self._has_usable_successor(identity):
                 return [Answer(waiter, Result(ErrorCode.NONE, current.identity))]
-            error = ErrorCode.PRODUCER_FENCED  # somebody else has ended it, otherwise
-        elif error is ErrorCode.NONE and committed and current.state is not _ONGOING:
-            error = ErrorCode.INVALID_TXN_STATE
-        if error is not ErrorCode.NONE:
+        elif error := self._check_identity(identity):
             return [Answer(waiter, Result(error))]
+        is_open = current.state is _ONGOING
+        if committed and not is_open:
+            return [Answer(waiter, Result(ErrorCode.INVALID_TXN_STATE))]
         next_id = NO_PRODUCER_ID
         if current.producer_epoch >= LAST_EPOCH_FOR_PRODUCERS:
             assert fresh_id is not None, "see needs_producer_id_to_end()"
             next_id = fresh_id
         image = current._replace(
-            producer_epoch=current.producer_epoch + 1,
-            state=TransactionState.PREPARE_COMMIT if committed else TransactionState.PREPARE_ABORT,
-            partitions=current.partitions if current.state is _ONGOING else frozenset(),
+            producer_epoch=_next_epoch(current),
+            state=state,
+            partitions=current.partitions if is_open else frozenset(),
+            start_ms=current.start_ms if is_open else now_ms,
             updated_ms=now_ms,
             next_id=next_id,
             client_version=_BUMPING,
         )
         return self._begin(image, waiter, Result(ErrorCode.NONE, _successor(image)), NOBODY)
-
-    def _was_ended_by(self, identity: ProducerIdentity) -> bool:
-        """Whether the present identity is what ``identity`` became by the end of its transaction.
-
-        Also by one that it did not ask for, its time-out: it may go on, as by asking for an
-        abort it shows that it knows. Not with the epoch that is kept back.
-        """
-        current = self.current
-        if current.client_version < _BUMPING:
-            return False
-        if current.producer_epoch == MAX_EPOCH and not current.state.is_prepared:
-            return False
-        if current.producer_epoch == 0 and current.previous_id != NO_PRODUCER_ID:
-            return identity == (current.previous_id, LAST_EPOCH_FOR_PRODUCERS)
-        return identity == (current.producer_id, current.producer_epoch - 1)
-
-    def _is_being_ended_by(self, identity: ProducerIdentity) -> bool:
-        return self.current.state.is_prepared and self._was_ended_by(identity)
 
     def has_timed_out(self, now_ms: int) -> bool:
         """Whether it is open longer than its producer asked for."""
@@ -435,6 +436,11 @@ class Transaction:
                 next_id=NO_PRODUCER_ID,
             )
         return self._begin(image, None, Result(ErrorCode.NONE), self._last)
+
+
+def _next_epoch(image: TransactionImage) -> int:
+    """Return the epoch for markers that fence the producer of ``image``."""
+    return min(image.producer_epoch + 1, MAX_EPOCH)
 
 
 def _successor(image: TransactionImage) -> ProducerIdentity:

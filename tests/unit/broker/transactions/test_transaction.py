@@ -304,7 +304,7 @@ def test_a_transaction_that_takes_too_long_is_aborted_and_its_producer_fenced() 
     driver.mark(P0)
     assert driver.state is TransactionState.COMPLETE_ABORT
     assert driver.end(True, producer) is FENCED
-    assert driver.init(claim=producer).error is FENCED
+    assert driver.add(P0, identity=producer) is FENCED
     assert not driver.transaction.has_timed_out(end + 10**9), "only what is open"
 
 
@@ -444,7 +444,7 @@ def test_every_end_brings_a_new_epoch_and_the_markers_carry_it(committed: bool) 
     assert driver.end_and_bump(committed, after).error is CONCURRENT
     driver.mark(P0, P1)
     assert driver.end_and_bump(committed, before) == Result(NONE, after), "the answer was lost"
-    assert driver.end_and_bump(not committed, before).error is FENCED
+    assert driver.end_and_bump(not committed, before).error is ErrorCode.INVALID_TXN_STATE
     assert driver.identity == after
     assert driver.transaction.current.client_version == 2
 
@@ -479,7 +479,7 @@ def test_who_took_too_long_goes_on_after_an_abort() -> None:
     late = driver.identity
     driver.carry_out(driver.transaction.time_out(NOW + 60_001))
     driver.mark(P0)
-    assert driver.end_and_bump(True, late).error is FENCED
+    assert driver.end_and_bump(True, late).error is ErrorCode.INVALID_TXN_STATE
     assert driver.end_and_bump(False, late) == Result(NONE, ProducerIdentity(7, 5))
 
 
@@ -508,7 +508,7 @@ def test_the_epoch_that_is_kept_back_is_given_to_nobody() -> None:
     driver.carry_out(driver.transaction.time_out(NOW + 60_001))
     driver.mark(P0)
     assert driver.identity.epoch == MAX_EPOCH
-    assert driver.end_and_bump(False, late).error is FENCED
+    assert driver.end_and_bump(False, late, fresh_id=99) == Result(NONE, ProducerIdentity(99, 0))
 
 
 def test_verification() -> None:
