@@ -84,13 +84,13 @@ class WireClient:
         return self._exactly(struct.unpack(">i", size)[0]) if size else b""
 
     def _exactly(self, size: int) -> bytes:
-        data = b""
+        data = bytearray()
         while len(data) < size:
             chunk = self.socket.recv(size - len(data))
             if not chunk:
                 return b""
             data += chunk
-        return data
+        return bytes(data)
 
     def ask(self, request: Message, answer: type[Answer], version: int) -> Answer:
         """Send a request and wait for its response."""

@@ -19,6 +19,7 @@ class PartitionRead:
 
     __slots__ = (
         "aborted",
+        "available",
         "diverging_epoch",
         "entry",
         "error",
@@ -43,6 +44,7 @@ class PartitionRead:
         self.diverging_epoch: tuple[int, int] | None = None  # (epoch, its end offset), KIP-595
         self.records: FetchSlice | Buffer = b""
         self.size = 0
+        self.available = 0  # bytes that count towards min_bytes, whether or not they fit
         self.preferred_replica = NO_PREFERRED_REPLICA  # who should be asked instead
         self.urgent = False  # worth an answer although there are no records
 

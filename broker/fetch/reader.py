@@ -1,9 +1,9 @@
-"""Read what a Fetch asks for, within its limits (``KafkaApis.handleFetch``, wire-format rules).
+"""Reading the partitions of a Fetch within its byte limits (``ReplicaManager.readFromLog``).
 
-The limits, in Kafka's words: a partition gives at most its ``partition_max_bytes`` and all of
-them together at most ``max_bytes``; but the first batch of the first partition that has any is
-returned whole, however large, so that a reader always gets on (from Fetch v3; older versions
-get it cut off).
+A partition returns at most its ``partition_max_bytes``, and all together at most ``max_bytes``.
+The first batch of the first non-empty partition is returned whole, however large, so that a
+client always makes progress. A later partition whose first batch does not fit returns nothing.
+Before Fetch v3, every partition returns the beginning of an oversized message instead.
 """
 
 from collections.abc import Sequence
@@ -22,7 +22,11 @@ from kavka.broker.security.authorization import (
     is_allowed,
     would_allow,
 )
-from kavka.config.limits import CONVERTED_FETCH_BYTES_MAX, DOWN_CONVERTED_BYTES_MAX
+from kavka.config.limits import (
+    CONVERTED_FETCH_BYTES_MAX,
+    DOWN_CONVERTED_BYTES_MAX,
+    FETCH_BYTES_MAX,
+)
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication.partition import DEBUGGING_REPLICA_ID, READ_COMMITTED, Partition
 from kavka.storage.log.fetch_slice import FetchSlice
@@ -56,10 +60,11 @@ class Readable(Guarded, Protocol):
 def read_partitions(
     broker: Readable, entries: Sequence[FetchPartition], options: FetchOptions
 ) -> list[PartitionRead]:
-    """Read every wanted partition in order, within the limits of ``options``; but for a follower's
-    session those at rest, which are noted there.
+    """Read the partitions in order, within the limits of ``options``.
+
+    Unchanged partitions of a follower's session are skipped and listed in ``options.resting``.
     """
-    budget = options.max_bytes
+    total = 0
     options.encrypted = 0
     reads: list[PartitionRead] = []
     resting = options.resting
@@ -76,10 +81,11 @@ def read_partitions(
             if known is not None and _is_at_rest(known, entry, options.replica_id, now):
                 resting.append(known)
                 continue
-        # What older versions get beyond their limit is cut off after it is converted.
-        min_one = options.version < 3 or budget == options.max_bytes
-        read = _read(broker, entry, options, budget, min_one=min_one)
-        budget -= read.size
+        # Clients before v3 do not rotate their partitions, so each gets a batch while memory
+        # allows. It is cut to the partition's limit after conversion.
+        min_one = not total or (options.version < 3 and total < FETCH_BYTES_MAX)
+        read = _read(broker, entry, options, options.max_bytes - total, min_one=min_one)
+        total += read.size
         reads.append(read)
     return reads
 
@@ -209,6 +215,10 @@ def _read_records(
     if options.version < 10 and config.compression_type == "zstd":
         raise KafkaError(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE)
     records = log.read(entry.fetch_offset, max(limit, 0), bound, min_one)
+    if records.in_older_segment:
+        read.available = options.min_bytes
+    else:
+        read.available = min(records.available, max(entry.max_bytes, 0))
     if records.size:
         read.records = records
         read.size = records.size

@@ -90,7 +90,7 @@ def handle(broker: "Broker", request: "Request", body: FetchRequest) -> Raw | by
     if (
         body.max_wait_ms > 0
         and context.partitions
-        and _must_wait(reads, options.min_bytes)
+        and _must_wait(reads, options)
         and broker.waiting.awaited + len(context.partitions) <= AWAITED_PARTITIONS_MAX
     ):
         return _park(broker, request, context, options, reads, body.max_wait_ms)
@@ -112,13 +112,19 @@ def _limit(body: FetchRequest, version: int) -> int:
     return CONVERTED_FETCH_BYTES_MAX  # these requests have no limit over all partitions
 
 
-def _must_wait(reads: list[PartitionRead], min_bytes: int) -> bool:
-    size = 0
+def _must_wait(reads: list[PartitionRead], options: FetchOptions) -> bool:
+    """Return whether to wait for more records (Kafka's ``DelayedFetch``).
+
+    ``min_bytes`` is satisfied by the bytes read or by the bytes available: waiting does not help
+    where a limit or the end of a segment kept the response small.
+    """
+    size = available = 0
     for read in reads:
         if read.error or read.diverging_epoch is not None or read.urgent:
             return False
         size += read.size
-    return size < min_bytes
+        available += read.available
+    return max(size, available) < min(options.min_bytes, options.max_bytes)
 
 
 def _park(
@@ -178,7 +184,7 @@ class FetchWaiter(Waiter):
         if self._options.min_bytes <= 1 and not self._has_more(key):
             return False
         reads = read_partitions(self._broker, self._context.partitions, self._options)
-        if _must_wait(reads, self._options.min_bytes):
+        if _must_wait(reads, self._options):
             return False
         self._finish(reads)
         return True

@@ -17,7 +17,16 @@ class FetchSlice:
     the bytes by :meth:`view`.
     """
 
-    __slots__ = ("_fs", "_recent", "file", "first_offset_hint", "position", "size")
+    __slots__ = (
+        "_fs",
+        "_recent",
+        "available",
+        "file",
+        "first_offset_hint",
+        "in_older_segment",
+        "position",
+        "size",
+    )
 
     def __init__(
         self,
@@ -34,6 +43,10 @@ class FetchSlice:
         self.size = size  # bytes
         self.first_offset_hint = first_offset_hint  # the offset asked for
         self._recent = recent
+        self.available = size
+        """Bytes that the read would have found in this segment without a byte limit."""
+        self.in_older_segment = False
+        """Whether the read's upper bound is in a later segment, so waiting cannot add to it."""
 
     @property
     def empty(self) -> bool:

@@ -358,11 +358,12 @@ class Log:
     def read(
         self, offset: int, max_bytes: int, upper_bound_offset: int, min_one: bool = True
     ) -> FetchSlice:
-        """Records from the batch with ``offset`` on, below ``upper_bound_offset``.
+        """Return records of one segment from ``offset`` on, below ``upper_bound_offset``.
 
-        At most ``max_bytes``, but with ``min_one`` at least one batch if there is one. The first
-        batch may begin below ``offset``, the last may be cut. Raises
-        OFFSET_OUT_OF_RANGE (below the log's start or past its end), KAFKA_STORAGE_ERROR.
+        The first batch may begin below ``offset``, and is never cut: if it exceeds ``max_bytes``
+        it is returned whole with ``min_one``, and otherwise the slice is empty. A later batch may
+        be cut. Raises OFFSET_OUT_OF_RANGE (below the log's start or past its end),
+        KAFKA_STORAGE_ERROR.
         """
         if self.trouble.offline is not None:
             self.trouble.require_online()
@@ -376,43 +377,38 @@ class Log:
         if offset >= upper_bound_offset or offset == end:
             return NOTHING
         try:
-            active = self.files.active
-            segment: Segment | None = active
+            segment = active = self.files.active
             if offset < active.base_offset:
                 segment = self.segments.floor(offset)
-            while segment is not None:
-                position = segment.find_position(offset)
+            while True:
+                following = None if segment is active else self.segments.after(segment)
+                if following is not None and following.base_offset > upper_bound_offset:
+                    following = None
                 limit = segment.size
-                if upper_bound_offset < end:
-                    limit = self._limit(segment, upper_bound_offset)
-                available = limit - position
-                if available > 0:
-                    if available > max_bytes:
-                        available = max_bytes
-                        if min_one:
-                            available = min(
-                                max(max_bytes, segment.batch_size_at(position)), limit - position
-                            )
-                    if available <= 0:
-                        return NOTHING
-                    if segment.may_be_encrypted and segment.key_id:
-                        return segment.slice(position, available, offset)
-                    return FetchSlice(
-                        self.fs, segment.file(), position, available, offset, segment is active
-                    )
-                segment = self.segments.after(segment)
+                if following is None and upper_bound_offset < end:
+                    limit = segment.find_position(upper_bound_offset)
+                position = segment.find_position(offset)
+                if position < limit:
+                    break
+                if following is None:
+                    return NOTHING
+                segment = following  # compaction removed the rest of this one
+            size = available = limit - position
+            if size > max_bytes:
+                size = max_bytes
+                first_batch = segment.batch_size_at(position)
+                if first_batch > max_bytes:
+                    size = min(first_batch, available) if min_one else 0
+            if segment.may_be_encrypted and segment.key_id:
+                found = segment.slice(position, size, offset)
+            else:
+                recent = segment is active
+                found = FetchSlice(self.fs, segment.file(), position, size, offset, recent)
         except OSError as error:
             raise self.trouble.told(error, "read") from error
-        return NOTHING
-
-    def _limit(self, segment: Segment, upper_bound_offset: int) -> int:
-        """Position in ``segment`` up to which all is below the bound."""
-        following = self.segments.after(segment)
-        if following is not None and following.base_offset <= upper_bound_offset:
-            return segment.size
-        if upper_bound_offset <= segment.base_offset:
-            return 0
-        return segment.find_position(upper_bound_offset)
+        found.available = available
+        found.in_older_segment = following is not None
+        return found
 
     def end_offset_for_epoch(self, epoch: int) -> EpochEndOffset:
         """Where a leader epoch ends here (OffsetForLeaderEpoch, KIP-101, KIP-279)."""

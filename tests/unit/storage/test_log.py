@@ -131,7 +131,7 @@ def test_a_read_ends_at_its_bounds(place: Callable[..., Place]) -> None:
     assert log.read(0, 1 << 20, 5).size == sum(sizes[:2]), "nor a batch that reaches over it"
     assert log.read(4, 1 << 20, 4).empty
     assert log.read(6, 1 << 20, 4).empty
-    assert log.read(0, 10, 8, min_one=False).size == 10
+    assert log.read(0, 10, 8, min_one=False).empty, "the first batch is never cut"
     assert log.read(0, 10, 8, min_one=True).size == sizes[0]
     assert log.read(0, 0, 8, min_one=False).empty
     assert log.read(0, sizes[0] + 5, 8).size == sizes[0] + 5, "the last batch may be cut"
@@ -382,7 +382,7 @@ def test_an_open_transaction_holds_the_stable_offset(place: Callable[..., Place]
     assert log.last_stable_offset == 4
     piece = log.read(0, 1 << 20, 4)
     assert [txn[:3] for txn in aborted_transactions(log, 0, piece)] == [(9, 1, 3)]
-    assert aborted_transactions(log, 0, log.read(0, 1, 4, False))
+    assert aborted_transactions(log, 0, log.read(0, 1, 4))
 
 
 def abort_marker(producer_id: int):  # type: ignore[no-untyped-def]
