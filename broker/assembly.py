@@ -298,10 +298,11 @@ class Assembly:
         if self.failed.is_set():  # it would be elected, and others put out of sync for it
             raise LogDirectoryError(directories.why_offline())
         self._teardown.push_async_callback(self._stop_serving, network, dispatcher)
-        # The controller talks to this broker as soon as it is registered.
-        network.listen()
         self._teardown.push_async_callback(membership.leave)
-        await membership.join()
+        dispatcher.hold_clients()
+        await membership.join(network.listen)
+        await inbox.settled()  # many replicas are opened in parts
+        dispatcher.release_clients()
         await self._coordinate()
 
     def _member(

@@ -161,6 +161,7 @@ class FencedChannel:
     def __init__(
         self, channel: BrokerChannel, replicas: "ControllerEpoch", metadata: "MetadataCache"
     ) -> None:
+        self.got_leader_and_isr = False  # the first one lists all replicas of this broker
         self._broker_epoch = _NO_EPOCH
         self._held: list[tuple[ControlRequest, OnResponse]] | None = None
         self._channel = channel
@@ -199,6 +200,7 @@ class FencedChannel:
             on_response(refused(request, code))
             return
         self._replicas.controller_epoch = request.controller_epoch
+        self.got_leader_and_isr |= isinstance(request, LeaderAndIsrRequest)
         if not isinstance(request, StopReplicaRequest):
             for topic in request.topic_states:
                 if topic.topic_id == ZERO_UUID:

@@ -95,7 +95,19 @@ async def register(
             assert isinstance(stat, Stat)
             logger.info("Broker is registered broker=%d epoch=%d", broker_id, stat.czxid)
             return stat.czxid
-    raise RegistrationError(
+    raise _id_in_use(broker_id)
+
+
+async def check_free(store: MetadataStore, broker_id: int, registration: Registration) -> None:
+    """Raise RegistrationError if another session holds the id or one of the addresses."""
+    await check_addresses(store, broker_id, registration)
+    there = await store.exists(znodes.broker_path(broker_id))
+    if there is not None and there.ephemeral_owner != store.session_id:
+        raise _id_in_use(broker_id)
+
+
+def _id_in_use(broker_id: int) -> RegistrationError:
+    return RegistrationError(
         f"broker.id={broker_id} is in use by another broker of this cluster: give this one "
         "another broker.id, or wait until the other's session has ended"
     )

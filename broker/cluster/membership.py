@@ -74,35 +74,53 @@ class Membership:
 
     # -- joining --------------------------------------------------------------------------------
 
-    async def join(self) -> None:
-        """Register, stand for controller, and wait for the controller's first word.
+    async def join(self, listen: Callable[[], None]) -> None:
+        """Register, stand for controller, and wait for the metadata and this broker's replicas.
+
+        ``listen`` opens the listeners. It is called just before the registration, upon which the
+        controller connects; until then clients are refused and turn to other brokers.
 
         Raises RegistrationError and StoreError.
         """
-        await self._first_registration()
+        await self._wait_for_previous_session()
+        listen()
+        await self._register()
         await self._controller.start()
-        while not await self._metadata.wait_until(self._is_known, _PATIENCE_SECONDS):
+        while not await self._metadata.wait_until(self._is_initialized, _PATIENCE_SECONDS):
             log.warning("No controller has told this broker anything yet: waiting for one")
 
-    def _is_known(self) -> bool:
-        return self._node_id in self._metadata.brokers
+    def _is_initialized(self) -> bool:
+        """Return whether the metadata has come, and LeaderAndIsr if there are replicas here."""
+        if self._node_id not in self._metadata.brokers:
+            return False
+        return self._fence.got_leader_and_isr or not any(
+            self._node_id in partition.replicas
+            for topic in self._metadata.topics.values()
+            for partition in topic.partitions.values()
+        )
 
-    async def _first_registration(self) -> None:
-        """Register, if need be when the session of this broker's former self has ended: a broker
-        that was killed may come back before ZooKeeper has noticed.
+    async def _wait_for_previous_session(self) -> None:
+        """Wait until this broker's id and addresses are free: after a kill, its registration
+        stays until ZooKeeper expires the session.
+
+        Raises RegistrationError if they are still taken after the session timeout.
         """
-        patience = self._config.get_int("zookeeper.session.timeout.ms") / 1000 + _GRACE_SECONDS
-        deadline = self._clock.monotonic() + patience
+        timeout = self._config.get_int("zookeeper.session.timeout.ms") / 1000 + _GRACE_SECONDS
+        deadline = self._clock.monotonic() + timeout
         waiting = False
         while True:
             try:
-                await self._register()
-            except RegistrationError as error:
+                await registration.check_free(self._store, self._node_id, self._registered())
+            except RegistrationError:
                 if self._clock.monotonic() > deadline:
                     raise
                 if not waiting:
                     waiting = True
-                    log.warning("Waiting for the end of another session, as %s", error)
+                    log.info(
+                        "Waiting for the end of another session that holds this broker's id or "
+                        "address, as is usual after a kill broker=%d timeout_s=%d",
+                        *(self._node_id, timeout),
+                    )
                 await asyncio.sleep(_LOOK_AGAIN_SECONDS)
             else:
                 return

@@ -20,7 +20,7 @@ from weakref import WeakKeyDictionary
 
 from kavka.broker.handlers.metadata_answers import MetadataAnswers
 from kavka.broker.requests.answer_later import answer_later
-from kavka.broker.requests.request import Disconnect, Pending
+from kavka.broker.requests.request import Pending
 from kavka.broker.requests.turns import Turns, finish
 from kavka.broker.security.authorization import (
     CLUSTER_NAME,
@@ -43,13 +43,12 @@ from kavka.protocol.topics import INTERNAL_TOPICS, topic_name_problem
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
-    from kavka.broker.requests.request import Request, Response
+    from kavka.broker.requests.request import Request
     from kavka.replication.metadata import MetadataCache
 
 KEY: Final = 3
 _NULL_MEANS_ALL_SINCE: Final = 1
 _TOPIC_IDS_SINCE: Final = 12
-_KNOWN_SECONDS: Final = 10.0
 
 log = logging.getLogger("kavka.metadata")
 
@@ -58,8 +57,6 @@ _answers: "WeakKeyDictionary[MetadataCache, MetadataAnswers]" = WeakKeyDictionar
 
 def handle(broker: "Broker", request: "Request", body: MetadataRequest) -> "Turns[bytes | Pending]":
     metadata = broker.metadata
-    if not metadata.brokers and broker.peers is not None:
-        return _when_known(broker, request, body)
     if body.topics is None or (not body.topics and request.version < _NULL_MEANS_ALL_SINCE):
         return (yield from _encode(broker, request, body, _describable(broker, request), ()))
     known: dict[str, None] = {}
@@ -180,20 +177,6 @@ def _may_create(broker: "Broker", body: MetadataRequest, name: str) -> bool:
     if not body.allow_auto_topic_creation or topic_name_problem(name) is not None:
         return False
     return name in INTERNAL_TOPICS or broker.config.get_bool("auto.create.topics.enable")
-
-
-def _when_known(broker: "Broker", request: "Request", body: MetadataRequest) -> Pending:
-    """Answer when the controller has told this broker, which has just started, of the cluster:
-    until then every topic would seem to be unknown, and might be created again.
-    """
-    metadata = broker.metadata
-
-    async def wait() -> "Response | Pending":
-        if not await metadata.wait_until(lambda: bool(metadata.brokers), _KNOWN_SECONDS):
-            raise Disconnect("no controller has told this broker of the cluster yet")
-        return await finish(handle(broker, request, body), broker.clock.monotonic)
-
-    return answer_later(broker, wait())
 
 
 def _create_first(

@@ -42,6 +42,10 @@ _HEADER_V0_SIZE: Final = 8  # the header without client id, of one old inter-bro
 _END_TXN: Final = 26
 _END_TXN_WITH_NEW_EPOCH: Final = 5
 
+_SERVED_WHILE_STARTING: Final = frozenset((4, 5, 6, 7, 17, 18, 36))
+"""The controller's APIs and those that open a connection: they share listeners with clients."""
+_HOLD_SECONDS: Final = 10.0  # then the client is disconnected, and tries another broker
+
 
 class HandlerEntry(NamedTuple):
     """One supported API: its key, its module in ``broker/handlers``, the versions it answers."""
@@ -279,12 +283,26 @@ class Dispatcher:
     def __init__(self, broker: Served, compatibility: str = "latest") -> None:
         self._broker = broker
         self._now = broker.clock.monotonic
+        self._starting: asyncio.Event | None = None  # set when held requests may be served
         self._routes = {
             key: Route(HANDLERS[key], low, high, broker.apis[key])
             for key, (low, high) in offered_versions(compatibility).items()
         }
         for key, entry in PRIVATE_HANDLERS.items():
             self._routes[key] = Route(entry, entry.min_version, entry.max_version, broker.apis[key])
+
+    def hold_clients(self) -> None:
+        """Delay client requests until :meth:`release_clients`.
+
+        Without metadata and replicas, every topic and group would seem not to exist.
+        """
+        self._starting = asyncio.Event()
+
+    def release_clients(self) -> None:
+        """Serve the held requests, and all later ones at once."""
+        if self._starting is not None:
+            self._starting.set()
+            self._starting = None
 
     def serve(self, connection: "Connection", frame: memoryview) -> "Answer | Pending":
         """Handle one request frame; see ``hub.Service``."""
@@ -337,7 +355,9 @@ class Dispatcher:
         try:
             if not route.loaded:
                 route.load()
-            if route.handle_raw is not None:
+            if self._starting is not None and key not in _SERVED_WHILE_STARTING:
+                response: Response | Pending = self._hold(route, request, self._starting)
+            elif route.handle_raw is not None:
                 response = route.handle_raw(self._broker, request)
             else:
                 response = self._call(route, request)
@@ -378,12 +398,37 @@ class Dispatcher:
 
     async def drain(self, timeout: float) -> None:
         """Give answers that coroutines work for ``timeout`` seconds, then cancel what is left."""
+        if self._starting is not None:
+            timeout = 0  # held requests will never be served
         if self._broker.answering:
             _, late = await asyncio.wait(self._broker.answering, timeout=timeout)
             for task in late:
                 task.cancel()
             if late:
                 await asyncio.wait(late)
+
+    def _hold(self, route: Route, request: Request, started: asyncio.Event) -> Pending:
+        """Call the handler once the broker has started; the connection waits meanwhile."""
+        if not request.connection.keep_frame():
+            request.body = memoryview(bytearray(request.body))
+
+        async def serve_later() -> "Response | Pending":
+            try:
+                await asyncio.wait_for(started.wait(), _HOLD_SECONDS)
+            except TimeoutError:
+                raise Disconnect("the broker has no metadata from a controller yet") from None
+            if request.connection.closed:
+                return None
+            response = (
+                self._call(route, request)
+                if route.handle_raw is None
+                else route.handle_raw(self._broker, request)
+            )
+            if isinstance(response, Pending):
+                response.request = request
+            return response
+
+        return answer_later(self._broker, serve_later())
 
     def _call(self, route: Route, request: Request) -> "Response | Pending":
         request.message = body = codec.decode(route.request_class, request.body, request.version)

@@ -51,6 +51,7 @@ class Cluster:
         self.run(self._create())
         self.wait(lambda: all(self.isr(tp) == {1, 2, 3} for tp in self.tps))
         self.wait(lambda: all(self.leads(1, tp) for tp in self.tps))
+        self.wait(lambda: all(node.partition(self.tps[-1]) for node in self.nodes.values()))
 
     async def _create(self) -> None:
         store = SimStore(self.zookeeper, 0, self.outside)
@@ -72,6 +73,22 @@ class Cluster:
         task = self.outside.start(coro)
         self.wait(task.done)
         return task.result()
+
+    def call(self, broker_id: int, message: Any, response_class: Any, version: int) -> Any:
+        """Send a request, and let time pass until its response has come."""
+        return self.run(self.request(broker_id, message, response_class, version))
+
+    async def request(self, broker_id: int, message: Any, response_class: Any, version: int) -> Any:
+        link = await self.network.connect(broker_id, 10.0)
+        try:
+            return await link.send(message, response_class, version, 15.0)
+        finally:
+            link.close()
+
+    def controller(self) -> int | None:
+        """Return the id of the active controller."""
+        ready = (number for number, node in self.nodes.items() if node.is_ready)
+        return next((n for n in ready if self.nodes[n].process.broker.controller.active), None)
 
     def isr(self, tp: TopicPartition = TP) -> set[int]:
         path = znodes.state_path(*tp)
