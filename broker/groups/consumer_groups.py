@@ -57,17 +57,8 @@ class ConsumerGroups:
 
     # -- heartbeats ----------------------------------------------------------------------------
 
-    def heartbeat(
-        self,
-        group_id: str,
-        beat: Beat,
-        done: Callable[[Outcome], None],
-        may_read: Callable[[str], bool] | None = None,
-    ) -> None:
-        """ConsumerGroupHeartbeat; ``done`` is called now or when what it changed is kept.
-
-        Of the topics that match its regular expression a member gets those that it ``may_read``.
-        """
+    def heartbeat(self, group_id: str, beat: Beat, done: Callable[[Outcome], None]) -> None:
+        """Handle ConsumerGroupHeartbeat; call ``done`` now or when its records are replicated."""
         error = self._registry.status(group_id)
         if error is not ErrorCode.NONE:
             done(Outcome(error))
@@ -79,7 +70,6 @@ class ConsumerGroups:
             return
         try:
             group, before = self._find(group_id, beat)
-            beat = self._resolve(group, beat, may_read)
         except KafkaError as refused:
             done(Outcome(refused.code, message=refused.message))
             return
@@ -94,7 +84,7 @@ class ConsumerGroups:
     ) -> None:
         """Lead a member on; ``before`` is the classic group whose place ``group`` takes by it."""
         try:
-            decision = group.heartbeat(beat, self._topics.find, self._topics.version)
+            decision = group.heartbeat(beat, self._topics)
         except KafkaError as refused:
             done(Outcome(refused.code, message=refused.message))
             return
@@ -116,21 +106,6 @@ class ConsumerGroups:
         made = ConsumerGroup(group_id, self.settings, self._registry.now(), data)
         made.offsets = group.offsets
         return made, group
-
-    def _resolve(
-        self, group: ConsumerGroup, beat: Beat, may_read: Callable[[str], bool] | None
-    ) -> Beat:
-        """Find the topics that match its regular expression, told now or before, today."""
-        regex = beat.regex
-        if regex is None:
-            member = group.known(beat)
-            regex = None if member is None else member.regex
-        if not regex:
-            return beat
-        matches = self._topics.matching(regex)
-        if may_read is not None:
-            matches = frozenset(filter(may_read, matches))
-        return beat._replace(matches=matches)
 
     def _write(
         self,

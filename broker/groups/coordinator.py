@@ -114,13 +114,14 @@ class GroupCoordinator:
         self.registry = GroupRegistry(
             *(settings, clock, self._owned, self._deadlines, partition_count, random_id)
         )
-        self.offsets = OffsetKeeper(self.registry, self._journal)
+        topics = topics or NoTopics()
+        self.offsets = OffsetKeeper(self.registry, self._journal, topics)
         self.cleanup = Cleanup(self.registry, self._journal, clock, call_later)
         self.consumers = ConsumerGroups(
             self.registry,
             self._journal,
             consumer_settings or ConsumerGroupSettings(),
-            topics or NoTopics(),
+            topics,
             random_id,
             self.has_room_for,
             self.run,

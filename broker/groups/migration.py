@@ -71,6 +71,7 @@ def to_consumer(
             epoch=group.generation,
             previous_epoch=group.generation,
             assigned=slots,
+            assignment_epochs=dict.fromkeys(slots, group.generation),
         )
         data.apply(SetMember(member))
         data.apply(SetTarget(member.member_id, slots))

@@ -1,12 +1,14 @@
 """Committing and reading offsets."""
 
 import logging
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kavka.broker.coordination.journal import Journal, TransactionalProducer
 from kavka.broker.groups import records
 from kavka.broker.groups.consumer.group import ConsumerGroup
+from kavka.broker.groups.consumer.member import Slot
+from kavka.broker.groups.consumer.topics import TopicSource
 from kavka.broker.groups.errors import commit_error
 from kavka.broker.groups.offsets import LOG_END, CommittedOffset
 from kavka.broker.groups.partition import AnyGroup
@@ -51,7 +53,8 @@ class FetchedOffset(NamedTuple):
 class OffsetKeeper:
     """The offsets of the groups of ``registry``."""
 
-    def __init__(self, registry: "GroupRegistry", journal: Journal) -> None:
+    def __init__(self, registry: "GroupRegistry", journal: Journal, topics: TopicSource) -> None:
+        self._topics = topics
         self._registry = registry
         self._journal = journal
         self._settings = registry.settings
@@ -98,10 +101,16 @@ class OffsetKeeper:
             except KafkaError as refused:
                 return refused.code, None
         who = commit.member_id, commit.instance_id, commit.generation
-        if in_transaction:
+        if isinstance(group, ConsumerGroup):
+            slots = self._slots(commit)
+            if in_transaction:
+                error = group.may_commit_in_transaction(*who, slots)
+            else:
+                error = group.may_commit(
+                    commit.member_id, commit.generation, slots, knows_epochs=commit.knows_epochs
+                )
+        elif in_transaction:
             error = group.may_commit_in_transaction(*who)
-        elif isinstance(group, ConsumerGroup):
-            error = group.may_commit(*who, knows_epochs=commit.knows_epochs)
         else:
             error = group.may_commit(*who, self._registry.now())
         self._registry.watch(group)
@@ -109,6 +118,12 @@ class OffsetKeeper:
             return error, group
         self._registry.discard_if_useless(group)
         return error, None
+
+    def _slots(self, commit: Commit) -> Iterator[Slot]:
+        """Yield the commit's partitions by topic id, which is empty for a deleted topic."""
+        known = self._topics.find(frozenset(partition.topic for partition, _ in commit.offsets))
+        for (name, index), _ in commit.offsets:
+            yield Slot(known[name].topic_id if name in known else b"", index)
 
     def _append_commit(
         self,

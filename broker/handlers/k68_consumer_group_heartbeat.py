@@ -4,14 +4,14 @@ v0 base · v1 topics by regular expression; members make up their own ids. Flexi
 What is null has not changed since the member's last heartbeat.
 """
 
-from functools import partial
 from typing import TYPE_CHECKING
 
 from kavka.broker.groups.consumer.member import AWAY, JOINING, LEFT, Slot, Slots, by_topic
 from kavka.broker.groups.consumer.messages import Beat, Outcome
 from kavka.broker.requests.request import Pending
-from kavka.broker.security.authorization import Operation, Resource, is_allowed, would_allow
+from kavka.broker.security.authorization import Operation, Resource, is_allowed
 from kavka.config.limits import GROUP_TEXT_CHARACTERS_MAX
+from kavka.named import NamedTuple
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k68_consumer_group_heartbeat import (
     Assignment,
@@ -23,8 +23,22 @@ from kavka.protocol.messages.k68_consumer_group_heartbeat import (
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.requests.request import Request
+    from kavka.broker.security.acl.authorizer import Authorizer
 
 KEY = 68
+
+
+class _MayDescribe(NamedTuple):
+    """Topic filter of one client. Groups keep it, so it refers to no request or connection."""
+
+    authorizer: "Authorizer"
+    principal: str
+    host: str
+
+    def __call__(self, topic: str) -> bool:
+        return self.authorizer.allowed(
+            self.principal, self.host, Operation.DESCRIBE, Resource.TOPIC, topic
+        )
 
 
 def handle(
@@ -42,6 +56,9 @@ def handle(
             error_code=ErrorCode.INVALID_REQUEST, error_message=problem
         )
     topics, owned = body.subscribed_topic_names, body.topic_partitions
+    visible = None
+    if broker.authorizer is not None:
+        visible = _MayDescribe(broker.authorizer, request.connection.principal, request.client_host)
     beat = Beat(
         body.member_id,
         body.member_epoch,
@@ -54,16 +71,14 @@ def handle(
         body.subscribed_topic_regex,
         body.server_assignor,
         None if owned is None else _slots(owned),
+        visible,
     )
     pending = Pending()
 
     def done(outcome: Outcome) -> None:
         pending.complete(_response(broker, outcome))
 
-    may_read = None
-    if broker.authorizer is not None:
-        may_read = partial(would_allow, broker, request, Operation.DESCRIBE, Resource.TOPIC)
-    broker.groups.consumers.heartbeat(body.group_id, beat, done, may_read)
+    broker.groups.consumers.heartbeat(body.group_id, beat, done)
     return pending
 
 

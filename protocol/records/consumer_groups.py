@@ -99,12 +99,20 @@ class ConsumerGroupCurrentMemberAssignmentKey(Message, versions=(8, 8)):
     member_id: str = string()
 
 
+class AssignedTopicPartitions(Struct):
+    """Partitions with the epoch at which the member got each (KIP-1251), absent in old records."""
+
+    topic_id: bytes = uuid()
+    partitions: list[int] = array(int32)
+    assignment_epochs: list[int] = array(int32, tag=0)
+
+
 class ConsumerGroupCurrentMemberAssignmentValue(Message, versions=(0, 0), flexible=0):
     member_epoch: int = int32()
     previous_member_epoch: int = int32()
     state: int = int8()
-    assigned_partitions: list[TopicPartitions] = array(TopicPartitions)
-    partitions_pending_revocation: list[TopicPartitions] = array(TopicPartitions)
+    assigned_partitions: list[AssignedTopicPartitions] = array(AssignedTopicPartitions)
+    partitions_pending_revocation: list[AssignedTopicPartitions] = array(AssignedTopicPartitions)
 
 
 class ConsumerGroupRegularExpressionKey(Message, versions=(16, 16)):

@@ -85,6 +85,39 @@ def test_topics_by_expression(quick: BrokerProcess, topic: str) -> None:
         wait_for("the new topic too", lambda: owned(consumer) == [[0, 0]])
 
 
+def test_new_matching_topic_is_spread_without_revocation(quick: BrokerProcess, topic: str) -> None:
+    admin = AdminClient({"bootstrap.servers": quick.bootstrap})
+    revoked: list[TopicPartition] = []
+    regex = f"^{topic}-.*"
+    with member(quick, topic, regex) as first, member(quick, topic, regex) as second:
+        for consumer in (first, second):
+            consumer.subscribe([regex], on_revoke=lambda _, partitions: revoked.extend(partitions))
+        wait_for("two members", lambda: owned(first, second) and len(_members(admin, topic)) == 2)
+        create(quick, f"{topic}-a", partitions=6)
+        wait_for("a half each", lambda: [len(p) for p in owned(first, second)] == [3, 3])
+        assert revoked == []
+
+
+def test_transaction_survives_an_unrelated_member(quick: BrokerProcess, topic: str) -> None:
+    """The member epoch rises between reading the group metadata and sending it (KIP-1251)."""
+    create(quick, topic)
+    create(quick, f"{topic}-other")
+    producer = Producer({"bootstrap.servers": quick.bootstrap, "transactional.id": topic})
+    producer.init_transactions(30)
+    with member(quick, topic, topic) as consumer:
+        wait_for("its partition", lambda: owned(consumer) == [[0]])
+        metadata = consumer.consumer_group_metadata()
+        with member(quick, topic, f"{topic}-other") as other:
+            wait_for(
+                "a new epoch",
+                lambda: owned(consumer, other) and consumer.consumer_group_metadata() != metadata,
+            )
+            producer.begin_transaction()
+            producer.send_offsets_to_transaction([TopicPartition(topic, 0, 5)], metadata, 30)
+            producer.commit_transaction(30)
+            assert consumer.committed([TopicPartition(topic, 0)], 30)[0].offset == 5
+
+
 def test_topics_by_expression_and_by_name(quick: BrokerProcess, topic: str) -> None:
     create(quick, f"{topic}-a", partitions=2)
     create(quick, f"plain-{topic}")

@@ -15,12 +15,15 @@ from kavka.broker.groups.consumer.member import (
     AWAY,
     JOINING,
     LEFT,
+    NOTHING,
     ConsumerMember,
     MemberState,
+    Slot,
 )
-from kavka.broker.groups.consumer.messages import Beat, Decision, FindTopics, Reply
+from kavka.broker.groups.consumer.messages import Beat, Decision, Reply
 from kavka.broker.groups.consumer.patience import Duty, Patience
-from kavka.broker.groups.consumer.reconcile import reconcile
+from kavka.broker.groups.consumer.reconcile import reconcile, revoke_unsubscribed
+from kavka.broker.groups.consumer.regexes import RegexResolver, visible_matches
 from kavka.broker.groups.consumer.settings import ConsumerGroupSettings
 from kavka.broker.groups.consumer.state import (
     DropMember,
@@ -28,18 +31,19 @@ from kavka.broker.groups.consumer.state import (
     SetCurrent,
     SetGroup,
     SetMember,
-    SetRegex,
     SetTarget,
     SetTargetEpoch,
     current_of,
 )
 from kavka.broker.groups.consumer.step import Step
-from kavka.broker.groups.consumer.topics import hash_of
+from kavka.broker.groups.consumer.topics import TopicSource, hash_of
 from kavka.broker.groups.history import with_reason
 from kavka.broker.groups.messages import Leave, Moment
 from kavka.broker.groups.offsets import GroupOffsets
 from kavka.broker.groups.state import GroupState
 from kavka.protocol.errors import ErrorCode, KafkaError
+
+_TOPICS_CHANGED = "topics changed (created, deleted or resized)"
 
 
 class ConsumerGroup:
@@ -52,6 +56,7 @@ class ConsumerGroup:
     __slots__ = (
         "_hash_of",
         "_patience",
+        "_regexes",
         "_settings",
         "data",
         "dead",
@@ -75,6 +80,7 @@ class ConsumerGroup:
         self.state_timestamp_ms: int | None = now.wall_ms
         self._settings = settings
         self._patience = Patience(settings.session_timeout_ms)
+        self._regexes = RegexResolver()
         # What the hash was computed of, as both parts hardly ever change.
         self._hash_of: tuple[int, frozenset[str], int] = (-1, frozenset(), 0)
         for member in self.data.members.values():
@@ -82,11 +88,12 @@ class ConsumerGroup:
 
     # -- heartbeats ----------------------------------------------------------------------------
 
-    def heartbeat(self, beat: Beat, find_topics: FindTopics, metadata_version: int) -> Decision:
-        """A member's heartbeat. ``metadata_version`` changes when topics do.
+    def heartbeat(self, beat: Beat, topics: TopicSource) -> Decision:
+        """Compute the records and the response for a member's heartbeat.
 
         Raises KafkaError: UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH, FENCED_INSTANCE_ID,
-        UNRELEASED_INSTANCE_ID, GROUP_MAX_SIZE_REACHED, UNSUPPORTED_ASSIGNOR.
+        UNRELEASED_INSTANCE_ID, GROUP_MAX_SIZE_REACHED, UNSUPPORTED_ASSIGNOR,
+        INVALID_REGULAR_EXPRESSION.
         """
         if beat.assignor is not None and beat.assignor not in self._settings.assignors:
             raise KafkaError(
@@ -98,29 +105,29 @@ class ConsumerGroup:
         if beat.epoch in (LEFT, AWAY):
             return self._leave(step, beat)
         before = self._present(step, beat)
-        reason = self._take_note(step, beat, before)
-        topics_hash = self._topics_hash(step.data, find_topics, metadata_version)
-        if not reason and topics_hash != step.data.topics_hash:
-            reason = "topics changed (created, deleted or resized)"
-        if reason:
-            step.do(SetGroup(step.data.epoch + 1, topics_hash))
-        if step.data.epoch > step.data.target_epoch:
-            self._make_target(step, find_topics)
+        reason = self._take_note(step, beat, before, topics)
+        if not reason and self._topics_hash(step.data, topics) != step.data.topics_hash:
+            reason = _TOPICS_CHANGED
+        if reason or step.data.epoch > step.data.target_epoch:
+            unresolved = step.data.members.copy()
+            self._regexes.resolve(step, topics, beat.member_id, beat.visible)
+            if reason or step.data.members != unresolved:
+                reason = reason or _TOPICS_CHANGED
+                step.do(SetGroup(step.data.epoch + 1, self._topics_hash(step.data, topics)))
+            self._make_target(step, topics)
         data = step.data
         member = data.members[beat.member_id]
         after = reconcile(
             member, data.target_of(member.member_id), data.target_epoch, beat.owned, data.is_free
         )
+        if after.revoking and before is not None and after.topics != before.topics:
+            subscribed = {topic.topic_id for topic in topics.find(after.topics).values()}
+            after = revoke_unsubscribed(after, subscribed)
         if after is not member:
             step.do(SetCurrent(after.member_id, current_of(after)))
         must_tell = beat.is_full or after.assigned != member.assigned
         reply = Reply(after.member_id, after.epoch, after.assigned if must_tell else None)
         return Decision(step.updates, step.data, reply, reason, after)
-
-    def known(self, beat: Beat) -> ConsumerMember | None:
-        """The member that this is, or whose place it takes; None for a new one."""
-        members, instances = self.data.members, self.data.instances
-        return members.get(beat.member_id) or members.get(instances.get(beat.instance_id or "", ""))
 
     def _present(self, step: Step, beat: Beat) -> ConsumerMember | None:
         """The member as it was; None for a new one. A static member may come under a new id."""
@@ -128,6 +135,8 @@ class ConsumerGroup:
         member = members.get(beat.member_id)
         if beat.instance_id is not None:
             holder = instances.get(beat.instance_id)
+            if holder is None and beat.epoch != JOINING:
+                raise _unknown_instance(beat.instance_id)
             if holder is not None and holder != beat.member_id:
                 if beat.epoch != JOINING:
                     raise _fenced_instance(beat.member_id, beat.instance_id)
@@ -164,8 +173,10 @@ class ConsumerGroup:
         step.do(SetCurrent(member.member_id, current_of(member)))
         return step.data.members[member.member_id]
 
-    def _take_note(self, step: Step, beat: Beat, before: ConsumerMember | None) -> str:
-        """Keep what the member tells of itself; gives why that asks for a new assignment."""
+    def _take_note(
+        self, step: Step, beat: Beat, before: ConsumerMember | None, topics: TopicSource
+    ) -> str:
+        """Update the member's metadata; return the reason for a new assignment, if any."""
         known = before or ConsumerMember(beat.member_id)
         names = known.names if beat.topics is None else beat.topics
         regex = known.regex if beat.regex is None else beat.regex or None
@@ -176,7 +187,6 @@ class ConsumerGroup:
             client_host=beat.client_host,
             names=names,
             regex=regex,
-            topics=names if regex is None else names | beat.matches,
             assignor=beat.assignor or known.assignor,
             classic=beat.classic,
             rebalance_timeout_ms=(
@@ -187,24 +197,24 @@ class ConsumerGroup:
         )
         if before is None or told != known:
             step.do(SetMember(told))
-            if regex is not None and step.data.matches.get(regex) != beat.matches:
-                step.do(SetRegex(regex, beat.matches))
             step.drop_unused_regexes()
+        resolved = names if regex is None else names | visible_matches(topics, regex, beat.visible)
+        step.set_topics(told, resolved)
         if before is None:
             return "member joined"
-        if told.topics != known.topics:
+        if (names, regex) != (known.names, known.regex):
             return "topics changed (a member subscribes to others)"
-        return ""
+        return "" if resolved == known.topics else _TOPICS_CHANGED
 
-    def _topics_hash(self, data: GroupData, find_topics: FindTopics, metadata_version: int) -> int:
+    def _topics_hash(self, data: GroupData, topics: TopicSource) -> int:
         names = data.topics
         version, hashed, value = self._hash_of
-        if version != metadata_version or hashed != names:
-            value = hash_of(find_topics(names))
-            self._hash_of = metadata_version, names, value
+        if version != topics.version or (hashed is not names and hashed != names):
+            value = hash_of(topics.find(names))
+        self._hash_of = topics.version, names, value
         return value
 
-    def _make_target(self, step: Step, find_topics: FindTopics) -> None:
+    def _make_target(self, step: Step, topics: TopicSource) -> None:
         data = step.data
         wishes = {
             member.member_id: Wish(
@@ -212,7 +222,7 @@ class ConsumerGroup:
             )
             for member in data.members.values()
         }
-        targets = ASSIGNORS[self.assignor(data)](wishes, find_topics(data.topics))
+        targets = ASSIGNORS[self.assignor(data)](wishes, topics.find(data.topics))
         for member_id, slots in targets.items():
             if data.targets.get(member_id) != slots:
                 step.do(SetTarget(member_id, slots))
@@ -233,7 +243,12 @@ class ConsumerGroup:
         member = self.member(beat.member_id, beat.instance_id)
         reply = Reply(member.member_id, beat.epoch)
         if beat.epoch == AWAY:
-            away = current_of(member)._replace(epoch=AWAY, previous_epoch=member.epoch)
+            # The successor starts at epoch 0, and may commit for these partitions from then on.
+            away = current_of(member)._replace(
+                epoch=AWAY,
+                revoking=NOTHING,
+                assignment_epochs=dict.fromkeys(member.assigned, JOINING),
+            )
             step.do(SetCurrent(member.member_id, away))
             return Decision(step.updates, step.data, reply)
         self._remove(step, [member.member_id])
@@ -304,8 +319,10 @@ class ConsumerGroup:
         self.data = decision.data
         if decision.updates:
             self._patience.keep(self.data.members)
+            self._regexes.keep(self.data.members)
         member = None if beat is None else self.data.members.get(beat.member_id)
-        if member is not None:
+        if beat is not None and member is not None:
+            self._regexes.remember(member.member_id, beat.visible)
             self._heard_of(member, now)
             if member.classic is not None:
                 self._patience.expect_nothing(member.member_id)  # it has rejoined
@@ -345,9 +362,13 @@ class ConsumerGroup:
     # -- offsets -------------------------------------------------------------------------------
 
     def may_commit(
-        self, member_id: str, instance_id: str | None, epoch: int, *, knows_epochs: bool = True
+        self, member_id: str, epoch: int, slots: Iterable[Slot], *, knows_epochs: bool = True
     ) -> ErrorCode:
-        """Whether offsets may be committed under this name."""
+        """Validate an OffsetCommit for ``slots``.
+
+        An older epoch is accepted if the member has held all of them since then (KIP-1251): its
+        epoch also rises when other members' assignments change.
+        """
         if self.dead:
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
         if epoch < 0 and not self.data.members:
@@ -357,15 +378,18 @@ class ConsumerGroup:
             return ErrorCode.UNKNOWN_MEMBER_ID
         if member.classic is None and not knows_epochs:
             return ErrorCode.UNSUPPORTED_VERSION
+        since = member.assignment_epochs
+        if epoch < member.epoch and all(slot in since and since[slot] <= epoch for slot in slots):
+            return ErrorCode.NONE
         return _check_told_epoch(member, epoch)
 
     def may_commit_in_transaction(
-        self, member_id: str, instance_id: str | None, epoch: int
+        self, member_id: str, instance_id: str | None, epoch: int, slots: Iterable[Slot]
     ) -> ErrorCode:
-        """Likewise; the transactional API has its own name for an old epoch."""
-        if not self.dead and epoch < 0 and not member_id:
+        """Validate a TxnOffsetCommit, which reports a stale epoch as ILLEGAL_GENERATION."""
+        if not self.dead and epoch == -1 and not member_id and instance_id is None:
             return ErrorCode.NONE  # of a client from before KIP-447
-        error = self.may_commit(member_id, instance_id, epoch)
+        error = self.may_commit(member_id, epoch, slots)
         return ErrorCode.ILLEGAL_GENERATION if error is ErrorCode.STALE_MEMBER_EPOCH else error
 
     def may_fetch(self, member_id: str | None, epoch: int) -> ErrorCode:
@@ -427,7 +451,7 @@ def _check_epoch(member: ConsumerMember, beat: Beat) -> None:
     """A member has the epoch it was given, or the one before when the answer was lost."""
     if beat.epoch in (JOINING, member.epoch):
         return
-    if beat.epoch == member.previous_epoch and (
+    if beat.epoch == member.previous_epoch < member.epoch and (
         beat.owned is not None and beat.owned <= member.holds
     ):
         return
@@ -444,6 +468,10 @@ def _unknown_member(member_id: str) -> KafkaError:
     return KafkaError(
         ErrorCode.UNKNOWN_MEMBER_ID, f"Member {member_id} is not a member of the group."
     )
+
+
+def _unknown_instance(instance_id: str) -> KafkaError:
+    return KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, f"Instance id {instance_id} is unknown.")
 
 
 def _fenced_instance(member_id: str, instance_id: str) -> KafkaError:

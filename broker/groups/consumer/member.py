@@ -1,6 +1,8 @@
 """A member of a consumer group: what it told of itself, and how far it is with its assignment."""
 
+from collections.abc import Mapping
 from enum import IntEnum
+from types import MappingProxyType
 from typing import Final, TypeAlias
 
 from kavka.named import NamedTuple
@@ -73,6 +75,8 @@ class ConsumerMember(NamedTuple):
     assigned: Slots = NOTHING
     revoking: Slots = NOTHING
     """What it has been told to give up, and has not said that it did."""
+    assignment_epochs: Mapping[Slot, int] = MappingProxyType({})
+    """The epoch at which it got each partition that it holds (KIP-1251)."""
 
     @property
     def holds(self) -> Slots:

@@ -1,6 +1,7 @@
 """What goes into a consumer group and what comes out of it, free of the wire's versions."""
 
 from collections.abc import Callable, Mapping, Sequence
+from typing import Protocol
 
 from kavka.broker.groups.consumer.assignors import Topic
 from kavka.broker.groups.consumer.member import JOINING, Classic, ConsumerMember, Slots
@@ -10,6 +11,12 @@ from kavka.protocol.errors import ErrorCode
 
 FindTopics = Callable[[frozenset[str]], Mapping[str, Topic]]
 """Of these topics those that exist."""
+
+
+class TopicFilter(Protocol):
+    """One client's permission to describe topics. Hashable; equal filters share their results."""
+
+    def __call__(self, topic: str, /) -> bool: ...
 
 
 class Beat(NamedTuple):
@@ -26,14 +33,15 @@ class Beat(NamedTuple):
     regex: str | None = None  # empty: none any more
     assignor: str | None = None
     owned: Slots | None = None
-    matches: frozenset[str] = frozenset()  # of its expression, today
+    visible: TopicFilter | None = None  # limits what its regex matches; None: no ACLs
     classic: Classic | None = None  # this is a JoinGroup
 
     @property
     def is_full(self) -> bool:
-        """Whether the member tells everything, and so wants to be told everything."""
+        """Whether the request has all fields, and so the response must have the assignment."""
+        subscribes = self.topics is not None or self.regex is not None
         return self.epoch == JOINING or (
-            self.rebalance_timeout_ms != -1 and self.topics is not None and self.owned is not None
+            self.rebalance_timeout_ms != -1 and subscribes and self.owned is not None
         )
 
 

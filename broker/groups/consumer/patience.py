@@ -8,7 +8,7 @@ import math
 from collections.abc import Container, Iterable, Mapping
 from enum import StrEnum
 
-from kavka.broker.groups.consumer.member import ConsumerMember
+from kavka.broker.groups.consumer.member import ConsumerMember, Slots
 from kavka.named import NamedTuple
 
 
@@ -23,6 +23,7 @@ class Duty(StrEnum):
 class _Due(NamedTuple):
     duty: Duty
     epoch: int
+    revoking: Slots
     deadline: float
 
 
@@ -44,11 +45,12 @@ class Patience:
         self._wake_at = min(self._wake_at, deadline)
 
     def expect(self, member: ConsumerMember, duty: Duty, now: float) -> None:
-        """The member has been told what to do; its time runs from the first time on."""
+        """Start the member's rebalance timeout, unless it already runs for the same action."""
+        action = duty, member.epoch, member.revoking
         due = self._duties.get(member.member_id)
-        if due is None or (due.duty, due.epoch) != (duty, member.epoch):
+        if due is None or due[:3] != action:
             deadline = now + member.rebalance_timeout_ms / 1000
-            self._duties[member.member_id] = _Due(duty, member.epoch, deadline)
+            self._duties[member.member_id] = _Due(*action, deadline)
             self._wake_at = min(self._wake_at, deadline)
 
     def expect_nothing(self, member_id: str) -> None:

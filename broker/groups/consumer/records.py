@@ -1,6 +1,6 @@
 """Updates of a consumer group as records of ``__consumer_offsets``, and back."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 from kavka.broker.coordination.journal import KeyValue
 from kavka.broker.groups.consumer.member import (
@@ -103,13 +103,40 @@ def _told(member: ConsumerMember) -> stored.ConsumerGroupMemberMetadataValue:
 
 
 def _current(current: Current) -> stored.ConsumerGroupCurrentMemberAssignmentValue:
+    epochs = current.assignment_epochs
     return stored.ConsumerGroupCurrentMemberAssignmentValue(
         member_epoch=current.epoch,
         previous_member_epoch=current.previous_epoch,
         state=current.state,
-        assigned_partitions=_stored_slots(current.assigned),
-        partitions_pending_revocation=_stored_slots(current.revoking),
+        assigned_partitions=_stored_with_epochs(current.assigned, epochs),
+        partitions_pending_revocation=_stored_with_epochs(current.revoking, epochs),
     )
+
+
+def _stored_with_epochs(
+    slots: Slots, epochs: Mapping[Slot, int]
+) -> list[stored.AssignedTopicPartitions]:
+    return [
+        stored.AssignedTopicPartitions(
+            topic_id=topic_id,
+            partitions=partitions,
+            assignment_epochs=[epochs[Slot(topic_id, partition)] for partition in partitions],
+        )
+        for topic_id, partitions in by_topic(slots).items()
+    ]
+
+
+def _read_epochs(topics: Iterable[stored.AssignedTopicPartitions], default: int) -> dict[Slot, int]:
+    """Return each partition's assignment epoch; ``default`` in records from before KIP-1251."""
+    return {
+        Slot(topic.topic_id, partition): (
+            topic.assignment_epochs[index]
+            if len(topic.assignment_epochs) == len(topic.partitions)
+            else default
+        )
+        for topic in topics
+        for index, partition in enumerate(topic.partitions)
+    }
 
 
 def _stored_slots(slots: Slots) -> list[stored.TopicPartitions]:
@@ -187,12 +214,16 @@ def _read_current(value: stored.ConsumerGroupCurrentMemberAssignmentValue) -> Cu
         state = MemberState(value.state)
     except ValueError as error:
         raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"a member in state {value.state}") from error
+    default = max(value.member_epoch, 0)  # a static member that is away has a negative epoch
+    assigned = _read_epochs(value.assigned_partitions, default)
+    revoking = _read_epochs(value.partitions_pending_revocation, default)
     return Current(
         value.member_epoch,
         value.previous_member_epoch,
         state,
-        _slots(value.assigned_partitions),
-        _slots(value.partitions_pending_revocation),
+        frozenset(assigned),
+        frozenset(revoking),
+        assigned | revoking,
     )
 
 

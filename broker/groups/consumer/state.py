@@ -4,7 +4,7 @@ The coordinator writes :class:`Update` s and applies them; a new coordinator rea
 applies them. So both know the same.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import TypeAlias
 
 from kavka.broker.groups.consumer.member import NOTHING, ConsumerMember, MemberState, Slot, Slots
@@ -68,6 +68,7 @@ class Current(NamedTuple):
     state: MemberState
     assigned: Slots
     revoking: Slots
+    assignment_epochs: Mapping[Slot, int]
 
 
 Update: TypeAlias = (
@@ -130,6 +131,8 @@ class GroupData:
         """What makes a group like this one."""
         for member in self.members.values():
             yield SetMember(member)
+        for regex, topics in self.matches.items():
+            yield SetRegex(regex, topics)
         yield SetGroup(self.epoch, self.topics_hash)
         for member_id, slots in self.targets.items():
             yield SetTarget(member_id, slots)
@@ -188,6 +191,11 @@ class GroupData:
                 topics = member.names | self.matches.get(member.regex, frozenset())
                 self.members[member.member_id] = member._replace(topics=topics)
 
+    def set_topics(self, member_id: str, topics: frozenset[str]) -> None:
+        """Set the topics that a member's names and regular expression resolve to."""
+        self._topics = None
+        self.members[member_id] = self.members[member_id]._replace(topics=topics)
+
     def _set_member(self, told: ConsumerMember) -> None:
         self._topics = None
         known = self.members.get(told.member_id)
@@ -200,6 +208,7 @@ class GroupData:
                 state=known.state,
                 assigned=known.assigned,
                 revoking=known.revoking,
+                assignment_epochs=known.assignment_epochs,
             )
         self.members[told.member_id] = told
         if told.instance_id is not None:
@@ -228,17 +237,16 @@ class GroupData:
             self.holders[slot] = member_id
 
 
-_NOTHING_YET = Current(
-    ConsumerMember("").epoch,
-    ConsumerMember("").previous_epoch,
-    MemberState.STABLE,
-    NOTHING,
-    NOTHING,
-)
-
-
 def current_of(member: ConsumerMember) -> Current:
-    """What is stored of how far a member is."""
+    """Return the member's current assignment, as it is stored."""
     return Current(
-        member.epoch, member.previous_epoch, member.state, member.assigned, member.revoking
+        member.epoch,
+        member.previous_epoch,
+        member.state,
+        member.assigned,
+        member.revoking,
+        member.assignment_epochs,
     )
+
+
+_NOTHING_YET = current_of(ConsumerMember(""))

@@ -1,5 +1,6 @@
 """A step of a consumer group in the making."""
 
+from kavka.broker.groups.consumer.member import ConsumerMember
 from kavka.broker.groups.consumer.state import GroupData, SetRegex, Update
 
 
@@ -9,12 +10,21 @@ class Step:
     def __init__(self, data: GroupData) -> None:
         self.data = data
         self.updates: list[Update] = []
+        self._original = data
 
     def do(self, update: Update) -> None:
-        if not self.updates:
-            self.data = self.data.copy()
         self.updates.append(update)
-        self.data.apply(update)
+        self._writable().apply(update)
+
+    def set_topics(self, member: ConsumerMember, topics: frozenset[str]) -> None:
+        """Change a member's resolved topics, which are not part of its record."""
+        if topics != member.topics:
+            self._writable().set_topics(member.member_id, topics)
+
+    def _writable(self) -> GroupData:
+        if self.data is self._original:
+            self.data = self.data.copy()
+        return self.data
 
     def drop_unused_regexes(self) -> None:
         if self.data.matches:

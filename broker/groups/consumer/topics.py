@@ -1,7 +1,7 @@
 """The topics that consumer groups read, as the metadata cache knows them."""
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.broker.groups.consumer.assignors import Topic
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -10,6 +10,8 @@ if TYPE_CHECKING:
     import re2
 
     from kavka.replication.metadata import MetadataCache
+
+_CACHED_REGEXES_MAX: Final = 1_000
 
 
 class TopicSource(Protocol):
@@ -70,7 +72,7 @@ class MetadataTopics:
     def matching(self, regex: str) -> frozenset[str]:
         """By the syntax of RE2, as in Kafka: it takes time in proportion to the text, whatever the
         expression."""
-        if self._matched_version != self._metadata.version:
+        if self._matched_version != self.version or len(self._matches) > _CACHED_REGEXES_MAX:
             self._matches.clear()
             self._matched_version = self._metadata.version
         found = self._matches.get(regex)

@@ -41,6 +41,7 @@ class ConsumerHarness(Harness):
         log: MemoryLog | None = None,
         settings: GroupSettings = AT_ONCE,
         random_id: Callable[[], str] = lambda: "random",
+        topics: object = None,
     ) -> None:
         super().__init__(settings, log=log)
         self.groups = GroupCoordinator(
@@ -51,7 +52,7 @@ class ConsumerHarness(Harness):
             self.offload,
             lambda: 1,
             random_id,
-            topics=OneTopic(),
+            topics=topics or OneTopic(),
         )
         self.groups.start()
         self.groups.on_elected(0, 0)
@@ -185,11 +186,8 @@ def test_a_late_member_may_rejoin_as_long_as_its_group_is_known() -> None:
 def test_topics_by_expression_only_as_far_as_the_member_may_read() -> None:
     harness = ConsumerHarness()
     assert harness.join_consumer("a", regex="t+", topics=None).assigned == EVERYTHING
-    outcomes: list[Outcome] = []
-    harness.groups.consumers.heartbeat(
-        "g", Beat("a", 1), outcomes.append, lambda topic: topic != "t"
-    )
-    assert outcomes[0].reply == Reply("a", 1, NOTHING)
+    outcome = harness.beat(Beat("a", 1, visible=lambda topic: topic != "t"))
+    assert outcome.reply == Reply("a", 1, NOTHING)
 
 
 def test_topics_by_name_and_by_expression() -> None:

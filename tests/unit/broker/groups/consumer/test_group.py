@@ -65,7 +65,7 @@ class Driver:
         self.version += 1
 
     def send(self, beat: Beat) -> Reply:
-        decision = self.group.heartbeat(beat, self.find, self.version)
+        decision = self.group.heartbeat(beat, self)
         self.write(decision)
         self.group.carry_on(decision, beat, self.now)
         return decision.reply
@@ -302,13 +302,14 @@ def test_a_full_group() -> None:
 def test_offsets_are_committed_in_the_present_epoch() -> None:
     driver = Driver()
     group = driver.group
-    assert group.may_commit("", None, -1) is ErrorCode.NONE, "a tool, nobody there"
+    assert group.may_commit("", -1, slots(0)) is ErrorCode.NONE, "a tool, nobody there"
     driver.join("a")
-    assert group.may_commit("a", None, 1) is ErrorCode.NONE
-    assert group.may_commit("a", None, 0) is ErrorCode.STALE_MEMBER_EPOCH
-    assert group.may_commit("", None, -1) is ErrorCode.UNKNOWN_MEMBER_ID
-    assert group.may_commit_in_transaction("a", None, 0) is ErrorCode.ILLEGAL_GENERATION
-    assert group.may_commit_in_transaction("", None, -1) is ErrorCode.NONE
+    assert group.may_commit("a", 1, slots(0)) is ErrorCode.NONE
+    assert group.may_commit("a", 0, slots(0)) is ErrorCode.STALE_MEMBER_EPOCH
+    assert group.may_commit("", -1, slots(0)) is ErrorCode.UNKNOWN_MEMBER_ID
+    assert group.may_commit_in_transaction("a", None, 0, slots(0)) is ErrorCode.ILLEGAL_GENERATION
+    assert group.may_commit_in_transaction("", None, -1, slots(0)) is ErrorCode.NONE
+    assert group.may_commit_in_transaction("", "i", -1, slots(0)) is ErrorCode.UNKNOWN_MEMBER_ID
     assert group.may_fetch(None, -1) is ErrorCode.NONE
     assert group.may_fetch("a", 1) is ErrorCode.NONE
     assert group.may_fetch("a", 2) is ErrorCode.STALE_MEMBER_EPOCH
@@ -403,6 +404,12 @@ class Members(RuleBasedStateMachine):
         assert len(held) == len(set(held)) == len(data.holders)
         owned = [slot for slots in self.driver.owned.values() for slot in slots]
         assert len(owned) == len(set(owned)), "as the members themselves see it"
+
+    @invariant()
+    def held_partitions_have_assignment_epochs(self) -> None:
+        for member in self.driver.group.data.members.values():
+            assert member.assignment_epochs.keys() == member.holds
+            assert all(epoch <= member.epoch for epoch in member.assignment_epochs.values())
 
     @invariant()
     def epochs_are_in_order(self) -> None:
