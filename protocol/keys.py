@@ -155,9 +155,10 @@ OF_4: Final[Mapping[int, VersionRange]] = {
     0: (0, 12),  # this and the next two: the second transaction protocol of KIP-890
     26: (0, 5),
     28: (0, 5),
+    27: (0, 2),  # markers carry their transaction version (KIP-1228)
     68: (0, 1),  # librdkafka speaks the consumer protocol only with this one
 }
-"""Versions that Kafka 4.0 has brought and this broker answers."""
+"""Versions that Kafka 4 has added and this broker serves."""
 
 LATEST: Final[Mapping[int, VersionRange]] = {
     **{api.key: api.in_3_9 for api in APIS.values() if api.in_3_9},
