@@ -99,8 +99,9 @@ class Assembly:
         """What clients are told of that."""
         return self._listeners.advertised if self._listeners is not None else []
 
-    async def build(self) -> None:
-        """Build all parts; returns when clients are let in and everything is loaded.
+    async def build(self, load_seconds: float | None = None) -> None:
+        """Build all parts and let clients in, then wait for the coordinators to load, for at most
+        ``load_seconds``.
 
         Raises what keeps the broker from starting; the caller then takes it apart.
         """
@@ -148,6 +149,7 @@ class Assembly:
         self._coordinators()
         await broker.tls.settled()  # no client is to see a certificate that the store has replaced
         await self._join(override_store, network, dispatcher)
+        await self._await_coordinators(load_seconds)
 
     async def take_apart(self) -> None:
         """Answer who waits, flush and close the logs, leave the mark of a clean stop."""
@@ -284,7 +286,7 @@ class Assembly:
             self._controller(override_store, lambda broker_id, _: OwnChannel(inbox))
             await broker.controller.start()
             await inbox.settled()
-            await self._coordinate()
+            broker.transactions_on_demand.start(broker.replicas, TRANSACTION_STATE_TOPIC)
             self._teardown.push_async_callback(self._stop_serving, network, dispatcher)
             network.listen()
             return
@@ -302,8 +304,8 @@ class Assembly:
         dispatcher.hold_clients()
         await membership.join(network.listen)
         await inbox.settled()  # many replicas are opened in parts
+        broker.transactions_on_demand.start(broker.replicas, TRANSACTION_STATE_TOPIC)
         dispatcher.release_clients()
-        await self._coordinate()
 
     def _member(
         self, override_store: OverrideStore, fenced: FencedChannel, inbox: BrokerChannel
@@ -333,12 +335,12 @@ class Assembly:
         )
         return self._membership
 
-    async def _coordinate(self) -> None:
-        """Read what this broker, whose metadata is known, coordinates."""
-        groups, transactions = self.broker.groups_on_demand, self.broker.transactions_on_demand
-        transactions.start(self.broker.replicas, TRANSACTION_STATE_TOPIC)
-        await groups.loaded()
-        await transactions.loaded()
+    async def _await_coordinators(self, seconds: float | None) -> None:
+        """Wait until the partitions led here are loaded, or ``seconds`` have passed."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self.broker.groups_on_demand.loaded()
+                await self.broker.transactions_on_demand.loaded()
 
     def _controller(
         self,

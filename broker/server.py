@@ -1,7 +1,7 @@
 """A broker from start to stop, and the process around it.
 
 A failing start says in one sentence what to change. The broker says that it is ready when its logs
-are recovered, its coordinators loaded and its listeners bound, and not before.
+are recovered and its listeners are bound.
 """
 
 import asyncio
@@ -43,6 +43,10 @@ _GC_THRESHOLDS: Final = (2_000, 5, 250)
 _SWITCH_SECONDS: Final = 0.0005
 """How long a thread beside the event loop may keep the interpreter when the loop wants it. Python's
 default is ten times as long."""
+
+_LOAD_SECONDS: Final = 0.25
+"""How long the ready line waits for the coordinators. They usually need a few milliseconds, and a
+script that starts on that line is spared COORDINATOR_LOAD_IN_PROGRESS. The port is open already."""
 
 _EXPECTED: Final = (
     ConfigError,
@@ -94,13 +98,14 @@ class Server:
         """Set when something is lost without which the broker cannot go on."""
         return self._assembly.failed
 
-    async def start(self) -> None:
+    async def start(self, *, load_seconds: float | None = None) -> None:
         """Build the broker and let clients in.
 
+        Returns when the coordinators have loaded, or after waiting ``load_seconds`` for them.
         Raises StartupError for what the user can change; whatever was built is taken down again.
         """
         try:
-            await self._assembly.build()
+            await self._assembly.build(load_seconds)
         except _EXPECTED as error:
             await self._assembly.take_apart()
             raise StartupError(str(error)) from error
@@ -151,7 +156,7 @@ async def _serve(config: "BrokerConfig") -> int:
         await console.bind()
     except (ConfigError, ListenError) as error:
         raise StartupError(str(error)) from None
-    if not await _unless(stop, server.start()):
+    if not await _unless(stop, server.start(load_seconds=_LOAD_SECONDS)):
         return 0
     console.start(server.broker, server.broker.network.hub)
     # What exists now stays: the collector need not look at it again.
