@@ -6,6 +6,7 @@ import os
 import pytest
 from hypothesis import settings
 
+from kavka.loggers import RATE_LIMIT
 from tests.java import close_tools
 
 # Continuous integration plays the same examples each time, so that a change is judged by what it
@@ -13,6 +14,12 @@ from tests.java import close_tools
 settings.register_profile("ci", derandomize=True)
 if os.environ.get("CI"):
     settings.load_profile("ci")
+
+
+@pytest.fixture(autouse=True)
+def fresh_log_rate_limit() -> None:
+    """Keep the log lines of earlier tests from suppressing those of this one."""
+    RATE_LIMIT.reset()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

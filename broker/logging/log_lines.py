@@ -5,6 +5,8 @@ import sys
 import time
 from typing import Final, TextIO
 
+from kavka.loggers import RATE_LIMIT, is_own
+
 _NAMES: Final = {
     logging.DEBUG: "DEBUG",
     logging.INFO: "INFO ",
@@ -53,6 +55,8 @@ def set_up(level: str, stream: TextIO | None = None) -> None:
     """
     handler = logging.StreamHandler(stream or sys.stderr)
     handler.setFormatter(LineFormatter())
+    # Kavka's loggers apply the rate limit themselves; clients can also make asyncio or uvicorn log.
+    handler.addFilter(lambda record: is_own(record) or RATE_LIMIT.filter(record))
     root = logging.getLogger()
     root.handlers[:] = [handler]
     root.setLevel(logging.WARNING)

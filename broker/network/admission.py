@@ -11,7 +11,6 @@ closed.
 """
 
 import contextlib
-import logging
 import socket
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
@@ -20,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 
 from kavka.config.flavours import Flavour, flavour_of
 from kavka.config.limits import REFUSAL_LINES_PER_SECOND_MAX
+from kavka.loggers import get_logger
 from kavka.named import NamedTuple
 from kavka.replication.rate import DEFAULT_SAMPLE_SECONDS, DEFAULT_SAMPLES, Rate
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from kavka.config.sources import SourceRules
     from kavka.storage.clock import Clock
 
-log = logging.getLogger("kavka.network")
+log = get_logger("kavka.network")
 
 UNLIMITED: Final = 2**31 - 1
 

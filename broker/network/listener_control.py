@@ -6,13 +6,13 @@ the registration is written anew; the controller sees that and tells every broke
 """
 
 import asyncio
-import logging
 from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.broker.network.listeners import ListenError
 from kavka.broker.network.network import UnsupportedProtocol
 from kavka.config.option import ConfigError
+from kavka.loggers import get_logger
 from kavka.replication import registration
 from kavka.replication.registration import RegistrationError
 from kavka.replication.store.base import StoreError
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from kavka.replication.store.base import MetadataStore
     from kavka.storage.clock import Clock
 
-log = logging.getLogger("kavka.network")
+log = get_logger("kavka.network")
 
 
 _RETRY_SECONDS: Final = 1.0

@@ -1,7 +1,6 @@
 """Listening sockets."""
 
 import errno
-import logging
 import socket
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
@@ -14,12 +13,13 @@ from kavka.config.limits import (
     HELD_REFUSALS_MAX,
     LISTEN_BACKLOG,
 )
+from kavka.loggers import get_logger
 
 if TYPE_CHECKING:
     from kavka.broker.network.hub import Hub, Service
     from kavka.config.listeners import Endpoint
 
-log = logging.getLogger("kavka.network")
+log = get_logger("kavka.network")
 
 _OUT_OF_RESOURCES: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 _RETRY_ACCEPT_SECONDS: Final = 0.5

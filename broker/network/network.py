@@ -2,7 +2,6 @@
 
 import asyncio
 import heapq
-import logging
 import socket
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final, TypeAlias
@@ -19,13 +18,14 @@ from kavka.config.limits import (
     RECEIVE_BUFFER_BYTES,
 )
 from kavka.config.option import ConfigError
+from kavka.loggers import get_logger
 
 if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
     from kavka.config.listeners import Endpoint
     from kavka.storage.clock import Clock
 
-log = logging.getLogger("kavka.network")
+log = get_logger("kavka.network")
 
 _ADMISSION_SETTINGS: Final = (
     "max.connections",

@@ -6,7 +6,6 @@ in front of the next bytes; a frame larger than the shared buffer gets one of it
 (:class:`LargeFrame`), into which the rest is received straight.
 """
 
-import logging
 import socket
 from collections.abc import Callable
 from functools import partial
@@ -15,13 +14,14 @@ from typing import TYPE_CHECKING, Final
 
 from kavka.broker.network.pauses import MEMORY, TURN
 from kavka.config.limits import FRAME_BYTES_MIN, REQUESTS_PER_TURN_MAX
+from kavka.loggers import get_logger
 from kavka.protocol.errors import MalformedFrame
 
 if TYPE_CHECKING:
     from kavka.broker.network.connection import Connection
     from kavka.broker.network.large_frame import LargeFrame
 
-log = logging.getLogger("kavka.network")
+log = get_logger("kavka.network")
 
 _SIZE: Final = Struct(">i")
 _FOREIGN: Final = 0x16 << 24  # read as a size, what other protocols begin with is no smaller
