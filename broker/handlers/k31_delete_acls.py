@@ -1,7 +1,7 @@
 """DeleteAcls (31): remove the ACLs that filters select; the answer lists them by filter.
 
 v0 literal patterns only · v1 pattern types (KIP-290) · v2 flexible · v3 user resources (KIP-373).
-An ACL that several filters select is listed for the first of them.
+An ACL that several filters select is listed for each of them.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -38,7 +38,7 @@ async def handle(
         return _all(ErrorCode.SECURITY_DISABLED, NO_AUTHORIZER, body)
     results = [DeleteAclsFilterResult() for _ in body.filters]
     # Everything is selected before anything is removed.
-    wanted: dict[Pattern, dict[Binding, DeleteAclsFilterResult]] = {}
+    wanted: dict[Pattern, dict[Binding, list[DeleteAclsFilterResult]]] = {}
     for result, asked in zip(results, body.filters, strict=True):
         try:
             selection = filter_from(asked)
@@ -47,7 +47,7 @@ async def handle(
             audit(request, "DeleteAcls", asked.resource_name_filter or "*", error.code)
             continue
         for binding in _selected(acls, selection):
-            wanted.setdefault(binding.pattern, {}).setdefault(binding, result)
+            wanted.setdefault(binding.pattern, {}).setdefault(binding, []).append(result)
     for pattern, by_binding in wanted.items():
         await _remove(request, acls, pattern, by_binding)
     return DeleteAclsResponse(filter_results=results)
@@ -67,7 +67,7 @@ async def _remove(
     request: "Request",
     acls: "AclStore",
     pattern: "Pattern",
-    by_binding: "dict[Binding, DeleteAclsFilterResult]",
+    by_binding: "dict[Binding, list[DeleteAclsFilterResult]]",
 ) -> None:
     failure: KafkaError | None = None
     removed = entries = frozenset(binding.entry for binding in by_binding)
@@ -79,19 +79,19 @@ async def _remove(
     told = [binding for binding in by_binding if binding.entry in removed]
     for binding in told:
         entry = binding.entry
-        by_binding[binding].matching_acls.append(
-            DeleteAclsMatchingAcl(
-                error_code=code,
-                error_message=None if failure is None else failure.message,
-                resource_type=pattern.resource,
-                resource_name=pattern.name,
-                pattern_type=pattern.type,
-                principal=entry.principal,
-                host=entry.host,
-                operation=entry.operation,
-                permission_type=entry.permission,
-            )
+        matching = DeleteAclsMatchingAcl(
+            error_code=code,
+            error_message=None if failure is None else failure.message,
+            resource_type=pattern.resource,
+            resource_name=pattern.name,
+            pattern_type=pattern.type,
+            principal=entry.principal,
+            host=entry.host,
+            operation=entry.operation,
+            permission_type=entry.permission,
         )
+        for result in by_binding[binding]:
+            result.matching_acls.append(matching)
     audit_each(request, "DeleteAcls", ((description(binding), code) for binding in told))
 
 

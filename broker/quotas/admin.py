@@ -1,6 +1,4 @@
-"""What DescribeClientQuotas and AlterClientQuotas do (KIP-546), by the rules of a broker that keeps
-its metadata in ZooKeeper (``ZkAdminManager``).
-"""
+"""Validation and storage for DescribeClientQuotas and AlterClientQuotas (KIP-546)."""
 
 from collections.abc import Mapping, Sequence
 from math import isfinite
@@ -83,6 +81,8 @@ def check_filter(components: Sequence[Component]) -> None:
             raise _refused(f"Unexpected match type: {component.match_type}")
         if component.match_type == _EXACT and component.name is None:
             raise _refused(f"The {kind} filter component has no name to match")
+        if component.match_type != _EXACT and component.name is not None:
+            raise _refused(f"The {kind} filter component has a name, but is not an exact match")
         seen.add(kind)
     if IP in seen and len(seen) > 1:
         raise _refused(
@@ -97,9 +97,6 @@ async def describe(
     """The quotas of all entities that match every component (and have no other type of name if
     ``strict``). Raises KafkaError.
     """
-    components = [
-        each._replace(name=None) if each.match_type == _DEFAULT else each for each in components
-    ]
     check_filter(components)
     asked = {component.entity_type for component in components}
     found: list[tuple[Entity, dict[str, float]]] = []
@@ -161,6 +158,8 @@ async def alter(
     Raises KafkaError; then nothing of it is done.
     """
     entity_type, node, known = _target(named)
+    if len({step.key for step in steps}) < len(steps):
+        raise _refused("Duplicate quota key, not updating the quotas of this entity")
     written = [(step.key, None if step.remove else _written(step, known)) for step in steps]
 
     def change(overrides: dict[str, str]) -> None:

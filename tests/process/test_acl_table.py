@@ -485,3 +485,20 @@ def test_what_was_done_and_what_was_refused_is_on_record(
         if case.denied:
             name = keys.api_name(case.key)
             assert any(f" {name} denied " in line for line in lines), name
+
+
+def test_a_deleted_acl_is_listed_for_every_filter_that_matches_it(broker: BrokerProcess) -> None:
+    by_user = k31.DeleteAclsFilter(
+        resource_type_filter=1,
+        resource_name_filter=None,
+        pattern_type_filter=1,
+        principal_filter="User:twice",
+        host_filter=None,
+        operation=1,
+        permission_type=1,
+    )
+    with client(broker, "admin") as admin:
+        give(admin, "twice", EYES)
+        request = k31.DeleteAclsRequest(filters=[by_user, by_user])
+        response = admin.ask(request, k31.DeleteAclsResponse, 3)
+    assert [len(result.matching_acls) for result in response.filter_results] == [len(EYES)] * 2

@@ -178,6 +178,8 @@ def test_entities_that_a_filter_finds(
         ([("user", ANY, None), ("ip", ANY, None)], ErrorCode.INVALID_REQUEST),
         ([("user", 3, None)], ErrorCode.INVALID_REQUEST),
         ([("user", EXACT, None)], ErrorCode.INVALID_REQUEST),
+        ([("user", DEFAULT, "ann")], ErrorCode.INVALID_REQUEST),
+        ([("user", ANY, "ann")], ErrorCode.INVALID_REQUEST),
     ],
 )
 def test_filters_that_make_no_sense(
@@ -421,5 +423,19 @@ def test_partitions_within_the_quota(tmp_path: Path) -> None:
         quotas.harness.clock.advance(21)
         deleted = await quotas.ask(5, delete, DeleteTopicsResponse)
         assert deleted.responses[0].error_code == 0
+
+    run(tmp_path, scenario)
+
+
+def test_a_quota_key_given_twice_changes_nothing(tmp_path: Path) -> None:
+    async def scenario(quotas: Quotas) -> None:
+        entry = EntryData(
+            entity=[EntityData(entity_type="user", entity_name="ann")],
+            ops=[OpData(key="producer_byte_rate", value=value) for value in (1.0, 2.0)],
+        )
+        request = AlterClientQuotasRequest(entries=[entry])
+        (result,) = (await quotas.ask(1, request, AlterClientQuotasResponse)).entries
+        assert result.error_code == ErrorCode.INVALID_REQUEST
+        assert await quotas.describe() == []
 
     run(tmp_path, scenario)
