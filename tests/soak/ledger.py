@@ -1,0 +1,70 @@
+"""Ledger of what the soak test's clients wrote and read, and the checks over it."""
+
+import sys
+import threading
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator
+
+Place = tuple[str, int, int]  # topic, partition, offset
+
+
+class Ledger:
+    """Events of all clients. A consumer is named ``GROUP/NUMBER``."""
+
+    def __init__(self) -> None:
+        self.errors: list[str] = []
+        self.counts: Counter[tuple[str, str]] = Counter()  # by event and client
+        self.acked: dict[Place, str] = {}
+        self.aborted: dict[Place, str] = {}
+        self.read: defaultdict[str, dict[Place, str]] = defaultdict(dict)  # by group
+        self._lock = threading.Lock()
+
+    def record(self, line: str) -> None:
+        event, client, *details = line.split()
+        with self._lock:
+            self.counts[event, client] += 1
+            if event == "error":
+                self.errors.append(line)
+            elif details:
+                topic, partition, offset, key = details
+                place = sys.intern(topic), int(partition), int(offset)
+                keys = self._keys(event, client)
+                if keys.setdefault(place, sys.intern(key)) != key:
+                    self.errors.append(f"{client} has {key} at {place}, where {keys[place]} was")
+
+    def _keys(self, event: str, client: str) -> dict[Place, str]:
+        if event == "read":
+            return self.read[client.partition("/")[0]]
+        return self.acked if event == "acked" else self.aborted
+
+    def unread(self, group: str) -> set[Place]:
+        """Return the places of the acknowledged records that the group has not read."""
+        with self._lock:
+            return self.acked.keys() - self.read[group].keys()
+
+    def findings(
+        self, read_committed: Collection[str], not_idempotent: Collection[str]
+    ) -> Iterator[str]:
+        """Yield every broken guarantee, given the groups and the producers of these two kinds."""
+        yield from self.errors
+        # A retry of a producer that is not idempotent may leave a second copy of its record.
+        repeatable = {key for key in self.acked.values() if producer_of(key) in not_idempotent}
+        for group, read in self.read.items():
+            expected = self.acked if group in read_committed else self.acked | self.aborted
+            for place, key in self.acked.items():
+                if place not in read:
+                    yield f"{group} missed {key} at {place}"
+            for place, key in read.items():
+                if expected.get(place) != key and (place in expected or key not in repeatable):
+                    yield f"{group} read {key} at {place}, and should have {expected.get(place)}"
+        latest: dict[tuple[str, int, str], int] = {}
+        for (topic, partition, offset), key in sorted(self.acked.items()):
+            producer, sequence = key.split(":")
+            stream = topic, partition, producer
+            if producer not in not_idempotent and int(sequence) <= latest.get(stream, -1):
+                yield f"{key} is out of order at {(topic, partition, offset)}"
+            latest[stream] = int(sequence)
+
+
+def producer_of(key: str) -> str:
+    return key.partition(":")[0]

@@ -1,0 +1,44 @@
+"""The soak test on one broker and on three, in a short and a full version."""
+
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.broker_process import BrokerProcess
+from tests.cluster.zookeeper import needs_zookeeper, running_zookeeper
+from tests.soak.scenario import LAST_EPOCH, Plan, Soak
+
+SHORT = Plan(backlog_bytes=120_000_000, partitions=50, first_epoch=LAST_EPOCH - 50, steps=(1, 2, 1))
+FULL = Plan(
+    backlog_bytes=1_000_000_000,
+    partitions=200,
+    first_epoch=0,
+    steps=(1, 3, "stop", 2, "kill", 4, "kill", "stop", 1, "kill", 3, "stop", 2),
+)
+
+
+@pytest.mark.java
+@pytest.mark.parametrize("size", [1, pytest.param(3, marks=[needs_zookeeper, pytest.mark.cluster])])
+@pytest.mark.parametrize(
+    "plan", [pytest.param(SHORT, id="short"), pytest.param(FULL, id="full", marks=pytest.mark.long)]
+)
+def test_stock_clients_see_every_record_and_no_exception(tmp_path: Path, plan: Plan, size: int):
+    with ExitStack() as stack:
+        shared = {}
+        if size > 1:
+            zookeeper = stack.enter_context(running_zookeeper(tmp_path / "zookeeper"))
+            shared["zookeeper.connect"] = zookeeper.chroot()
+        brokers = []
+        for number in range(1, size + 1):
+            settings = {**shared, "broker.id": str(number)}
+            broker = BrokerProcess(tmp_path / f"broker-{number}", settings)
+            del broker.settings["group.initial.rebalance.delay.ms"]
+            stack.callback(lambda broker=broker: broker.process and broker.kill())
+            brokers.append(broker.start())
+        soak = Soak(brokers, tmp_path, plan)
+        assert soak.run()[:20] == []
+        for broker in brokers:
+            errors = [line for line in broker.log().splitlines() if " ERROR " in line]
+            assert errors == []
+    print(f"{len(soak.ledger.acked)} records acknowledged, {len(soak.ledger.aborted)} aborted")
