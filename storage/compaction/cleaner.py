@@ -112,7 +112,7 @@ class Cleaner:
         self._running: dict[TopicPartition, CleaningPass] = {}
         self._deaths: dict[TopicPartition, int] = {}
         self._lanes: dict[int, asyncio.Task[None]] = {}
-        self._changed: asyncio.Event | None = None  # settings, since the lanes last looked
+        self._changed: asyncio.Event | None = None  # ends the backoff
         self._stopping = False
         self.uncleanable: dict[TopicPartition, str] = {}
         """Partitions left alone until the broker starts again, and why."""
@@ -131,6 +131,12 @@ class Cleaner:
         self._stopping = True
         self._interrupt()
         await asyncio.gather(*self._lanes.values())
+
+    def wake(self) -> None:
+        """End the backoff of idle workers, so that they look for a log to clean now."""
+        if self._changed is not None:
+            self._changed.set()
+            self._changed = asyncio.Event()
 
     def _open_lanes(self) -> None:
         self._changed = asyncio.Event()
