@@ -150,7 +150,7 @@ def parse_record(
     return Record(offset, timestamp, key, value, headers), at
 
 
-def _put_varint(out: bytearray, value: int) -> None:
+def put_varint(out: bytearray, value: int) -> None:
     """Append a zig-zag varint (or varlong: the encoding is the same)."""
     raw = value << 1 if value >= 0 else ((-value) << 1) - 1
     while raw >= 0x80:
@@ -161,28 +161,28 @@ def _put_varint(out: bytearray, value: int) -> None:
 
 def encode_record(out: bytearray, record: Record, offset_delta: int, time_delta: int) -> None:
     body = bytearray(1)  # attributes
-    _put_varint(body, time_delta)
-    _put_varint(body, offset_delta)
+    put_varint(body, time_delta)
+    put_varint(body, offset_delta)
     _, _, key, value, headers = record
     if key is None:
         body.append(1)
     else:
-        _put_varint(body, len(key))
+        put_varint(body, len(key))
         body += key
     if value is None:
         body.append(1)
     else:
-        _put_varint(body, len(value))
+        put_varint(body, len(value))
         body += value
-    _put_varint(body, len(headers))
+    put_varint(body, len(headers))
     for name, content in headers:
         encoded = name.encode("utf-8", "surrogateescape")
-        _put_varint(body, len(encoded))
+        put_varint(body, len(encoded))
         body += encoded
         if content is None:
             body.append(1)
         else:
-            _put_varint(body, len(content))
+            put_varint(body, len(content))
             body += content
-    _put_varint(out, len(body))
+    put_varint(out, len(body))
     out += body

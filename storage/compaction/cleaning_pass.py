@@ -41,7 +41,7 @@ _REASON: Final = "compacted"
 def make_job(
     cleaned: Log, found: Cleanable, config: BrokerConfig, keys: Keyring = NO_KEYS
 ) -> CleaningJob:
-    """What a worker must know to clean ``cleaned``. Raises OSError, CorruptIndex."""
+    """Return the job that cleans ``cleaned``. Raises OSError, CorruptIndex."""
     topic, segments = cleaned.config, cleaned.segments
     threads = max(config.get_int("log.cleaner.threads"), 1)
     end = found.first_uncleanable
@@ -59,6 +59,7 @@ def make_job(
             LastOfProducer(entry.producer_id, entry.epoch, entry.last_offset)
             for entry in cleaned.producers.entries()
         ),
+        now_ms=cleaned.clock.wall_ms(),
         delete_retention_ms=topic.delete_retention_ms,
         segment_bytes=topic.segment_bytes,
         segment_index_bytes=topic.segment_index_bytes,

@@ -42,6 +42,7 @@ class CleaningJob(NamedTuple):
     later_segments: tuple[int, ...]  # base offsets of closed segments from there on
     active_aborted: tuple[AbortedTxn, ...]  # what only the active segment knows
     producers: tuple[LastOfProducer, ...]
+    now_ms: int  # delete horizons are compared with it, and new ones count from it
     delete_retention_ms: int
     segment_bytes: int  # bounds of a group, which becomes one segment …
     segment_index_bytes: int  # … by its offset and time index as well

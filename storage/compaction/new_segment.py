@@ -112,7 +112,7 @@ class NewSegment:
         else:
             segment.offset_index.write_out()
             segment.time_index.write_out()
-        fs.set_mtime(segment.path, mtime_ms)  # tombstones grow old by it
+        fs.set_mtime(segment.path, mtime_ms)  # tombstones of formats 0 and 1 expire by it
         for file in (log_file, *segment.index_files()):
             fs.fdatasync(file)
         fs.sync_dir(self._directory)

@@ -4,6 +4,9 @@ Compaction looks at key, offset and whether there is a value. The records of a v
 offsets and timestamps from the batch's own, which stay as they are, so what is kept is copied byte
 for byte: ten times as fast as decoding and encoding it, and nothing can get lost. The first
 timestamp in the header need not be any record's then; it is only what deltas are counted from.
+
+The exception is a batch that gets a delete horizon (KIP-534). The horizon takes the place of the
+first timestamp, so the timestamp delta of each record is encoded again.
 """
 
 from collections.abc import Callable, Iterator
@@ -13,6 +16,7 @@ from kavka.config.limits import DECOMPRESSED_BATCH_BYTES_MAX
 from kavka.named import NamedTuple
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import (
+    DELETE_HORIZON_MASK,
     NO_TIMESTAMP,
     TIMESTAMP_TYPE_MASK,
     BatchHeader,
@@ -21,7 +25,7 @@ from kavka.protocol.records.batch import (
     records_payload,
 )
 from kavka.protocol.records.crc import Buffer
-from kavka.protocol.records.record import INT64_MAX, INT64_MIN, long_varint, wrap_int64
+from kavka.protocol.records.record import INT64_MAX, INT64_MIN, long_varint, put_varint, wrap_int64
 
 Keep = Callable[[int, bytes | None, bool], bool]
 """Whether to keep a record: by offset, key, and whether it has a value."""
@@ -107,27 +111,43 @@ def spans(payload: bytes, header: BatchHeader) -> Iterator[RecordSpan]:
         raise _invalid("bytes are left after a batch's last record")
 
 
-def filter_batch(data: Buffer, position: int, header: BatchHeader, keep: Keep) -> Filtered:
-    """The v2 batch at ``position`` with only the records that ``keep`` wants.
+def filter_batch(
+    data: Buffer, position: int, header: BatchHeader, keep: Keep, horizon: int | None = None
+) -> Filtered:
+    """Return the v2 batch at ``position`` with only the records that ``keep`` accepts.
 
-    Base and last offset, sequences, epochs and codec stay. Raises KafkaError CORRUPT_MESSAGE or
-    INVALID_RECORD for a batch that cannot be read.
+    If a tombstone or a marker stays, ``horizon`` becomes the delete horizon of a batch that has
+    none. Base and last offset, sequences, epochs and codec stay. Raises KafkaError CORRUPT_MESSAGE
+    or INVALID_RECORD for a batch that cannot be read.
     """
     payload = records_payload(data, position, header, DECOMPRESSED_BATCH_BYTES_MAX)
     kept = [
-        (start, end, timestamp)
+        (start, end, timestamp, has_value)
         for start, end, offset, timestamp, key, has_value in spans(payload, header)
         if keep(offset, key, has_value)
     ]
     last_offset, max_timestamp = header.last_offset, header.max_timestamp
     if not kept:
         return Filtered(_NOTHING, 0, last_offset, max_timestamp)
-    if len(kept) == header.records_count:
+    attributes, first_timestamp = header.attributes, header.first_timestamp
+    if (
+        horizon is not None
+        and header.delete_horizon is None
+        and (header.is_control or not all(has_value for _, _, _, has_value in kept))
+    ):
+        attributes, first_timestamp = attributes | DELETE_HORIZON_MASK, horizon
+    elif len(kept) == header.records_count:
         whole = memoryview(data)[position : position + header.size]
         return Filtered(whole, len(kept), last_offset, max_timestamp)
     if not header.attributes & TIMESTAMP_TYPE_MASK:
-        max_timestamp = max(NO_TIMESTAMP, max(timestamp for _, _, timestamp in kept))
-    body: Buffer = b"".join([payload[start:end] for start, end, _ in kept])
+        max_timestamp = max(NO_TIMESTAMP, max(timestamp for _, _, timestamp, _ in kept))
+    body: Buffer
+    if first_timestamp == header.first_timestamp:
+        body = b"".join([payload[start:end] for start, end, _, _ in kept])
+    else:
+        body = bytearray()
+        for start, end, timestamp, _ in kept:
+            _copy_with_delta(body, payload, start, end, wrap_int64(timestamp - first_timestamp))
     if header.codec:
         from kavka.protocol.records.compression import compress
 
@@ -135,9 +155,9 @@ def filter_batch(data: Buffer, position: int, header: BatchHeader, keep: Keep) -
     batch = assemble_batch(
         body,
         base_offset=header.base_offset,
-        attributes=header.attributes,
+        attributes=attributes,
         last_offset_delta=header.last_offset_delta,
-        first_timestamp=header.first_timestamp,
+        first_timestamp=first_timestamp,
         max_timestamp=max_timestamp,
         records_count=len(kept),
         producer_id=header.producer_id,
@@ -146,6 +166,22 @@ def filter_batch(data: Buffer, position: int, header: BatchHeader, keep: Keep) -
         leader_epoch=header.leader_epoch,
     )
     return Filtered(batch, len(kept), last_offset, max_timestamp)
+
+
+def _copy_with_delta(out: bytearray, payload: bytes, start: int, end: int, delta: int) -> None:
+    """Append the record in ``payload[start:end]`` to ``out``, with another timestamp delta."""
+    at = start
+    while payload[at] >= 0x80:  # the record's length
+        at += 1
+    front = bytearray(payload[at + 1 : at + 2])  # its attributes
+    put_varint(front, delta)
+    at += 2
+    while payload[at] >= 0x80:  # its old delta
+        at += 1
+    rest = payload[at + 1 : end]
+    put_varint(out, len(front) + len(rest))
+    out += front
+    out += rest
 
 
 def emptied_batch(header: BatchHeader) -> bytes:

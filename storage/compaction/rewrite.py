@@ -1,13 +1,20 @@
 """Cleaning a log: its dirty part is read into a map of keys, then segments are written anew.
 
 Runs in a worker, off the loop: it reads closed segments and writes ``.cleaned`` files beside them,
-nothing else. A record stays when it is the latest of its key; one without a value only until
-``delete.retention.ms`` is over. As in Kafka's ``Cleaner``, with these differences:
+nothing else. A record stays when it is the latest of its key. The first cleaning that keeps a
+tombstone, or a marker whose transaction has no records left, writes a delete horizon into the batch
+(KIP-534): its own time plus ``delete.retention.ms``. The first cleaning after that time removes it.
+Message formats 0 and 1 have no place for a horizon; their tombstones expire by file times.
+
+As in Kafka's ``Cleaner``, with these differences:
 
 * Checksums are looked at, so that a damaged batch is never sealed with a new one: the partition
   then counts as uncleanable and stays as it is.
-* The marker that is all that is left of an active producer is kept whole. Emptied (as Kafka does)
-  it no longer tells the producer's epoch when the log is replayed.
+* A marker that must stay, as all that is left of an active producer or as the last batch of a
+  cleaning, is kept whole. Emptied (as Kafka does) it no longer gives the producer's epoch when the
+  log is replayed.
+* A batch gets its horizon only when the map covers all of it, for until then the values that its
+  tombstones delete are still in the log.
 * Markers are never looked up among the keys, and a part of the log that fits into the map is clean
   up to the next segment, even when its last offsets are missing.
 """
@@ -28,20 +35,20 @@ from kavka.protocol.records.batch import (
     records_payload,
 )
 from kavka.protocol.records.control import EndTxnMarker, read_end_txn_marker
-from kavka.protocol.records.crc import Buffer
 from kavka.protocol.records.legacy import read_records
+from kavka.protocol.records.record import INT64_MAX
 from kavka.storage.compaction.control import Control
 from kavka.storage.compaction.job import (
     CleanedGroup,
     CleanedLog,
     CleaningJob,
-    LastOfProducer,
     Source,
 )
 from kavka.storage.compaction.new_segment import NewSegment
 from kavka.storage.compaction.offset_map import OffsetMap
 from kavka.storage.compaction.record_filter import (
     Filtered,
+    Keep,
     emptied_batch,
     filter_batch,
     filter_message_set,
@@ -62,9 +69,8 @@ from kavka.storage.names import (
 )
 
 _SMALLEST_BUFFER: Final = 4096  # bytes, whatever the setting says
-_ENCRYPTED_MAX: Final = 1_200_000_000
-"""Bytes that are encrypted into one segment: small batches grow by three quarters, and an index can
-point to 2 GiB."""
+_SEGMENT_BYTES_MAX: Final = 2**31 - 1  # the largest position that an index can hold
+_ENCRYPTION_GROWTH: Final = 1.75  # of the smallest batches
 
 Events = Generator[CleanedGroup | CleanedLog, None, None]
 """What a worker tells of a job: each group when it is complete, at last the result."""
@@ -136,8 +142,11 @@ class Rewriter:
         self._map = OffsetMap(job.map_bytes, job.first_uncleanable - job.first_dirty)
         self._end = job.first_dirty  # all below is clean when we are done
         self._mtimes: dict[int, int] = {}  # by base offset, ms
-        self._horizon = 0  # tombstones of segments older than this go (ms)
-        self._keeps_deletes = True  # in the segment being read
+        horizon = job.now_ms + job.delete_retention_ms
+        self._new_horizon = horizon if horizon <= INT64_MAX else None
+        self._spare_bytes = 0  # by which new horizons may grow the segment being written
+        self._legacy_horizon = 0  # formats 0 and 1: tombstones of segments this old go (ms)
+        self._keeps_deletes = True  # in the batch being read
         self._bytes_read = 0
         self._bytes_written = 0
         self._records_read = 0
@@ -158,7 +167,7 @@ class Rewriter:
             self._mtimes[source.base_offset] = stat.mtime_ms
         clean = [each.base_offset for each in job.segments if each.base_offset < job.first_dirty]
         if clean:
-            self._horizon = self._mtimes[clean[-1]] - job.delete_retention_ms
+            self._legacy_horizon = self._mtimes[clean[-1]] - job.delete_retention_ms
         aborted = self._aborted_transactions()
         self._build_map(CleanedTransactions(self._reaching(aborted, job.first_dirty)))
         transactions = CleanedTransactions(aborted)
@@ -312,59 +321,91 @@ class Rewriter:
     ) -> CleanedGroup:
         job = self._job
         key = job.keys.newest if job.encrypts else None
-        if sum(source.size for source in group) > _ENCRYPTED_MAX:
+        total = sum(source.size for source in group)
+        if key is not None and total * _ENCRYPTION_GROWTH <= _SEGMENT_BYTES_MAX:
+            total = int(total * _ENCRYPTION_GROWTH)
+        else:
             key = None
+        self._spare_bytes = _SEGMENT_BYTES_MAX - total
         with NewSegment(job, self._fs, self._control, group[0].base_offset, key) as target:
             for source in group:
-                self._keeps_deletes = self._mtimes[source.base_offset] > self._horizon
+                keeps_legacy_deletes = self._mtimes[source.base_offset] > self._legacy_horizon
                 self._bytes_read += source.size
                 for data, batches in self._chunks(source):
                     for at, size, magic in batches:
-                        self._rewrite_batch(data, at, size, magic, transactions, target)
+                        if magic < 2:
+                            self._keeps_deletes = keeps_legacy_deletes
+                            self._rewrite_message_set(data, at, size, magic, target)
+                        else:
+                            self._rewrite_batch(data, at, size, transactions, target)
                     target.write(self._buffer)
             cleaned = target.complete(self._mtimes[group[-1].base_offset])
             self._bytes_written += cleaned.size
             return cleaned._replace(sources=tuple(each.base_offset for each in group))
 
-    def _rewrite_batch(
-        self,
-        data: bytes,
-        at: int,
-        size: int,
-        magic: int,
-        transactions: CleanedTransactions,
-        target: "NewSegment",
+    def _rewrite_message_set(
+        self, data: bytes, at: int, size: int, magic: int, target: NewSegment
     ) -> None:
-        if magic < 2:
-            left = filter_message_set(data, at, size, magic, self._keep)
-            self._records_kept += left.records
-            if left.records:
-                target.add(left.data, left.last_offset, left.last_offset, left.max_timestamp)
-            return
+        left = filter_message_set(data, at, size, magic, self._keep)
+        self._records_kept += left.records
+        if left.records:
+            target.add(left.data, left.last_offset, left.last_offset, left.max_timestamp)
+
+    def _rewrite_batch(
+        self, data: bytes, at: int, size: int, transactions: CleanedTransactions, target: NewSegment
+    ) -> None:
         header = self._header(data, at, size)
-        whole: Buffer = memoryview(data)[at : at + size]
-        last = self._last_of.get(header.producer_id) if header.producer_id >= 0 else None
+        horizon = header.delete_horizon
+        self._keeps_deletes = horizon is None or self._job.now_ms < horizon
+        self._records_read += header.records_count
+        whole = memoryview(data)[at : at + size]
+        left = Filtered(whole, header.records_count, header.last_offset, header.max_timestamp)
+        must_stay = self._must_stay(header)
         if header.is_control:
-            self._records_read += 1
             may_go, aborted = transactions.on_marker(header, self._marker(data, at, header))
-            if not may_go or self._keeps_deletes or _is_last_marker(header, last):
-                self._records_kept += 1
-                target.add_batch(whole, header, header.max_timestamp)
             if aborted is not None:
                 target.add_aborted(aborted)
-            return
-        self._records_read += header.records_count
-        if transactions.on_data(header):
-            left = Filtered(b"", 0, header.last_offset, header.max_timestamp)
-        elif header.base_offset >= self._end and header.records_count:
-            left = Filtered(whole, header.records_count, header.last_offset, header.max_timestamp)
-        else:
-            left = filter_batch(data, at, header, self._keep)
+            if may_go and header.base_offset < self._end:
+                if self._keeps_deletes or must_stay:
+                    left = self._filter(data, at, header, _keep_all)
+                else:
+                    left = left._replace(records=0)
+        elif transactions.on_data(header):
+            left = left._replace(records=0)
+        elif header.base_offset < self._end:
+            left = self._filter(data, at, header, self._keep)
         self._records_kept += left.records
         if left.records:
             target.add_batch(left.data, header, left.max_timestamp)
-        elif last is not None and last.last_offset == header.last_offset:
+        elif must_stay:
             target.add_batch(emptied_batch(header), header, header.max_timestamp)
+
+    def _must_stay(self, header: BatchHeader) -> bool:
+        """Return whether a batch is needed even without its records.
+
+        The last one of the cleaning moves consumers and followers on to the next segment, which may
+        be empty. The last one of an active producer holds its sequence or its epoch.
+        """
+        if header.next_offset == self._job.first_uncleanable:
+            return True
+        last = self._last_of.get(header.producer_id)
+        if last is None:
+            return False
+        if last.last_offset >= 0:
+            return last.last_offset == header.last_offset
+        return header.is_control and last.epoch == header.producer_epoch
+
+    def _filter(self, data: bytes, at: int, header: BatchHeader, keep: Keep) -> Filtered:
+        """Filter a batch, and set its delete horizon if it needs one.
+
+        The longer timestamp deltas must fit into the segment; otherwise a later cleaning sets it.
+        """
+        horizon = self._new_horizon if header.last_offset < self._end else None
+        left = filter_batch(data, at, header, keep, horizon)
+        if len(left.data) - header.size > self._spare_bytes:
+            left = filter_batch(data, at, header, keep)
+        self._spare_bytes -= len(left.data) - header.size
+        return left
 
     def _keep(self, offset: int, key: bytes | None, has_value: bool) -> bool:
         if offset >= self._end:
@@ -375,5 +416,5 @@ class Rewriter:
         return (has_value or self._keeps_deletes) and offset >= self._map.get(key)
 
 
-def _is_last_marker(header: BatchHeader, last: LastOfProducer | None) -> bool:
-    return last is not None and last.last_offset < 0 and last.epoch == header.producer_epoch
+def _keep_all(offset: int, key: bytes | None, has_value: bool) -> bool:
+    return True

@@ -1,7 +1,7 @@
 """Transactions as the cleaner meets them: what of them may go.
 
-The records of an aborted transaction go. A marker goes when nothing of its transaction has been
-seen and ``delete.retention.ms`` is over, so that readers who are behind still meet it. Pure:
+The records of an aborted transaction go. A marker goes ``delete.retention.ms`` after the first
+cleaning that finds nothing of its transaction, so that lagging consumers still read it. Pure:
 batches and markers go in in log order, verdicts come out. Kafka's ``CleanedTransactionMetadata``.
 """
 

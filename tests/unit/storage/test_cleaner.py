@@ -142,31 +142,29 @@ def test_time_and_offset_indexes_are_those_of_the_new_segment(make: Make) -> Non
 # -- tombstones -----------------------------------------------------------------------------
 
 
-def test_tombstones_stay_for_their_time(make: Make) -> None:
-    """Their time counts from when the segment was last written, and ends when the last segment
-    that is clean already is so much younger (Kafka 2.3)."""
+def test_tombstones_of_old_formats_expire_by_file_times(make: Make) -> None:
+    """They have no delete horizon: one goes when the last clean segment is so much younger."""
     here = make(delete_retention_ms=1_000, segment_bytes=90)
+    here.log.close()
+    for offset, entry in enumerate([pair("a", "1" * 40), pair("a", None), pair("b", "1" * 40)]):
+        data = legacy.build_message_set([Record(offset, 5, *entry)], 1)
+        Path(here.place.path(f"{offset:020}.log")).write_bytes(data)
+    here = Cleaning(here.place)
     log = here.log
-    put(log, pair("a", "1"))
-    put(log, pair("a", None))
-    put(log, pair("b", "12345678901234567890"))
-    put(log, pair("c", "12345678901234567890"))
+
+    def tombstone_stays(last_clean_mtime: int) -> bool:
+        age(here, log.segments[-2].base_offset, last_clean_mtime)
+        put(log, pair("c", "1" * 15))
+        log.roll()
+        assert here.clean()
+        return any(batch.last_offset == 1 for batch in log.segments.floor(1).batches())
+
     log.roll()
-    assert bases(log) == [0, 1, 2, 3, 4]
-    for base, mtime in ((0, 1_000), (1, 2_000), (2, 9_000), (3, 2_999)):
-        age(here, base, mtime)
-    assert here.clean()  # nothing was clean before: no tombstone goes, however old
-    assert [*contents(log)] == [1, 2, 3]
-    assert [segment.mtime_ms for segment in log.segments][:4] == [1_000, 2_000, 9_000, 2_999]
-    put(log, pair("d", "12345678901234567890"))
-    log.roll()
-    assert here.clean()  # those of up to 2,999 − 1,000 may go
-    assert [*contents(log)] == [1, 2, 3, 4]
-    age(here, 4, 3_000)
-    put(log, pair("e", "1"))
-    log.roll()
-    assert here.clean()  # up to 2,000
-    assert [*contents(log)] == [2, 3, 4, 5]
+    age(here, 1, 2_000)
+    assert tombstone_stays(9_000)  # nothing was clean before
+    assert tombstone_stays(2_999)
+    age(here, 0, 2_000)
+    assert not tombstone_stays(3_000)
 
 
 def test_a_merged_segment_is_as_old_as_its_last_part(make: Make) -> None:
@@ -214,23 +212,20 @@ def test_aborted_records_neither_stay_nor_replace(make: Make) -> None:
     [aborted] = log.segments.first.txn_index.entries()
     assert (aborted.producer_id, aborted.first_offset, aborted.last_offset) == (7, 1, 3)
     assert here.place.files(".txnindex") == ["00000000000000000000.txnindex"]
-    # The next time nothing of the aborted one is left, and its time is over.
-    age(here, 0, 1_000)
-    put(log, pair("c", "1"))
-    log.roll()
-    assert here.clean()
-    assert [h.base_offset for h in headers(raw(log)) if h.is_control] == [5]
+
+    def markers_after_cleaning(*pairs: Any) -> list[int]:
+        put(log, *pairs)
+        log.roll()
+        assert here.clean()
+        return [h.base_offset for h in headers(raw(log)) if h.is_control]
+
+    # The next cleaning finds nothing of the aborted one, and sets its marker's delete horizon.
+    assert markers_after_cleaning(pair("c", "1")) == [3, 5]
     assert [*log.segments.first.txn_index.entries()] == []
-    # And when the committed record has been replaced, its marker is still met with it once.
-    put(log, pair("b", "later"))
-    log.roll()
-    assert here.clean()
-    assert [h.base_offset for h in headers(raw(log)) if h.is_control] == [5]
-    put(log, pair("d", "1"))
-    log.roll()
-    age(here, 0, 500)
-    assert here.clean()
-    assert not [h for h in headers(raw(log)) if h.is_control]
+    # The committed record is replaced now; its marker takes the same two cleanings more.
+    assert markers_after_cleaning(pair("b", "later")) == [5]
+    assert markers_after_cleaning(pair("d", "1")) == [5]
+    assert markers_after_cleaning(pair("e", "1")) == []
 
 
 def test_markers_stay_as_long_as_tombstones(make: Make) -> None:
@@ -342,8 +337,9 @@ def test_a_producer_known_by_a_marker_only_stays_fenced(make: Make) -> None:
     log.roll()
     put(log, pair("a", "2"))
     log.roll()
-    here.logs.checkpoint = 2
-    age(here, 0, 1_000)
+    assert here.clean()  # sets the delete horizon
+    put(log, pair("a", "3"))
+    log.roll()
     assert here.clean()
     assert [h.is_control for h in headers(raw(log))] == [True, False]
     again = reload(here)

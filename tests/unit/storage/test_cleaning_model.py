@@ -258,7 +258,7 @@ def test_compaction_equals_a_dictionary(steps: list[tuple[Any, ...]], segment_by
 @given(st.lists(STEPS, min_size=1, max_size=40))
 @settings(max_examples=60, deadline=None)
 def test_what_has_been_deleted_goes_in_the_end(steps: list[tuple[Any, ...]]) -> None:
-    """With no time to wait, tombstones and markers go by the second cleaning after theirs."""
+    """With no time to wait, tombstones and markers go within three cleanings."""
     with history(segment_bytes=100_000, delete_retention_ms=0) as one:
         for step in steps:
             if step[0] not in ("clean", "roll"):
@@ -266,10 +266,8 @@ def test_what_has_been_deleted_goes_in_the_end(steps: list[tuple[Any, ...]]) -> 
         for producer_id in PRODUCERS:
             one.do(("end", producer_id, producer_id == 2))
         one.do(("expire",))
-        for mtime in (1_000, 1_000, 1_000, 1_000):
+        for _ in range(4):
             one.log.roll()
-            for segment in one.log.segments[:-1]:
-                one.cleaning.place.fs.set_mtime(segment.path, mtime)
             while one.cleaning.clean():
                 pass
             put(one.log, (b"another key", b"x"))
