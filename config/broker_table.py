@@ -512,6 +512,9 @@ _OWN_ROWS: Final[tuple[_Row, ...]] = (
     ("capacity.budget.bytes", LONG, 0, AT_LEAST_0, HIGH, CLUSTER,
      "Bytes of records that all partitions of a broker together may hold; 0: only the volumes "
      "limit them."),
+    ("log.validate.all.batches", BOOLEAN, False, None, MEDIUM, CLUSTER,
+     "Whether the records of every produced batch are parsed, as Kafka does; otherwise only those "
+     "of a connection's first batches, of implausible headers and of faulty clients."),
     ("log.encryption.enable", BOOLEAN, False, None, HIGH, CLUSTER,
      "Whether new records are encrypted on the disk."),
     ("log.encryption.key.location", STRING, None, None, HIGH, BROKER,

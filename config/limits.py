@@ -47,6 +47,9 @@ CONVERTED_RECORDS_MAX: Final = 1_000_000
 """Records of one batch where the broker must look at each for a client; that takes seconds. A few
 hundred bytes of zstd can hold a hundred times as many."""
 
+RECORDS_PARSED_PER_TURN_MAX: Final = 5000
+"""Records of one Produce request that are validated before other connections are served."""
+
 CONVERSIONS_AT_ONCE_MAX: Final = 2
 """Batches being unpacked and converted at the same time; each takes a few times its unpacked
 size. Others wait."""

@@ -122,6 +122,8 @@ _LATER_ROWS: Final[tuple[_Row, ...]] = (
 _OWN_ROWS: Final[tuple[_Row, ...]] = (
     ("encryption.enable", BOOLEAN, False, None, MEDIUM, "log.encryption.enable",
      "Whether new records are encrypted on the disks of brokers."),
+    ("validate.all.batches", BOOLEAN, False, None, MEDIUM, "log.validate.all.batches",
+     "Whether the records of every produced batch are parsed, as Kafka does."),
 )
 # fmt: on
 
@@ -189,6 +191,7 @@ class TopicConfig:
         "segment_jitter_ms",
         "segment_ms",
         "unclean_leader_election_enable",
+        "validate_all_batches",
     )
 
     cleanup_policy: frozenset[str]
@@ -220,6 +223,7 @@ class TopicConfig:
     segment_jitter_ms: int
     segment_ms: int
     unclean_leader_election_enable: bool
+    validate_all_batches: bool
 
     def __init__(self, values: Mapping[str, Value]) -> None:
         """``values`` holds a parsed value of its option's type for every topic setting."""

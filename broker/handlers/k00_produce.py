@@ -9,17 +9,18 @@ flexible · v10 current leader and its address in errors (KIP-951) · v11 TRANSA
 A request is read, decided on, appended and answered. One that is like the request before it on its
 connection takes :mod:`kavka.broker.produce.lane` instead.
 
-Appends take effect in the order in which requests arrive. What has to be converted first
-(message formats 0 and 1, a forced codec) is done off the event loop, and the connection handles
-no further request meanwhile. An answer waits where ``acks`` or ``flush.messages`` ask for it.
+Appends take effect in the order in which requests arrive. Conversion (message formats 0 and 1, a
+forced codec) and full validation of large batches run off the event loop, and the connection
+handles no further request meanwhile. A response waits where ``acks`` or ``flush.messages`` need it.
 """
 
 from typing import TYPE_CHECKING, Final
 
-from kavka.broker.produce import lane
+from kavka.broker.produce import lane, transactions
 from kavka.broker.produce.answer import answer
 from kavka.broker.produce.decision import NO_ACKS, decide
 from kavka.broker.produce.ordinary import Asked, read
+from kavka.broker.produce.validation import validate_rest
 from kavka.broker.produce.write import Write
 from kavka.broker.requests.answer_later import keep
 from kavka.broker.requests.request import Pending
@@ -60,15 +61,23 @@ def _append(broker: "Broker", acks: int, writes: list[Write]) -> list[Write]:
     return waiting
 
 
+def _require_leaders(writes: list[Write]) -> None:
+    """Reject the writes whose partition is no longer led here."""
+    for write in writes:
+        if write.error is None:
+            try:
+                write.partition.require_leader()
+            except KafkaError as error:
+                write.error = error
+
+
 def _prepare_first(
     broker: "Broker", request: "Request", asked: Asked, writes: list[Write], now_ms: int
 ) -> Pending:
-    """Convert off the event loop, ask coordinators elsewhere, then go on as usual.
+    """Finish validation and transaction verification in a task, then append and respond.
 
-    The connection waits: order is kept.
+    The connection waits, so order is kept.
     """
-    from kavka.broker.produce.preparing import prepare  # most producers need none of it
-
     pending = Pending(exclusive=True)
     if not request.connection.keep_frame():
         # The receive buffer is used again as soon as this handler returns.
@@ -77,9 +86,10 @@ def _prepare_first(
 
     async def run() -> None:
         try:
-            await prepare(
-                broker.conversions, broker.inclusion, asked, writes, now_ms, request.version
-            )
+            version = request.version
+            await validate_rest(broker.conversions, request.connection, writes, now_ms, version)
+            await transactions.settle(broker.inclusion, asked, writes, version)
+            _require_leaders(writes)
             waiting = _append(broker, asked.acks, writes)
             answered = answer(broker, request, asked, writes, waiting, pending)
         except Exception as error:

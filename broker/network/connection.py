@@ -82,6 +82,7 @@ class Connection:
         "socket",
         "traffic",
         "transport",
+        "trusted_records",
     )
 
     def __init__(
@@ -117,6 +118,7 @@ class Connection:
         self.client_id_bytes = b""  # of the last request, to decode it only when it changes
         self.client_software = ""  # name and version as ApiVersions v3 told
         self.lane: Lane | None = None  # for requests like those it has sent before
+        self.trusted_records = 0  # see kavka.broker.produce.validation
         self.max_frame = hub.bounds.max_frame
         self.min_frame = FRAME_BYTES_MIN  # less only where SASL tokens come without headers
         self._muted_until = 0.0

@@ -48,23 +48,23 @@ def answer(
                 raise Disconnect(f"Produce with acks=0 failed for {write.topic}: {code}")
         return None
     if not waiting:
-        return _respond(broker.metadata, request, shape, writes)
+        return respond(broker.metadata, request, shape, writes)
     pending = pending or Pending()
     for write in writes:
         write.let_go()
 
     def complete() -> None:
-        pending.complete(_respond(broker.metadata, request, shape, writes))
+        pending.complete(respond(broker.metadata, request, shape, writes))
 
     waiter = ProduceWaiter(acks, waiting, complete)
     park(broker.waiting, waiter, {write.partition for write in waiting}, asked.timeout_ms, pending)
     return pending
 
 
-def _respond(
+def respond(
     metadata: "MetadataCache", request: "Request", shape: ordinary.Shape, writes: Sequence[Write]
 ) -> bytes | ProduceResponse:
-    """The response that tells what became of all writes."""
+    """Return the response with the results of all writes, and count those that failed."""
     version = request.version
     written = ordinary.answer(version, shape, writes)
     if written is not None:

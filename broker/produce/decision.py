@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.broker.produce import single, transactions
 from kavka.broker.produce.ordinary import Asked
+from kavka.broker.produce.validation import validate_inline
 from kavka.broker.produce.write import Write
 from kavka.broker.security.authorization import (
     Guarded,
@@ -18,9 +19,9 @@ from kavka.broker.security.authorization import (
     denied_among,
     is_allowed,
 )
+from kavka.config.limits import RECORDS_PARSED_PER_TURN_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import TRANSACTIONAL_MASK
-from kavka.protocol.records.validate import validate
 from kavka.protocol.topics import INTERNAL_TOPICS
 
 if TYPE_CHECKING:
@@ -50,13 +51,13 @@ class Writable(Guarded, Protocol):
 def decide(
     broker: Writable, request: "Request", asked: Asked, now_ms: int
 ) -> tuple[list[Write], bool]:
-    """What is to be written or refused, partition by partition; and whether that is settled.
+    """Return one write per partition, accepted or rejected, and whether all are settled.
 
-    Else records have to be converted, or a coordinator has to be asked, before any are appended.
+    If not, validation has to be finished or a coordinator queried before any are appended.
     """
-    version = request.version
+    version, connection = request.version, request.connection
     writes: list[Write] = []
-    attributes, converts = 0, False
+    attributes, work, unfinished = 0, 0, False
     find = broker.replicas.partition
     denied = denied_among(broker, request, *_TO_WRITE, (topic for topic, _ in asked.topics))
     transaction_refused = _refuse_transaction(broker, request, asked)
@@ -74,24 +75,24 @@ def decide(
                 partition.require_leader()
                 if partition.log.config is not config:
                     config, rules = partition.log.config, partition.append_rules
-                header = rules.ordinary(records, now_ms, version)
-                if header is not None:
-                    write.batches = ((header, records),)
-                    attributes |= header.attributes
-                    continue
-                validated = validate(records, rules, now_ms, version)
             except KafkaError as error:
                 write.error = error
                 continue
-            if validated.needs_conversion:
-                converts = True
-                continue
-            write.batches = validated.batches
-            for header, _ in write.batches:
+            header = rules.ordinary(records, now_ms, version, connection.trusted_records)
+            if header is not None:
+                write.batches = ((header, records),)
                 attributes |= header.attributes
-    if converts:
+                continue
+            if work < RECORDS_PARSED_PER_TURN_MAX:
+                work += validate_inline(connection, write, now_ms, version)
+            if write.batches is not None:
+                for header, _ in write.batches:
+                    attributes |= header.attributes
+            elif write.error is None:
+                unfinished = True
+    if unfinished:
         return writes, False
-    if attributes & TRANSACTIONAL_MASK:
+    if asked.transactional_id is not None or attributes & TRANSACTIONAL_MASK:
         return writes, transactions.settle_now(broker.inclusion, asked, writes, version)
     return writes, True
 

@@ -17,6 +17,7 @@ from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 
 from kavka.broker.produce import single
+from kavka.broker.produce.answer import Informed, respond
 from kavka.broker.produce.decision import NO_ACKS, may_still_write
 from kavka.broker.produce.transactions import is_included
 from kavka.broker.produce.waiters import SingleWaiter
@@ -35,6 +36,7 @@ from kavka.protocol.records.batch import (
     HEADER_SIZE,
     NO_TIMESTAMP,
     BatchHeader,
+    stamp,
 )
 from kavka.replication.partition import Partition
 from kavka.storage.log.append import AppendInfo
@@ -44,8 +46,8 @@ if TYPE_CHECKING:
 
     from kavka.broker.network.connection import Connection
     from kavka.broker.statistics.apis import ApiCounter
+    from kavka.protocol.messages.k00_produce import ProduceResponse
     from kavka.replication.replica_manager import ReplicaManager
-    from kavka.replication.waiting import WaitingRoom
     from kavka.storage.clock import Clock
 
 KEY: Final = 0
@@ -57,13 +59,12 @@ _NOBODY: Final = memoryview(b"")  # of a request that has been read already
 _REFUSED: Final = -1
 
 
-class Passable(Guarded, Metered, Protocol):
+class Passable(Guarded, Informed, Metered, Protocol):
     """What lanes take of a broker, and what closes them."""
 
     apis: "defaultdict[int, ApiCounter]"
     clock: "Clock"
     replicas: "ReplicaManager"
-    waiting: "WaitingRoom"
 
 
 @lru_cache(256)
@@ -267,6 +268,7 @@ class ProduceLane:
         quotas, first = self._broker.quotas, at
         if quotas is not None:
             end = min(end, at + quotas.room(self._connection))
+        trusted, version = self._connection.trusted_records, self.version
         count = 0
         while count < most and end - at > _SIZE.size:
             size = _SIZE.unpack_from(view, at)[0]
@@ -295,7 +297,7 @@ class ProduceLane:
             if not batches and not self._may_begin(head):
                 break
             records = view[start + head.records_at : records_end]
-            header = head.rules.ordinary_with(fields[3:], records, self._now_ms, self.version)
+            header = head.rules.ordinary_with(fields[3:], records, self._now_ms, version, trusted)
             if header is None:
                 break
             if not batches:
@@ -376,8 +378,8 @@ class ProduceLane:
     def _append(self, head: Head) -> None:
         """Append what was taken for a partition by one write.
 
-        Nothing is done when that is refused, or when a batch has been appended before, which
-        would make the whole a duplicate: each request goes the general way then.
+        Nothing is stored when that fails, or when a batch has been appended before, which would
+        make the whole a duplicate: each request then takes the normal path, as it arrived.
         """
         partition, acks = head.partition, self.acks
         batches, head.batches = head.batches, []
@@ -386,6 +388,8 @@ class ProduceLane:
             partition.require_leader()
             info = self._broker.replicas.append(partition, batches, acks)
         except KafkaError:
+            for header, records in batches:  # the log stamps offsets in place before it writes
+                stamp(records, 0, header.base_offset, header.leader_epoch)
             return
         first, last, _, head.log_start_offset, _, is_duplicate = info
         if is_duplicate:
@@ -397,14 +401,19 @@ class ProduceLane:
         """Let a request that is appended wait for replicas or the disk."""
         partition, connection = head.partition, self._connection
         pending = Pending()
-        pending.request = Request(
+        request = pending.request = Request(
             KEY, self.version, correlation_id, connection.client_id, _NOBODY, connection
         )
         info = AppendInfo(base, base + count - 1, NO_TIMESTAMP, head.log_start_offset, 0)
-        waiter = SingleWaiter(head.topic, self.acks, self.version, partition, info, pending)
+        waiter = SingleWaiter(
+            head.topic, self.acks, request, partition, info, pending, self._respond_with_error
+        )
         park(self._broker.waiting, waiter, (partition,), self.timeout_ms, pending)
         self._counter.waited += 1
         return pending
+
+    def _respond_with_error(self, request: Request, write: Write) -> "bytes | ProduceResponse":
+        return respond(self._broker.metadata, request, ((write.topic, 1),), (write,))
 
 
 def open_for(broker: Passable, request: Request, writes: Sequence[Write]) -> None:
@@ -417,6 +426,7 @@ def open_for(broker: Passable, request: Request, writes: Sequence[Write]) -> Non
         or not writes[0].partition.append_rules.settled_by_header
         or version < FIRST_VERSION
         or not connection.takes_lanes
+        or connection.trusted_records <= 0
         or (broker.quotas is not None and not broker.quotas.lets_pass(connection))
     ):
         return

@@ -4,9 +4,9 @@ from collections.abc import Callable, Hashable, Sequence
 
 from kavka.broker.produce import single
 from kavka.broker.produce.write import Write
-from kavka.broker.requests.request import Pending
+from kavka.broker.requests.request import Pending, Request
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.messages.k00_produce import ProduceResponse, TopicProduceResponse
+from kavka.protocol.messages.k00_produce import ProduceResponse
 from kavka.replication.partition import ACKS_ALL, Partition
 from kavka.replication.waiting import Waiter
 from kavka.storage.log.append import AppendInfo
@@ -27,21 +27,24 @@ def _is_kept(partition: Partition, acks: int, end_offset: int) -> bool:
 class SingleWaiter(Waiter):
     """A request of one partition that took the lane: its answer is made when it is known."""
 
-    __slots__ = ("_acks", "_info", "_partition", "_pending", "_topic", "_version")
+    __slots__ = ("_acks", "_info", "_partition", "_pending", "_request", "_respond", "_topic")
 
     def __init__(
         self,
         topic: bytes,
         acks: int,
-        version: int,
+        request: Request,
         partition: Partition,
         info: AppendInfo,
         pending: Pending,
+        respond: Callable[[Request, Write], bytes | ProduceResponse],
     ) -> None:
+        """``respond`` builds the response for a failed write, as the normal path does."""
         super().__init__()
         self._topic = topic
         self._acks = acks
-        self._version = version
+        self._request = request
+        self._respond = respond
         self._partition = partition
         self._info = info
         self._pending = pending
@@ -56,7 +59,7 @@ class SingleWaiter(Waiter):
             return True
         self._pending.complete(
             single.answer(
-                self._version,
+                self._request.version,
                 self._topic,
                 partition.index,
                 info.first_offset,
@@ -71,10 +74,8 @@ class SingleWaiter(Waiter):
 
     def _fail(self, error: KafkaError) -> None:
         write = Write(self._partition.topic, self._partition.index, memoryview(b""))
-        write.info, write.error = self._info, error
-        results = [write.result(self._version)]
-        topic = TopicProduceResponse(name=write.topic, partition_responses=results)
-        self._pending.complete(ProduceResponse(responses=[topic]))
+        write.partition, write.info, write.error = self._partition, self._info, error
+        self._pending.complete(self._respond(self._request, write))
 
 
 class ProduceWaiter(Waiter):

@@ -19,7 +19,16 @@ Batches = Sequence[tuple[BatchHeader, memoryview]]
 class Write:
     """One partition's records: decided on, perhaps converted, then appended or refused."""
 
-    __slots__ = ("batches", "error", "index", "info", "partition", "records", "topic")
+    __slots__ = (
+        "batches",
+        "error",
+        "index",
+        "info",
+        "needs_conversion",
+        "partition",
+        "records",
+        "topic",
+    )
 
     partition: Partition  # set once it is found
 
@@ -28,6 +37,7 @@ class Write:
         self.index = index
         self.records = records  # as they came
         self.batches: Batches | None = None  # as they may be appended; None until they are made
+        self.needs_conversion = False  # the headers have passed; the rest is work for a thread
         self.info: AppendInfo | None = None  # once it is appended
         self.error: KafkaError | None = None  # why it is refused, also after it was appended
 

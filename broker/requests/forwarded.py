@@ -30,7 +30,8 @@ class ForwardedConnection:
     """Stands for the connection of who has sent one request, for as long as that is in work."""
 
     __slots__ = ("__weakref__", "_service", "address", "by_token", "client_id", "client_id_bytes",
-                 "client_software", "lane", "listener", "muted_for", "principal")  # fmt: skip
+                 "client_software", "lane", "listener", "muted_for", "principal",
+                 "trusted_records")  # fmt: skip
 
     closed = False
     encrypted = True  # by the way it comes, if that is
@@ -52,6 +53,7 @@ class ForwardedConnection:
         self.client_software = ""
         self.lane = None
         self.muted_for = 0.0
+        self.trusted_records = 0
 
     @property
     def peer(self) -> str:

@@ -9,12 +9,13 @@ from typing import TYPE_CHECKING, Final
 from kavka.config.limits import DECOMPRESSED_BATCH_BYTES_MAX
 from kavka.protocol.records.batch import (
     CODEC_MASK,
-    CONTROL_MASK,
     CRC_START,
     CREATE_TIME,
+    DELETE_HORIZON_MASK,
     HEADER_SIZE,
     LOG_APPEND_TIME,
     LOG_OVERHEAD,
+    NO_TIMESTAMP,
     TIMESTAMP_TYPE_MASK,
     TRANSACTIONAL_MASK,
     BatchHeader,
@@ -29,12 +30,26 @@ if TYPE_CHECKING:
 
 UNBOUNDED: Final = INT64_MAX
 FIRST_ZSTD_VERSION: Final = 7  # of Produce
+ANY_COUNT: Final = 2**31 - 1
+"""The ``trusted_records`` with which a batch of any record count may be accepted by its header."""
 
 _new_header: Final = partial(tuple.__new__, BatchHeader)
-_NOT_FOR_CLIENTS: Final = CONTROL_MASK | TIMESTAMP_TYPE_MASK
+_NOT_FROM_PRODUCERS: Final = DELETE_HORIZON_MASK | TIMESTAMP_TYPE_MASK
 # Attributes that need no closer look: a codec, perhaps in a transaction.
 _ORDINARY_BEFORE_ZSTD: Final = frozenset((*range(ZSTD), *range(TRANSACTIONAL_MASK, 0x14)))
 _ORDINARY: Final = _ORDINARY_BEFORE_ZSTD | {ZSTD, TRANSACTIONAL_MASK | ZSTD}
+
+
+def is_plausible(header: BatchHeader) -> bool:
+    """Return whether a header's timestamps can be those that a correct producer writes.
+
+    Sarama before 1.45.1, for one, sends a max timestamp of -1.
+    """
+    if header.attributes & _NOT_FROM_PRODUCERS or header.max_timestamp < NO_TIMESTAMP:
+        return False
+    if header.records_count == 1:
+        return header.max_timestamp == header.first_timestamp
+    return header.max_timestamp >= header.first_timestamp
 
 
 class AppendRules:
@@ -43,6 +58,7 @@ class AppendRules:
     ``before_max_ms`` and ``after_max_ms`` bound how far a CreateTime timestamp may lie in the
     past and future (``UNBOUNDED`` for no bound); ``codec`` is the one ``compression.type`` forces,
     None to keep the producer's; ``decompressed_limit`` bounds the bytes of a batch's records.
+    With ``validate_all`` the records of every batch are parsed.
     """
 
     __slots__ = (
@@ -69,6 +85,7 @@ class AppendRules:
         after_max_ms: int = UNBOUNDED,
         codec: int | None = None,
         level: int | None = None,
+        validate_all: bool = False,
     ) -> None:
         self.max_message_bytes = max_message_bytes
         self.decompressed_limit = decompressed_limit
@@ -78,8 +95,10 @@ class AppendRules:
         self.after_max_ms = after_max_ms
         self.codec = codec
         self.level = level
-        self._looks_at_records = compacted or (
-            timestamp_type == CREATE_TIME and before_max_ms < UNBOUNDED
+        self._looks_at_records = (
+            validate_all
+            or compacted
+            or (timestamp_type == CREATE_TIME and before_max_ms < UNBOUNDED)
         )
         settled_by_header = (
             not self._looks_at_records and codec is None and timestamp_type == CREATE_TIME
@@ -103,25 +122,35 @@ class AppendRules:
             before_max_ms=config.message_timestamp_before_max_ms,
             after_max_ms=config.message_timestamp_after_max_ms,
             codec=codec_of_setting(config.compression_type),
+            validate_all=config.validate_all_batches,
         )
 
-    def ordinary(self, data: memoryview, now_ms: int, produce_version: int) -> BatchHeader | None:
-        """The header of a record batch that keeps all rules as it is, which most do.
+    def ordinary(
+        self, data: memoryview, now_ms: int, produce_version: int, trusted_records: int = ANY_COUNT
+    ) -> BatchHeader | None:
+        """Return the header of a batch that can be accepted unchanged by header and checksum.
 
-        None means only that ``validate`` has to look more closely.
+        None means only that ``validate_closely`` has to decide, as it must for a batch of more
+        than ``trusted_records`` records.
         """
         if len(data) < HEADER_SIZE:
             return None
-        return self.ordinary_with(header_fields(data), data, now_ms, produce_version)
+        fields = header_fields(data)
+        return self.ordinary_with(fields, data, now_ms, produce_version, trusted_records)
 
     def ordinary_with(
-        self, fields: tuple[int, ...], data: memoryview, now_ms: int, produce_version: int
+        self,
+        fields: tuple[int, ...],
+        data: memoryview,
+        now_ms: int,
+        produce_version: int,
+        trusted_records: int,
     ) -> BatchHeader | None:
-        """:meth:`ordinary` for who has read the ``fields`` of the header already."""
+        """Do :meth:`ordinary` with header ``fields`` that are already unpacked."""
         size = len(data)
         # fmt: off
-        (base_offset, length, _, magic, crc, attributes, last_offset_delta, _, max_timestamp,
-         producer_id, _, base_sequence, count) = fields
+        (base_offset, length, _, magic, crc, attributes, last_offset_delta, first_timestamp,
+         max_timestamp, producer_id, _, base_sequence, count) = fields
         # fmt: on
         if (
             magic != 2
@@ -129,12 +158,14 @@ class AppendRules:
             or base_offset
             or size > self._ordinary_size_max
             or count != last_offset_delta + 1
-            or count <= 0
+            or not 0 < count <= trusted_records
             or attributes
             not in (_ORDINARY if produce_version >= FIRST_ZSTD_VERSION else _ORDINARY_BEFORE_ZSTD)
             or (producer_id >= 0 and base_sequence < 0)
             or count * MIN_RECORD_SIZE
             > (self.decompressed_limit if attributes & CODEC_MASK else size - HEADER_SIZE)
+            or max_timestamp < NO_TIMESTAMP  # this and the next: is_plausible(), without the call
+            or (max_timestamp != first_timestamp and (max_timestamp < first_timestamp or count < 2))
             or max_timestamp - now_ms > self.after_max_ms
             or crc32c(data[CRC_START:]) != crc
         ):
@@ -145,6 +176,7 @@ class AppendRules:
         """Whether the header alone cannot settle that the batch keeps the rules."""
         return (
             self._looks_at_records
+            or not is_plausible(header)
             or (self.codec is not None and self.codec != header.attributes & CODEC_MASK)
             or (
                 header.max_timestamp - now_ms > self.after_max_ms

@@ -382,6 +382,6 @@ def set_log_append_time(buf: WritableBuffer, pos: int, size: int, now_ms: int) -
 
 
 def set_max_timestamp(buf: WritableBuffer, pos: int, size: int, max_timestamp: int) -> None:
-    """Correct the largest timestamp of a CreateTime batch and renew its checksum."""
+    """Make the batch at ``pos`` one of CreateTime with this maximum and renew its checksum."""
     (attributes,) = _INT16.unpack_from(buf, pos + CRC_START)
-    _reseal(buf, pos, size, attributes, max_timestamp)
+    _reseal(buf, pos, size, attributes & ~TIMESTAMP_TYPE_MASK, max_timestamp)

@@ -43,6 +43,10 @@ def codec_of_setting(compression_type: str) -> int | None:
     return None if compression_type == "producer" else _BY_SETTING[compression_type]
 
 
+class TooLargeToParse(KafkaError):
+    """Records that may be valid, but exceed what the broker unpacks or parses at once."""
+
+
 class _TooLarge(Exception):
     """The stream holds more than the limit; raised inside, told to the caller as KafkaError."""
 
@@ -307,7 +311,7 @@ def decompress(codec: int, data: Buffer, limit: int, magic: int = 2) -> bytes:
     try:
         return _CODECS[codec][1](memoryview(data), limit, magic)
     except _TooLarge:
-        raise KafkaError(
+        raise TooLargeToParse(
             ErrorCode.CORRUPT_MESSAGE,
             f"the {NAMES[codec]} records exceed {limit} bytes when decompressed",
         ) from None

@@ -12,7 +12,7 @@ from kavka.protocol.records.append_rules import AppendRules
 from kavka.protocol.records.batch import (
     CODEC_MASK,
     LOG_APPEND_TIME,
-    NO_TIMESTAMP,
+    TIMESTAMP_TYPE_MASK,
     BatchHeader,
     iter_batches,
     read_header,
@@ -28,10 +28,11 @@ from kavka.protocol.records.legacy import (
     read_records,
 )
 from kavka.protocol.records.record import MIN_RECORD_SIZE, Record
-from kavka.protocol.records.record_checks import RecordChecks, check_records, invalid
+from kavka.protocol.records.record_checks import RecordChecks, RecordFacts, check_records, invalid
 from kavka.protocol.records.validate import (
     ValidatedAppend,
     code_for,
+    reported_time,
     settle_timestamp,
     too_large,
     too_many_records,
@@ -109,46 +110,45 @@ def convert_append(
     try:
         entries = list(iter_batches(data))
         if all(magic >= 2 for _, _, magic in entries):
-            batches = _convert_batches(
-                [data[p : p + size] for p, size, _ in entries], rules, now_ms
-            )
-        else:
-            batches = [_convert_message_sets(data, entries, rules, now_ms)]
+            return _convert_batches([data[p : p + size] for p, size, _ in entries], rules, now_ms)
+        batch = _convert_message_sets(data, entries, rules, now_ms)
     except KafkaError as error:
         error.code = code_for(produce_version, error.code)
         raise
-    append_time = rules.timestamp_type == LOG_APPEND_TIME
-    return ValidatedAppend(batches, now_ms if append_time else NO_TIMESTAMP)
+    return ValidatedAppend([batch], reported_time(rules, now_ms))
 
 
 def _convert_batches(
     views: Sequence[memoryview], rules: AppendRules, now_ms: int
-) -> list[tuple[BatchHeader, memoryview]]:
-    """Record batches whose headers are already known to be right, within one limit for all."""
+) -> ValidatedAppend:
+    """Parse and convert batches whose headers have passed, within one limit for all."""
     if sum(read_header(view).records_count for view in views) > CONVERTED_RECORDS_MAX:
         raise too_many_records()
     room = rules.decompressed_limit
-    batches: list[tuple[BatchHeader, memoryview]] = []
+    result = ValidatedAppend([], reported_time(rules, now_ms))
     for view in views:
-        payload = records_payload(view, 0, read_header(view), room)
-        room -= len(payload)
-        batches.append(_convert_batch(view, payload, rules, now_ms))
-    return batches
+        header = read_header(view)
+        payload = records_payload(view, 0, header, room)
+        room = max(room - len(payload), 0)
+        facts = check_records(payload, header, rules, now_ms)
+        result.note_parsed(header, facts)
+        result.batches.append(_convert_batch(view, payload, facts, rules, now_ms))
+    return result
 
 
 def _convert_batch(
-    data: memoryview, payload: bytes, rules: AppendRules, now_ms: int
+    data: memoryview, payload: bytes, facts: RecordFacts, rules: AppendRules, now_ms: int
 ) -> tuple[BatchHeader, memoryview]:
     header = read_header(data)
-    facts = check_records(payload, header, rules, now_ms)
     codec = header.codec if rules.codec is None else rules.codec
     if facts.sequential and codec == header.codec:
         return settle_timestamp(data, header, facts.max_timestamp, rules, now_ms)
     if facts.sequential:
         rebuilt = _assemble(payload, header, codec, rules.level)
     else:
+        create_time = header._replace(attributes=header.attributes & ~TIMESTAMP_TYPE_MASK)
         rebuilt = v2.build_batch(
-            _renumbered(v2.parse_records(payload, header)),
+            _renumbered(v2.parse_records(payload, create_time)),
             base_offset=0,
             codec=codec,
             level=rules.level,

@@ -39,6 +39,10 @@ class RecordFacts(NamedTuple):
     max_timestamp: int
     sequential: bool  # offset deltas are 0, 1, 2…
 
+    def contradict(self, header: BatchHeader) -> bool:
+        """Return whether the batch with this header has to be corrected."""
+        return not self.sequential or self.max_timestamp != header.max_timestamp
+
 
 class RecordChecks:
     """Collects what single records of one batch do wrong, by the rules of ``rules``."""

@@ -5,6 +5,8 @@ and ``LogValidator``), the work is not: for the ordinary request, one record bat
 neither compacts nor recompresses nor bounds timestamps downwards, everything is decided by the
 61 bytes of header and one checksum. Records are looked at only where a rule needs them:
 
+* a header with implausible timestamps, whose maximum is then recomputed,
+* a batch of more records than its connection is trusted with, and ``validate.all.batches``,
 * compacted topics (every record needs a key),
 * finite ``message.timestamp.before.max.ms`` or ``…difference.max.ms``, or a header whose largest
   timestamp lies beyond the bound on the future,
@@ -15,12 +17,13 @@ walk or conversion from message formats 0 and 1 is only marked (:attr:`needs_con
 :func:`kavka.protocol.records.convert.convert_append` to do off the event loop.
 """
 
+from collections.abc import Sequence
 from itertools import islice
 from typing import Final
 
 from kavka.config.limits import CONVERTED_RECORDS_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.records.append_rules import FIRST_ZSTD_VERSION, AppendRules
+from kavka.protocol.records.append_rules import ANY_COUNT, FIRST_ZSTD_VERSION, AppendRules
 from kavka.protocol.records.batch import (
     CODEC_MASK,
     CONTROL_MASK,
@@ -37,10 +40,10 @@ from kavka.protocol.records.batch import (
     set_log_append_time,
     set_max_timestamp,
 )
-from kavka.protocol.records.compression import ZSTD
+from kavka.protocol.records.compression import ZSTD, TooLargeToParse
 from kavka.protocol.records.crc import crc32c
 from kavka.protocol.records.record import MIN_RECORD_SIZE
-from kavka.protocol.records.record_checks import check_records, invalid
+from kavka.protocol.records.record_checks import RecordFacts, check_records, invalid
 
 INLINE_WALK_BYTES: Final = 32 * 1024
 INLINE_WALK_RECORDS: Final = 200  # some 0.2 ms of walking; what takes longer leaves the event loop
@@ -54,9 +57,11 @@ class ValidatedAppend:
 
     ``log_append_time`` is what the response reports: the broker's time on LogAppendTime topics,
     else -1. With ``needs_conversion`` the list is empty and the work is not done yet.
+    ``parsed`` counts the records of format 2 that were parsed; ``corrected`` says that they
+    contradicted their header.
     """
 
-    __slots__ = ("batches", "log_append_time", "needs_conversion")
+    __slots__ = ("batches", "corrected", "log_append_time", "needs_conversion", "parsed")
 
     def __init__(
         self,
@@ -67,6 +72,13 @@ class ValidatedAppend:
         self.batches = batches
         self.log_append_time = log_append_time
         self.needs_conversion = needs_conversion
+        self.parsed = 0
+        self.corrected = False
+
+    def note_parsed(self, header: BatchHeader, facts: RecordFacts) -> None:
+        """Record the result of parsing the batch that arrived with ``header``."""
+        self.parsed += header.records_count
+        self.corrected |= facts.contradict(header)
 
 
 def code_for(produce_version: int, code: ErrorCode) -> ErrorCode:
@@ -87,7 +99,7 @@ def too_large(size: int, rules: AppendRules) -> KafkaError:
 
 
 def too_many_records() -> KafkaError:
-    return KafkaError(
+    return TooLargeToParse(
         ErrorCode.MESSAGE_TOO_LARGE,
         f"more than {CONVERTED_RECORDS_MAX} records of one partition would have to be looked at",
     )
@@ -128,7 +140,9 @@ def _check_header(header: BatchHeader, data: memoryview, size: int, rules: Appen
     room = rules.decompressed_limit if codec else size - HEADER_SIZE
     if count * MIN_RECORD_SIZE > room:  # an offset gap nobody could ever read over
         raise invalid(f"a record batch of {size} bytes cannot hold {count} records")
-    if attributes & TIMESTAMP_TYPE_MASK:
+    if attributes & TIMESTAMP_TYPE_MASK and (
+        rules.timestamp_type == LOG_APPEND_TIME or header.max_timestamp == NO_TIMESTAMP
+    ):  # otherwise Kafka turns the batch into one of CreateTime
         raise KafkaError(
             ErrorCode.INVALID_TIMESTAMP,
             "producers should not set the timestamp type to LogAppendTime",
@@ -136,22 +150,32 @@ def _check_header(header: BatchHeader, data: memoryview, size: int, rules: Appen
 
 
 def _validate_records(
-    data: memoryview, header: BatchHeader, rules: AppendRules, now_ms: int
-) -> tuple[BatchHeader, memoryview] | None:
-    """Go on from a header that passed; None when the records need work off the event loop."""
-    if rules.must_look_at_records(header, now_ms):
-        if (
-            header.attributes & CODEC_MASK
-            or rules.codec
-            or header.records_count > INLINE_WALK_RECORDS
-            or len(data) > INLINE_WALK_BYTES
-        ):
-            return None
-        facts = check_records(bytes(data[HEADER_SIZE:]), header, rules, now_ms)
-        if not facts.sequential:
-            return None  # to be rebuilt with offsets 0, 1, 2…
-        return settle_timestamp(data, header, facts.max_timestamp, rules, now_ms)
-    return settle_timestamp(data, header, header.max_timestamp, rules, now_ms)
+    checked: Sequence[tuple[BatchHeader, memoryview]],
+    rules: AppendRules,
+    now_ms: int,
+    trusted_records: int,
+) -> ValidatedAppend:
+    """Finish batches whose headers passed, or mark them for work off the event loop."""
+    result = ValidatedAppend([], reported_time(rules, now_ms))
+    size = 0
+    for header, data in checked:
+        max_timestamp, count = header.max_timestamp, header.records_count
+        if count > trusted_records or rules.must_look_at_records(header, now_ms):
+            size += len(data)
+            if (
+                header.attributes & CODEC_MASK
+                or rules.codec
+                or result.parsed + count > INLINE_WALK_RECORDS
+                or size > INLINE_WALK_BYTES
+            ):
+                return ValidatedAppend([], needs_conversion=True)
+            facts = check_records(bytes(data[HEADER_SIZE:]), header, rules, now_ms)
+            if not facts.sequential:  # to be rebuilt with offsets 0, 1, 2…
+                return ValidatedAppend([], needs_conversion=True)
+            result.note_parsed(header, facts)
+            max_timestamp = facts.max_timestamp
+        result.batches.append(settle_timestamp(data, header, max_timestamp, rules, now_ms))
+    return result
 
 
 def settle_timestamp(
@@ -160,7 +184,7 @@ def settle_timestamp(
     """Write the timestamp type and maximum the log shall keep, and the checksum if one changed."""
     if rules.timestamp_type == LOG_APPEND_TIME:
         set_log_append_time(data, 0, len(data), now_ms)
-    elif max_timestamp != header.max_timestamp:
+    elif max_timestamp != header.max_timestamp or header.attributes & TIMESTAMP_TYPE_MASK:
         set_max_timestamp(data, 0, len(data), max_timestamp)
     else:
         return header, data
@@ -200,9 +224,9 @@ def _check_zstd(header: BatchHeader, produce_version: int) -> None:
 
 
 def _validate_several(
-    data: memoryview, rules: AppendRules, now_ms: int, produce_version: int
+    data: memoryview, rules: AppendRules, now_ms: int, produce_version: int, trusted_records: int
 ) -> ValidatedAppend:
-    """Anything but exactly one whole record batch: old clients, cut tails, nonsense."""
+    """Validate anything but exactly one whole record batch: old clients, cut tails, nonsense."""
     entries = list(islice(iter_batches(data), CONVERTED_RECORDS_MAX + 1))
     if len(entries) > CONVERTED_RECORDS_MAX:
         raise too_many_records()
@@ -217,16 +241,11 @@ def _validate_several(
             checked.append((header, view))
     if len(checked) < len(entries):  # message sets are checked while they are converted
         return ValidatedAppend([], needs_conversion=True)
-    batches: list[tuple[BatchHeader, memoryview]] = []
-    for header, view in checked:
-        batch = _validate_records(view, header, rules, now_ms)
-        if batch is None:
-            return ValidatedAppend([], needs_conversion=True)
-        batches.append(batch)
-    return ValidatedAppend(batches, _reported_time(rules, now_ms))
+    return _validate_records(checked, rules, now_ms, trusted_records)
 
 
-def _reported_time(rules: AppendRules, now_ms: int) -> int:
+def reported_time(rules: AppendRules, now_ms: int) -> int:
+    """Return the log append time of the response."""
     return now_ms if rules.timestamp_type == LOG_APPEND_TIME else NO_TIMESTAMP
 
 
@@ -248,20 +267,21 @@ def validate(
 
 
 def validate_closely(
-    data: memoryview, rules: AppendRules, now_ms: int, produce_version: int
+    data: memoryview,
+    rules: AppendRules,
+    now_ms: int,
+    produce_version: int,
+    trusted_records: int = ANY_COUNT,
 ) -> ValidatedAppend:
-    """:meth:`AppendRules.ordinary` for everything, and with the reasons."""
+    """Do :func:`validate` without its shortcut; parse batches of over ``trusted_records``."""
     try:
         if len(data) >= HEADER_SIZE and data[MAGIC_OFFSET] == 2:
             header = read_header(data)
             if header.batch_length == len(data) - LOG_OVERHEAD:
                 _check_zstd(header, produce_version)
                 _check_header(header, data, len(data), rules)
-                batch = _validate_records(data, header, rules, now_ms)
-                if batch is None:
-                    return ValidatedAppend([], needs_conversion=True)
-                return ValidatedAppend([batch], _reported_time(rules, now_ms))
-        return _validate_several(data, rules, now_ms, produce_version)
+                return _validate_records(((header, data),), rules, now_ms, trusted_records)
+        return _validate_several(data, rules, now_ms, produce_version, trusted_records)
     except KafkaError as error:
         error.code = code_for(produce_version, error.code)
         raise

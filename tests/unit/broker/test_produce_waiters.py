@@ -6,7 +6,7 @@ import pytest
 
 from kavka.broker.produce.waiters import ProduceWaiter, SingleWaiter
 from kavka.broker.produce.write import Write
-from kavka.broker.requests.request import Pending
+from kavka.broker.requests.request import Pending, Request
 from kavka.protocol import codec
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k00_produce import (
@@ -23,22 +23,25 @@ VERSION = 9
 INFO = AppendInfo(0, 2, -1, 0, 300)
 
 
+def response_of(write: Write) -> ProduceResponse:
+    topic = TopicProduceResponse(name="orders", partition_responses=[write.result(VERSION)])
+    return ProduceResponse(responses=[topic])
+
+
 def single_waiter(case: Case) -> tuple[SingleWaiter, Pending]:
     pending = Pending()
-    return SingleWaiter(b"orders", ACKS_ALL, VERSION, case.partition, INFO, pending), pending
+    request = Request(0, VERSION, 1, "client", memoryview(b""), None)
+    waiter = SingleWaiter(
+        b"orders", ACKS_ALL, request, case.partition, INFO, pending, lambda _, w: response_of(w)
+    )
+    return waiter, pending
 
 
 def general_waiter(case: Case) -> tuple[ProduceWaiter, Pending]:
     pending = Pending()
     write = Write("orders", 0, memoryview(b""))
     write.partition, write.info = case.partition, INFO
-
-    def complete() -> None:
-        results = [write.result(VERSION)]
-        topic = TopicProduceResponse(name="orders", partition_responses=results)
-        pending.complete(ProduceResponse(responses=[topic]))
-
-    return ProduceWaiter(ACKS_ALL, [write], complete), pending
+    return ProduceWaiter(ACKS_ALL, [write], lambda: pending.complete(response_of(write))), pending
 
 
 def told(pending: Pending) -> PartitionProduceResponse:

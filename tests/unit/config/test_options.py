@@ -103,6 +103,7 @@ LATER_OR_OWN = {
     "log.encryption.key.location",
     "log.initial.task.delay.ms",
     "log.level",
+    "log.validate.all.batches",
     "producer.id.expiration.ms",
     "profile",
     "public.bandwidth.mbits",
@@ -204,10 +205,10 @@ def test_every_setting_of_kafka_is_read_accepted_or_refused_with_a_reason() -> N
     assert all(each.reason and not each.reason.endswith(".") for each in UNREAD.values())
 
 
-def test_topics_have_kafkas_settings_two_later_ones_and_one_of_our_own() -> None:
+def test_topics_have_kafkas_settings_later_ones_and_our_own() -> None:
     assert len(TOPIC_ROWS) == 26
     later = {"message.timestamp.before.max.ms", "message.timestamp.after.max.ms"}
-    own = {"encryption.enable"}
+    own = {"encryption.enable", "validate.all.batches"}
     assert set(TOPIC_OPTIONS) == set(TOPIC_ROWS) | later | own
     assert {o.name for o in TOPIC_OPTIONS.values() if o.since} == later | own
 

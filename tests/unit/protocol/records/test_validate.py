@@ -208,11 +208,19 @@ def test_idempotent_and_transactional_batches_pass() -> None:
 # -- timestamps -------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("timestamp_type", [b.CREATE_TIME, b.LOG_APPEND_TIME])
-def test_log_append_time_is_not_the_producers_to_say(timestamp_type: int) -> None:
+def test_a_producers_log_append_time_is_rejected_where_kafka_rejects_it() -> None:
     data = one(timestamp_type=b.LOG_APPEND_TIME)
-    error = refused(data, rules(timestamp_type=timestamp_type))
+    error = refused(data, rules(timestamp_type=b.LOG_APPEND_TIME))
     assert error.code is ErrorCode.INVALID_TIMESTAMP
+    error = refused(one(timestamp_type=b.LOG_APPEND_TIME, max_timestamp=-1))
+    assert error.code is ErrorCode.INVALID_TIMESTAMP
+
+
+@pytest.mark.parametrize("codec", CODECS)
+def test_a_producers_log_append_time_becomes_create_time(codec: int) -> None:
+    result = check(one(timestamp_type=b.LOG_APPEND_TIME, codec=codec))
+    assert result.batches[0][0].timestamp_type == b.CREATE_TIME
+    assert stored(result) == records()
 
 
 @pytest.mark.parametrize("codec", CODECS)

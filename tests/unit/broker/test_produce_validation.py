@@ -1,0 +1,225 @@
+"""Which produced batches are parsed in full, and what is stored of those with wrong headers."""
+
+import threading
+import time
+from collections.abc import Iterator
+from itertools import count
+from typing import Final
+
+import pytest
+
+from kavka.broker.embed import EmbeddedBroker
+from kavka.protocol import headers
+from kavka.protocol.errors import ErrorCode
+from kavka.protocol.messages.k00_produce import PartitionProduceData, ProduceResponse
+from kavka.protocol.messages.k02_list_offsets import (
+    ListOffsetsPartition,
+    ListOffsetsRequest,
+    ListOffsetsResponse,
+    ListOffsetsTopic,
+)
+from kavka.protocol.messages.k44_incremental_alter_configs import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
+)
+from kavka.protocol.records import convert, validate
+from kavka.protocol.records.batch import (
+    BatchHeader,
+    Record,
+    assemble_batch,
+    build_batch,
+    crc_ok,
+    iter_batches,
+    read_header,
+)
+from kavka.protocol.records.compression import GZIP, NONE, ZSTD, compress
+from tests.broker_process import wait_for
+from tests.wire import WireClient, produce_request
+
+NOW: Final = int(time.time() * 1000)
+_numbers: Final = count()
+
+
+@pytest.fixture(scope="module")
+def broker() -> Iterator[EmbeddedBroker]:
+    with EmbeddedBroker() as broker:
+        yield broker
+
+
+@pytest.fixture
+def client(broker: EmbeddedBroker) -> Iterator[WireClient]:
+    with connect(broker) as client:
+        yield client
+
+
+@pytest.fixture
+def topic(client: WireClient) -> str:
+    name = f"topic-{next(_numbers)}"
+    client.create_topics(name)
+    return name
+
+
+@pytest.fixture
+def parsed(monkeypatch: pytest.MonkeyPatch) -> list[tuple[int, threading.Thread]]:
+    """The record count of each batch that is parsed, and the thread that parses it."""
+    seen = []
+    check_records = validate.check_records
+
+    def noting(payload, header, *rest):
+        seen.append((header.records_count, threading.current_thread()))
+        return check_records(payload, header, *rest)
+
+    monkeypatch.setattr(validate, "check_records", noting)
+    monkeypatch.setattr(convert, "check_records", noting)
+    return seen
+
+
+def connect(broker: EmbeddedBroker) -> WireClient:
+    return WireClient(int(broker.bootstrap.rpartition(":")[2]))
+
+
+def batch(records: int = 3, **fields: int) -> bytes:
+    """Return a batch with timestamps from ``NOW`` on, one millisecond apart."""
+    made = (Record(n, NOW + n, b"key", b"value") for n in range(records))
+    return build_batch(made, base_offset=0, **fields)
+
+
+def with_payload(payload: bytes, codec: int = NONE, records: int = 3) -> bytes:
+    """Return a batch with a plausible header and a valid checksum around any bytes."""
+    return assemble_batch(
+        compress(codec, payload),
+        base_offset=0,
+        attributes=codec,
+        last_offset_delta=records - 1,
+        first_timestamp=NOW,
+        max_timestamp=NOW,
+        records_count=records,
+    )
+
+
+UNREADABLE: Final = with_payload(b"\xff" * 40)
+
+
+def error_of(client: WireClient, topic: str, records: bytes) -> int:
+    return client.produce(topic, records, version=9).responses[0].partition_responses[0].error_code
+
+
+def stored(client: WireClient, topic: str) -> list[BatchHeader]:
+    data = client.fetch(topic, 0).responses[0].partitions[0].records or b""
+    assert all(crc_ok(data, at, size) for at, size, _ in iter_batches(data))
+    return [read_header(data, at) for at, _, _ in iter_batches(data)]
+
+
+@pytest.mark.parametrize("codec", [NONE, GZIP, ZSTD])
+@pytest.mark.parametrize(
+    ("records", "wrong"), [(1, -1), (3, -1), (500, -1), (3, 0), (3, NOW - 1), (1, NOW + 5)]
+)
+def test_an_implausible_max_timestamp_is_recomputed(client, topic, codec, records, wrong) -> None:
+    for _ in range(2):  # so that the connection is trusted and on the fast path
+        assert not error_of(client, topic, batch())
+    assert not error_of(client, topic, batch(records, max_timestamp=wrong, codec=codec))
+    assert stored(client, topic)[-1].max_timestamp == NOW + records - 1
+
+
+def test_records_sent_without_max_timestamp_are_found_by_time(client, topic) -> None:
+    assert not error_of(client, topic, batch(max_timestamp=-1))
+    partition = ListOffsetsPartition(partition_index=0, timestamp=NOW + 1)
+    request = ListOffsetsRequest(topics=[ListOffsetsTopic(name=topic, partitions=[partition])])
+    found = client.ask(request, ListOffsetsResponse, 1).topics[0].partitions[0]
+    assert (found.offset, found.timestamp) == (1, NOW + 1)
+
+
+def test_a_retry_without_max_timestamp_is_a_duplicate_after_a_restart(tmp_path) -> None:
+    sent = batch(max_timestamp=-1, producer_id=5, producer_epoch=0, base_sequence=0)
+    with EmbeddedBroker(data_dir=str(tmp_path)) as broker, connect(broker) as client:
+        client.create_topics("t")
+        assert not error_of(client, "t", sent)
+    with EmbeddedBroker(data_dir=str(tmp_path)) as broker, connect(broker) as client:
+        assert not error_of(client, "t", sent)
+        assert len(stored(client, "t")) == 1
+
+
+@pytest.mark.parametrize("codec", [NONE, GZIP])
+def test_unreadable_records_are_rejected_from_the_first_batch_on(client, topic, codec) -> None:
+    for _ in range(2):
+        unreadable = with_payload(b"\xff" * 40, codec)
+        assert error_of(client, topic, unreadable) == ErrorCode.INVALID_RECORD
+        assert not error_of(client, topic, batch())
+    assert len(stored(client, topic)) == 2
+
+
+def test_a_client_that_wrote_a_wrong_header_is_never_trusted(client, topic) -> None:
+    for sent in (batch(max_timestamp=NOW), batch(), batch(), batch(max_timestamp=NOW + 1)):
+        assert not error_of(client, topic, sent)
+    assert [header.max_timestamp for header in stored(client, topic)] == [NOW + 2] * 4
+
+
+def test_a_rejected_first_batch_earns_no_trust(client, topic) -> None:
+    assert error_of(client, "missing", batch()) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    assert error_of(client, topic, UNREADABLE) == ErrorCode.INVALID_RECORD
+
+
+def test_only_the_first_batches_of_a_correct_client_are_parsed(client, topic, parsed, runs) -> None:
+    for records in (1, 1, 1, 5, 5, 1, 300):
+        assert not error_of(client, topic, batch(records))
+    assert [records for records, _ in parsed] == [1, 5]
+    assert sum(runs) == 5
+
+
+def test_large_and_compressed_batches_are_parsed_off_the_event_loop(broker, topic, parsed) -> None:
+    for sent in (batch(), batch(5000), batch(codec=GZIP)):
+        with connect(broker) as client:
+            assert not error_of(client, topic, sent)
+    loop_thread, *others = (thread for _, thread in parsed)
+    assert len(others) == 2
+    assert loop_thread not in others
+
+
+def test_a_request_of_many_small_batches_yields_to_the_event_loop(
+    broker, client, topic, monkeypatch
+) -> None:
+    per_turn = [0]
+    check_records = validate.check_records
+
+    def noting(payload, header, *rest):
+        if not per_turn[-1]:
+            broker.parts.loop.call_soon(per_turn.append, 0)
+        per_turn[-1] += header.records_count
+        return check_records(payload, header, *rest)
+
+    monkeypatch.setattr(validate, "check_records", noting)
+    request = produce_request(topic, b"")
+    data = PartitionProduceData(index=0, records=batch(200, max_timestamp=-1))
+    request.topic_data[0].partition_data = [data] * 100
+    results = client.ask(request, ProduceResponse, 9).responses[0].partition_responses
+    assert [result.base_offset for result in results] == [*range(0, 20_000, 200)]
+    assert sum(per_turn) == 20_000
+    assert max(per_turn) <= 5000
+
+
+def test_a_first_batch_that_is_too_large_to_parse_is_accepted(client, topic, monkeypatch) -> None:
+    monkeypatch.setattr(convert, "CONVERTED_RECORDS_MAX", 10)
+    assert not error_of(client, topic, batch(11, codec=GZIP))
+    wrong = batch(11, codec=GZIP, max_timestamp=-1)
+    assert error_of(client, topic, wrong) == ErrorCode.MESSAGE_TOO_LARGE
+
+
+def test_batches_without_acks_are_stored_although_the_client_left(broker, client, topic) -> None:
+    request = produce_request(topic, batch(codec=GZIP), acks=0)
+    with connect(broker) as hasty:
+        hasty.socket.sendall(headers.encode_request(0, 9, 1, "hasty", request) * 3)
+    wait_for("the batches", lambda: len(stored(client, topic)) == 3)
+
+
+def test_all_batches_are_validated_once_the_setting_is_changed() -> None:
+    setting = AlterableConfig(name="log.validate.all.batches", config_operation=0, value="true")
+    resource = AlterConfigsResource(resource_type=4, resource_name="", configs=[setting])
+    with EmbeddedBroker() as broker, connect(broker) as client:
+        client.create_topics("t")
+        assert [error_of(client, "t", sent) for sent in (batch(), batch(), UNREADABLE)] == [0] * 3
+        request = IncrementalAlterConfigsRequest(resources=[resource])
+        assert not client.ask(request, IncrementalAlterConfigsResponse, 0).responses[0].error_code
+        assert not error_of(client, "t", batch())
+        assert error_of(client, "t", UNREADABLE) == ErrorCode.INVALID_RECORD
