@@ -5,6 +5,7 @@ import logging
 from typing import TYPE_CHECKING, TypeVar
 
 from kavka.protocol.errors import MalformedFrame
+from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
 from kavka.protocol.schema import Message
 from kavka.replication.client import BrokerClient, BrokerUnavailable
 
@@ -24,14 +25,27 @@ class Questions:
         self._peers = peers
         self._metadata = metadata
         self._clients: dict[int, BrokerClient] = {}
+        self._offered: dict[int, tuple[BrokerClient, dict[int, int]]] = {}
         self._connecting: dict[int, asyncio.Lock] = {}
 
     async def ask(
-        self, broker_id: int, request: Message, response_class: type[R], version: int
+        self,
+        broker_id: int,
+        request: Message,
+        response_class: type[R],
+        version: int,
+        *,
+        negotiate: bool = False,
     ) -> R | None:
-        """The answer, None when there is none to be had."""
+        """Send a request and return the response, or None if the broker cannot be reached.
+
+        With ``negotiate``, ``version`` is lowered to the newest that the broker offers.
+        """
         try:
             client = await self._client(broker_id)
+            if negotiate:
+                offered = await self._offered_versions(broker_id, client)
+                version = min(version, offered.get(request.API_KEY or 0, 0))
             return await client.send(request, response_class, version)
         except (BrokerUnavailable, MalformedFrame, OSError) as error:
             log.info(
@@ -45,6 +59,16 @@ class Questions:
         for client in self._clients.values():
             client.close()
         self._clients.clear()
+
+    async def _offered_versions(self, broker_id: int, client: BrokerClient) -> dict[int, int]:
+        """Return the broker's newest version by API key. It is queried once per connection,
+        because the broker may have restarted as another release."""
+        queried, versions = self._offered.get(broker_id, (None, {}))
+        if queried is not client:
+            response = await client.send(ApiVersionsRequest(), ApiVersionsResponse, 0)
+            versions = {api.api_key: api.max_version for api in response.api_keys}
+            self._offered[broker_id] = (client, versions)
+        return versions
 
     async def _client(self, broker_id: int) -> BrokerClient:
         async with self._connecting.setdefault(broker_id, asyncio.Lock()):

@@ -88,7 +88,7 @@ HANDLERS: Final[dict[int, HandlerEntry]] = _table(
     (24, "k24_add_partitions_to_txn", 0, 5),
     (25, "k25_add_offsets_to_txn", 0, 4),
     (26, "k26_end_txn", 0, 5),
-    (27, "k27_write_txn_markers", 0, 1),
+    (27, "k27_write_txn_markers", 0, 2),
     (28, "k28_txn_offset_commit", 0, 5),
     (29, "k29_describe_acls", 0, 3),
     (30, "k30_create_acls", 0, 3),
