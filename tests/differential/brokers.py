@@ -1,0 +1,51 @@
+"""Kafka and Kavka, started side by side with the same settings."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.broker_process import running_broker
+from tests.clients.kafka_node import KafkaNode
+
+SHARED_SETTINGS = {
+    # Nothing may happen by the clock while a sequence runs.
+    "log.retention.ms": "-1",
+    "log.cleaner.enable": "false",
+    "group.consumer.session.timeout.ms": "600000",
+    "group.consumer.max.session.timeout.ms": "600000",
+    # Except the abort of a transaction with a timeout of 1 ms, for which sequences wait.
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms": "50",
+    # Thousands of topics come and go.
+    "log.index.size.max.bytes": "4096",
+    "log.segment.delete.delay.ms": "1000",
+    "offsets.topic.num.partitions": "2",
+    "transaction.state.log.num.partitions": "2",
+    # Defaults that Kavka has chosen differently.
+    "auto.create.topics.enable": "true",
+    "num.partitions": "1",
+    "default.replication.factor": "1",
+    "message.max.bytes": "1048588",
+}
+KAFKA_SETTINGS = {
+    "controller.quorum.append.linger.ms": "0",
+    "group.coordinator.append.linger.ms": "0",
+    # By default a new assignment reaches the members a second later, from another thread.
+    "group.consumer.assignment.interval.ms": "0",
+    "group.consumer.assignor.offload.enable": "false",
+}
+KAVKA_SETTINGS = {
+    "broker.id": "1",
+    "log.validate.all.batches": "true",  # as Kafka always does
+}
+
+
+@contextmanager
+def running_brokers(directory: Path) -> Iterator[tuple[int, int]]:
+    """Start both brokers, and yield the ports of Kafka and of Kavka."""
+    kafka = KafkaNode(directory / "kafka", SHARED_SETTINGS | KAFKA_SETTINGS)
+    try:
+        kafka.start()
+        with running_broker(directory / "kavka", SHARED_SETTINGS | KAVKA_SETTINGS) as kavka:
+            yield kafka.port, kavka.port
+    finally:
+        kafka.stop()

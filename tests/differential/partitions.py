@@ -1,0 +1,92 @@
+"""A sequence's topics, with what it has learned of their partitions' logs."""
+
+from dataclasses import dataclass, field
+
+from kavka.protocol.messages import k02_list_offsets as k02
+from kavka.protocol.messages import k19_create_topics as k19
+from tests.differential.pair import succeeded
+
+UNKNOWN_TOPIC_ID = b"unknown-topic-id"
+
+
+@dataclass(eq=False)
+class Partition:
+    topic: str
+    topic_id: bytes
+    index: int
+    config: dict = field(default_factory=dict)
+    start: int = 0
+    end: int = 0
+    batch_sizes: dict = field(default_factory=dict)
+    """The size of each batch that was produced, by base offset."""
+    stamped_by_broker: bool = False
+    """Whether the log holds timestamps from the broker's clock."""
+
+
+def create_topics(pair, *layouts):
+    """Create a topic for each (partition count, config), and return all their partitions."""
+    topics = {f"{pair.prefix}t{number}": layout for number, layout in enumerate(layouts)}
+    pair.topics.update(topics)
+    responses = []
+    for side in pair.sides:
+        # Kafka 4 allows segments below 1 MiB only under a name that it keeps for tests.
+        names = {"segment.bytes": "internal.segment.bytes"} if side is pair.kafka else {}
+        creatable = [
+            k19.CreatableTopic(
+                name=topic,
+                num_partitions=count,
+                replication_factor=1,
+                configs=[
+                    k19.CreatableTopicConfig(name=names.get(name, name), value=str(value))
+                    for name, value in config.items()
+                ],
+            )
+            for topic, (count, config) in topics.items()
+        ]
+        request = k19.CreateTopicsRequest(topics=creatable)
+        side.send(request, 7, "main")
+    for side in pair.sides:
+        responses.append(side.receive(request, 7, "main"))
+        assert succeeded(responses[-1]), (side.name, request, responses[-1])
+    pair.steps.append((7, request, "created"))
+    partitions = [
+        Partition(topic, responses[0]["topics"][topic]["topic_id"], index, config)
+        for topic, (count, config) in topics.items()
+        for index in range(count)
+    ]
+    await_leaders(pair, partitions)
+    return partitions
+
+
+def await_leaders(pair, partitions):
+    topics = [
+        k02.ListOffsetsTopic(
+            name=topic,
+            partitions=[
+                k02.ListOffsetsPartition(partition_index=each.index, timestamp=-1) for each in group
+            ],
+        )
+        for topic, group in by_topic(partitions)
+    ]
+    pair.until(k02.ListOffsetsRequest(replica_id=-1, topics=topics), 1, succeeded)
+
+
+def draw_partitions(pair, partitions, unknown_rate=0.06):
+    """Draw some of the partitions, and now and then one that does not exist."""
+    drawn = pair.some(partitions)
+    if pair.chance(unknown_rate):
+        known = drawn[0]
+        unknown = pair.pick(
+            Partition(known.topic, known.topic_id, pair.pick(-1, 99)),
+            Partition(f"{pair.prefix}none", UNKNOWN_TOPIC_ID, 0),
+        )
+        drawn.insert(pair.random.randint(0, len(drawn)), unknown)
+    return drawn
+
+
+def by_topic(partitions):
+    """Return (topic, its partitions) for each topic, in order of appearance."""
+    groups = {}
+    for partition in partitions:
+        groups.setdefault(partition.topic, []).append(partition)
+    return groups.items()

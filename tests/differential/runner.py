@@ -1,0 +1,72 @@
+"""The run of a range of seeds: each seed chooses a scenario and all its requests."""
+
+import contextlib
+
+from kavka.protocol.messages.k09_offset_fetch import OffsetFetchRequest
+from kavka.protocol.messages.k10_find_coordinator import FindCoordinatorRequest
+from kavka.protocol.messages.k20_delete_topics import DeleteTopicsRequest
+from kavka.protocol.messages.k22_init_producer_id import InitProducerIdRequest
+from tests.differential import classic_groups, consumer_groups, logs, topics, transactions
+from tests.differential.pair import Diverged, Pair, succeeded
+
+SCENARIOS = (
+    logs.reading,
+    logs.validation,
+    logs.idempotence,
+    transactions.transactions,
+    classic_groups.classic_group,
+    consumer_groups.consumer_group,
+    topics.administration,
+    logs.reading,
+    transactions.transactions,
+)
+
+
+def prepare(ports):
+    """Wait until both brokers have created and loaded the topics of their coordinators."""
+    with contextlib.closing(Pair(ports, 0, "prepare-")) as pair:
+        for key in "ab":  # one for each partition of these topics
+            for key_type in (0, 1):
+                pair.until(FindCoordinatorRequest(key=key, key_type=key_type), 3, succeeded)
+            pair.until(OffsetFetchRequest(group_id=key), 7, succeeded)
+            request = InitProducerIdRequest(transactional_id=key, transaction_timeout_ms=60_000)
+            pair.until(request, 4, succeeded)
+
+
+def run_sequence(ports, seed, scenario=None, prefix="s"):
+    """Run one sequence against the brokers at ``ports``, and return its pair."""
+    scenario = scenario or SCENARIOS[seed % len(SCENARIOS)]
+    with contextlib.closing(Pair(ports, seed, f"{prefix}{seed}-")) as pair:
+        with contextlib.suppress(Diverged):
+            scenario(pair)
+        request = DeleteTopicsRequest(topic_names=sorted(pair.topics), timeout_ms=60_000)
+        pair.send(request, 5, "cleanup")
+        for side in pair.sides:
+            side.receive(request, 5, "cleanup")
+    return pair
+
+
+def run(ports, seeds):
+    """Run the sequences of these seeds; return the findings and the number of requests."""
+    prepare(ports)
+    findings, requests = [], 0
+    for seed in seeds:
+        pair = run_sequence(ports, seed)
+        findings += pair.findings
+        requests += len(pair.steps)
+    return findings, requests
+
+
+def summary(findings, history=False):
+    """Describe the shortest finding of each kind, and list the seeds of the others."""
+    kinds = {}
+    for finding in findings:
+        kinds.setdefault(finding.kind, []).append(finding)
+    parts = []
+    for kind, alike in sorted(kinds.items()):
+        seeds = list(dict.fromkeys(finding.seed for finding in alike))
+        shortest = min(alike, key=lambda finding: len(finding.steps))
+        parts.append(
+            f"== {kind}\n{len(alike)} times, seeds {seeds[:10]}\n{shortest.report(history)}"
+        )
+    return "\n\n".join(parts)

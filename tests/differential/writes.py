@@ -1,0 +1,76 @@
+"""Requests that change logs: Produce and DeleteRecords."""
+
+from kavka.protocol.messages import k00_produce as k00
+from kavka.protocol.messages import k21_delete_records as k21
+from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest
+from kavka.protocol.records import batch
+from tests.differential.pair import CLOSED
+from tests.differential.partitions import by_topic, draw_partitions
+
+
+def produce_request(data, acks=-1, transactional_id=None):
+    """Build a Produce request from a mapping of partitions to record data."""
+    topics = [
+        k00.TopicProduceData(
+            name=topic,
+            topic_id=group[0].topic_id,
+            partition_data=[
+                k00.PartitionProduceData(index=each.index, records=data[each]) for each in group
+            ],
+        )
+        for topic, group in by_topic(data)
+    ]
+    return k00.ProduceRequest(
+        transactional_id=transactional_id, acks=acks, timeout_ms=60_000, topic_data=topics
+    )
+
+
+def produce(pair, data, version=None, **options):
+    """Produce record data by partition, and return the partitions that accepted theirs."""
+    version = version or pair.version(k00.ProduceRequest)
+    response = pair.call(produce_request(data, **options), version)
+    if response is CLOSED:
+        return []
+    accepted = []
+    for partition, records in data.items():
+        topic = response["responses"][partition.topic if version < 13 else partition.topic_id]
+        result = topic["partition_responses"][partition.index]
+        if not result["error_code"] and records:
+            count = batch.read_header(records).records_count
+            partition.batch_sizes.setdefault(result["base_offset"], len(records))
+            partition.end = max(partition.end, result["base_offset"] + count)
+            accepted.append(partition)
+    return accepted
+
+
+def produce_without_acks(pair, data):
+    """Produce with acks=0, and compare whether the brokers close the connection."""
+    request, version = produce_request(data, acks=0), pair.version(k00.ProduceRequest)
+    pair.send(request, version, "main")
+    closed = [{"closed": side.call(ApiVersionsRequest(), 0) is CLOSED} for side in pair.sides]
+    pair.compare(request, version, *closed)
+
+
+def delete_records(pair, partitions):
+    drawn = draw_partitions(pair, partitions)[:2]
+    topics = [
+        k21.DeleteRecordsTopic(
+            name=topic,
+            partitions=[
+                k21.DeleteRecordsPartition(
+                    partition_index=each.index,
+                    offset=pair.mostly(
+                        pair.around(each.start, *list(each.batch_sizes)[:4]),
+                        *(-2, -1, each.end, each.end + 1),
+                        rate=0.2,
+                    ),
+                )
+                for each in group
+            ],
+        )
+        for topic, group in by_topic(drawn)
+    ]
+    response = pair.call(k21.DeleteRecordsRequest(topics=topics, timeout_ms=60_000))
+    for each in drawn:
+        result = response["topics"][each.topic]["partitions"][each.index]
+        each.start = max(each.start, result["low_watermark"])
