@@ -1,7 +1,8 @@
 """WriteTxnMarkers (27): end transactions on partitions led here.
 
-v0 base · v1 flexible. Sent by transaction coordinators, and by the kafka-transactions tool to
-abort one that nobody will end: its user may alter the cluster, brokers may act for it.
+v0 base · v1 flexible · v2 transaction version (KIP-1228). Sent by transaction coordinators, and by
+the kafka-transactions tool to abort a hanging transaction: its user may alter the cluster, brokers
+may act for it.
 """
 
 from functools import partial
@@ -70,6 +71,7 @@ def handle(
                 marker.producer_epoch,
                 marker.transaction_result,
                 marker.coordinator_epoch,
+                marker.transaction_version,
             ),
             partitions,
             partial(written, index),

@@ -484,7 +484,9 @@ class TransactionCoordinator:
 
         self._sender.send(
             transaction.transactional_id,
-            TxnMarker(*effect.identity, effect.committed, owned.leader_epoch),
+            TxnMarker(
+                *effect.identity, effect.committed, owned.leader_epoch, effect.transaction_version
+            ),
             sorted(effect.partitions),  # the same way each time
             marked,
             lambda: self.owns(owned),

@@ -1,7 +1,7 @@
 """What happens to transactions by time alone: they are aborted, and forgotten."""
 
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Final
 
@@ -18,6 +18,8 @@ from kavka.storage.clock import Clock
 log = logging.getLogger("kavka.transactions")
 
 TOMBSTONES_PER_BATCH: Final = 1_000
+KEY_BYTES_PER_BATCH: Final = 256 * 1024
+"""Well below the default ``max.message.bytes``: a batch that is too large would fail every time."""
 
 
 class Housekeeping:
@@ -103,8 +105,8 @@ class Housekeeping:
                 for transaction in owned.transactions.values()
                 if transaction.is_expired(now_ms, expiration_ms)
             ]
-            for start in range(0, len(expired), TOMBSTONES_PER_BATCH):
-                self._bury(owned, expired[start : start + TOMBSTONES_PER_BATCH])
+            for batch in _batches(expired):
+                self._bury(owned, batch)
 
     def _bury(self, owned: TransactionPartition, expired: list[Transaction]) -> None:
         for transaction in expired:
@@ -125,3 +127,17 @@ class Housekeeping:
                 del owned.transactions[transaction.transactional_id]
         if code is ErrorCode.NONE:
             log.info("Transactional ids expired partition=%d ids=%d", owned.index, len(expired))
+
+
+def _batches(expired: Iterable[Transaction]) -> Iterator[list[Transaction]]:
+    """Split the ids so that the tombstones of each part fit one record batch."""
+    batch: list[Transaction] = []
+    size = 0
+    for transaction in expired:
+        batch.append(transaction)
+        size += len(transaction.transactional_id.encode())
+        if len(batch) == TOMBSTONES_PER_BATCH or size >= KEY_BYTES_PER_BATCH:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch

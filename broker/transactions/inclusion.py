@@ -48,8 +48,15 @@ _NOT_YET: Final = frozenset(
 )
 
 
-def _ended(partition: "Partition") -> int:
-    return partition.log.producers.transactions_ended
+def verify_locally(partition: "Partition", identity: "ProducerIdentity") -> ErrorCode | None:
+    """Return the result if the partition's producer state decides it, else None."""
+    producers = partition.log.producers
+    if producers.is_in_transaction(*identity):
+        return ErrorCode.NONE
+    entry = producers.get(identity.producer_id)
+    if entry is not None and identity.epoch < entry.epoch:
+        return ErrorCode.INVALID_PRODUCER_EPOCH
+    return None
 
 
 def refusal(code: ErrorCode, *, knows_abortable: bool, bumping: bool) -> ErrorCode:
@@ -143,22 +150,30 @@ class Inclusion:
         *,
         add: bool,
     ) -> Codes:
-        """The coordinator's word on each partition; with ``add`` it adds them.
+        """Verify that the partitions are in the transaction; with ``add``, add them.
 
-        A marker that has come to a partition meanwhile may have ended the very transaction that
-        was asked about, so that is asked again.
+        A marker of this producer that arrives meanwhile may end the very transaction that was
+        verified, so its partition is verified again. The result holds until the caller yields
+        to the event loop.
         """
+        by_name = {partition.topic_partition: partition for partition in partitions}
         found: Codes = {}
-        asked = {partition.topic_partition: partition for partition in partitions}
-        while asked:
-            ended = {tp: _ended(partition) for tp, partition in asked.items()}
-            found |= await self._ask_patiently(transactional_id, identity, ended, add)
-            asked = {
-                tp: partition
-                for tp, partition in asked.items()
-                if found[tp] is ErrorCode.NONE and _ended(partition) != ended[tp]
-            }
-        return found
+        verified_at: dict[TopicPartition, int] = {}  # the producer's last marker at that time
+        while True:
+            unknown: dict[TopicPartition, int] = {}
+            for name, partition in by_name.items():
+                if found.get(name):
+                    continue  # errors are final
+                marker = partition.log.producers.last_marker_offset(identity.producer_id)
+                code = verify_locally(partition, identity)
+                if code is not None:
+                    found[name] = code
+                elif verified_at.get(name) != marker:
+                    unknown[name] = marker
+            if not unknown:
+                return found
+            found |= await self._ask_patiently(transactional_id, identity, unknown, add)
+            verified_at |= unknown
 
     async def _ask_patiently(
         self,
@@ -217,6 +232,9 @@ class Inclusion:
         found = dict.fromkeys(partitions, ErrorCode.COORDINATOR_NOT_AVAILABLE)
         if response is None:
             return found
+        if response.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+            # It is this broker that lacks the permission, and a retry will not help.
+            return dict.fromkeys(partitions, ErrorCode.INVALID_TXN_STATE)
         for transaction in response.results_by_transaction:
             for topic in transaction.topic_results:
                 for result in topic.results_by_partition:

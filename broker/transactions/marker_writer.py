@@ -3,6 +3,7 @@
 from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, TypeAlias
 
+from kavka.broker.transactions.messages import BUMPING
 from kavka.named import NamedTuple
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.control import ControlType, EndTxnMarker, build_end_txn_marker
@@ -25,6 +26,7 @@ class TxnMarker(NamedTuple):
     producer_epoch: int
     committed: bool
     coordinator_epoch: int
+    transaction_version: int = 0  # see WriteMarkers
 
 
 class MarkerWriter:
@@ -84,6 +86,11 @@ class MarkerWriter:
         )
 
         try:
+            if marker.transaction_version >= BUMPING:
+                partition = self._replicas.partition(topic, index)
+                partition.require_leader()
+                producers = partition.log.producers
+                producers.check_bumped_marker(marker.producer_id, marker.producer_epoch)
             offset = self._replicas.append_internal(topic, index, bytearray(batch)).last_offset
         except KafkaError as error:
             settle(target, error.code)

@@ -18,6 +18,9 @@ NO_PRODUCER_ID: Final = -1
 NO_EPOCH: Final = -1
 NOT_STARTED: Final = -1
 
+BUMPING: Final = 2
+"""The transaction protocol in which every end brings a new epoch (``transaction.version``)."""
+
 
 class ProducerIdentity(NamedTuple):
     """A producer id and the epoch that tells its incarnations apart."""
@@ -81,6 +84,8 @@ class WriteMarkers(NamedTuple):
     identity: ProducerIdentity
     committed: bool
     partitions: frozenset[TopicPartition]
+    transaction_version: int = 0
+    """2 if ``identity`` has a later epoch than the transaction's records (KIP-1228)."""
 
 
 class CompleteLater(NamedTuple):

@@ -25,7 +25,8 @@ if TYPE_CHECKING:
     from kavka.broker.cluster.peers import Peers
     from kavka.replication.metadata import MetadataCache
 
-_VERSION: Final = 0  # of inter.broker.protocol.version 2.3
+_FIXED_VERSION: Final = 0  # of inter.broker.protocol.version 2.3
+_NEWEST_VERSION: Final = 2
 _MARKERS_PER_REQUEST: Final = 1_000
 
 
@@ -57,6 +58,7 @@ class NetworkMarkerChannel:
         self._node_id = node_id
         self._writer = writer
         self._questions = Questions(peers, metadata)
+        self._negotiates = peers.fixed_versions is None
         self._lines: dict[int, _Line] = {}
 
     def write(
@@ -72,7 +74,7 @@ class NetworkMarkerChannel:
             return
         line = self._lines.get(node_id)
         if line is None:
-            line = self._lines[node_id] = _Line(node_id, self._questions)
+            line = self._lines[node_id] = _Line(node_id, self._questions, self._negotiates)
         line.add(_Marker(marker, partitions, done))
 
     def close(self) -> None:
@@ -86,7 +88,8 @@ class NetworkMarkerChannel:
 class _Line:
     """The way to one other broker."""
 
-    def __init__(self, node_id: int, questions: Questions) -> None:
+    def __init__(self, node_id: int, questions: Questions, negotiates: bool) -> None:
+        self._negotiates = negotiates
         self._node_id = node_id
         self._questions = questions
         self._waiting: list[_Marker] = []
@@ -113,8 +116,9 @@ class _Line:
 
     async def _bring(self, batch: list[_Marker]) -> None:
         request = WriteTxnMarkersRequest(markers=[_writable(marker) for marker in batch])
+        version = _NEWEST_VERSION if self._negotiates else _FIXED_VERSION
         response = await self._questions.ask(
-            self._node_id, request, WriteTxnMarkersResponse, _VERSION
+            self._node_id, request, WriteTxnMarkersResponse, version, negotiate=self._negotiates
         )
         if response is None:
             for marker in batch:
@@ -134,7 +138,7 @@ class _Line:
 
 
 def _writable(marker: _Marker) -> WritableTxnMarker:
-    producer_id, producer_epoch, committed, coordinator_epoch = marker.marker
+    producer_id, producer_epoch, committed, coordinator_epoch, transaction_version = marker.marker
     return WritableTxnMarker(
         producer_id=producer_id,
         producer_epoch=producer_epoch,
@@ -144,4 +148,5 @@ def _writable(marker: _Marker) -> WritableTxnMarker:
             for name, indexes in by_topic(marker.partitions).items()
         ],
         coordinator_epoch=coordinator_epoch,
+        transaction_version=transaction_version,
     )

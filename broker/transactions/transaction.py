@@ -26,6 +26,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from kavka.broker.transactions.messages import (
+    BUMPING,
     NO_EPOCH,
     NO_PRODUCER_ID,
     NOBODY,
@@ -44,13 +45,10 @@ from kavka.broker.transactions.state import ALLOWED_FROM, TransactionState
 from kavka.named import NamedTuple
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import TopicPartition
+from kavka.storage.producers.entry import MAX_EPOCH
 
-MAX_EPOCH: Final = 2**15 - 1
 LAST_EPOCH_FOR_PRODUCERS: Final = MAX_EPOCH - 1
 """The largest is kept back, so that a producer that has this one can still be fenced."""
-
-_BUMPING: Final = 2
-"""The transaction protocol in which every end brings a new epoch (``transaction.version``)."""
 
 _ONGOING: Final = TransactionState.ONGOING
 
@@ -147,7 +145,7 @@ class Transaction:
         """Return whether the owner of ``identity`` has only missed the change to the present one,
         by a lost response or because the coordinator aborted its transaction."""
         current = self.current
-        if current.state in _COMPLETED.values() and current.client_version >= _BUMPING:
+        if current.state in _COMPLETED.values() and current.client_version >= BUMPING:
             # The record alone shows it, so this survives a change of coordinator.
             if current.producer_epoch == 0:
                 return identity == (current.previous_id, LAST_EPOCH_FOR_PRODUCERS)
@@ -260,7 +258,7 @@ class Transaction:
                 partitions=added,
                 start_ms=now_ms,
                 updated_ms=now_ms,
-                client_version=_BUMPING if bumping else 0,
+                client_version=BUMPING if bumping else 0,
             )
         return self._begin(image, waiter, Result(ErrorCode.NONE), self._last)
 
@@ -333,7 +331,7 @@ class Transaction:
             start_ms=current.start_ms if is_open else now_ms,
             updated_ms=now_ms,
             next_id=next_id,
-            client_version=_BUMPING,
+            client_version=BUMPING,
         )
         return self._begin(image, waiter, Result(ErrorCode.NONE, _successor(image)), NOBODY)
 
@@ -394,24 +392,27 @@ class Transaction:
             return effects
         if image is None:
             return []
+        # The record of a producer of the first protocol does not show that it was fenced.
+        is_bumped = image.producer_epoch > self.current.producer_epoch
         self.current = image
         self._last = pending.last
         effects = [] if waiter is None else [Answer(waiter, pending.success)]
         if image.state.is_prepared:
-            effects += self._write_markers()
+            effects += self._write_markers(BUMPING if is_bumped else 0)
         return effects
 
     def resume(self) -> list[Effect]:
         """Go on after a load: the partitions of a decided transaction are marked (again)."""
-        return self._write_markers() if self.current.state.is_prepared else []
+        current = self.current
+        return self._write_markers(current.client_version) if current.state.is_prepared else []
 
-    def _write_markers(self) -> list[Effect]:
+    def _write_markers(self, transaction_version: int) -> list[Effect]:
         current = self.current
         self._unmarked = set(current.partitions)
         if not self._unmarked:
             return self.complete(current.updated_ms)
         committed = current.state is TransactionState.PREPARE_COMMIT
-        return [WriteMarkers(current.identity, committed, current.partitions)]
+        return [WriteMarkers(current.identity, committed, current.partitions, transaction_version)]
 
     def marked(self, partitions: Iterable[TopicPartition], now_ms: int) -> list[Effect]:
         """These partitions have their marker, or exist no more."""

@@ -11,6 +11,8 @@ from kavka.protocol.records.batch import MAX_SEQUENCE, NO_SEQUENCE, NO_TIMESTAMP
 BATCHES_KEPT: Final = 5
 """How many batches a producer may have under way, and so how many can come twice (KIP-98)."""
 
+MAX_EPOCH: Final = 2**15 - 1
+
 NO_OFFSET: Final = -1
 NO_COORDINATOR_EPOCH: Final = -1
 
@@ -75,6 +77,7 @@ class ProducerEntry:
         "batches",
         "coordinator_epoch",
         "epoch",
+        "last_marker_offset",
         "last_sequence",
         "last_timestamp",
         "producer_id",
@@ -98,6 +101,7 @@ class ProducerEntry:
         self.last_timestamp = last_timestamp  # of the last batch or marker, ms; for expiry
         self.coordinator_epoch = coordinator_epoch  # of the last marker
         self.txn_first_offset = txn_first_offset  # of the open transaction, or NO_OFFSET
+        self.last_marker_offset = NO_OFFSET  # not in snapshots, and not compared
 
     @property
     def last_offset(self) -> int:
@@ -148,7 +152,11 @@ class ProducerEntry:
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, ProducerEntry):
             return NotImplemented
-        return all(getattr(self, name) == getattr(other, name) for name in self.__slots__)
+        return all(
+            getattr(self, name) == getattr(other, name)
+            for name in self.__slots__
+            if name != "last_marker_offset"
+        )
 
     __hash__ = None  # type: ignore[assignment]
 

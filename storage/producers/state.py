@@ -7,7 +7,8 @@ same ``update`` for each batch behind the snapshot.
 
 A producer is known until it has been idle for long enough, also when its records are deleted. One
 that is unknown may go on with any sequence (KIP-360): what was known of it may be lost, by a crash
-or because a follower that never had its records leads now.
+or because a follower that never had its records leads now. Transactional producers are the
+exception: see :meth:`ProducerState.note_first_sequence`.
 
 Only v2 batches with a producer id come here.
 """
@@ -15,6 +16,7 @@ Only v2 batches with a producer id come here.
 import logging
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import (
@@ -24,6 +26,7 @@ from kavka.protocol.records.batch import (
     BatchHeader,
 )
 from kavka.storage.producers.entry import (
+    MAX_EPOCH,
     NO_OFFSET,
     AppendOrigin,
     CompletedTxn,
@@ -34,12 +37,16 @@ from kavka.storage.producers.entry import (
 
 log = logging.getLogger("kavka.storage.producers.producers")
 
+FIRST_SEQUENCES_MAX: Final = 1_000
+"""Unknown producers per partition whose first sequence is kept; beyond it the oldest goes."""
+
 
 class ProducerState:
     """All producers of one partition."""
 
     __slots__ = (
         "_entries",
+        "_first_sequences",
         "_log_start",
         "_ongoing",
         "_unreplicated",
@@ -47,7 +54,6 @@ class ProducerState:
         "expiration_ms",
         "first_unstable_offset",
         "name",
-        "transactions_ended",
     )
 
     def __init__(self, name: str, *, expiration_ms: int) -> None:
@@ -60,15 +66,41 @@ class ProducerState:
         """First offset whose transaction is open, or ended by a marker at or above the high
         watermark, but not below the log's start; None when there is none. The LSO is its minimum
         with the high watermark."""
-        self.transactions_ended = 0
-        """How many markers have come since the log was opened, of any producer."""
         self._log_start = 0
         self._entries: dict[int, ProducerEntry] = {}
+        self._first_sequences: dict[int, tuple[int, int]] = {}  # producer id → epoch, sequence
         self._ongoing: dict[int, int] = {}  # first offset → producer id, ascending
         # (first offset, marker's offset) of ended ones, ascending by marker
         self._unreplicated: deque[tuple[int, int]] = deque()
 
     # -- before the append ----------------------------------------------------------------
+
+    def note_first_sequence(self, producer_id: int, epoch: int, sequence: int) -> None:
+        """Reject batches of an unknown producer that start after ``sequence``.
+
+        If its first batch fails and the second is accepted, every retry of the first is out of
+        order. This is the lowest sequence of Kafka's ``VerificationStateEntry``.
+        """
+        if producer_id in self._entries or sequence < 0:
+            return
+        noted = self._first_sequences
+        known_epoch, lowest = noted.pop(producer_id, (epoch, sequence))
+        noted[producer_id] = (epoch, min(lowest, sequence) if epoch == known_epoch else sequence)
+        if len(noted) > FIRST_SEQUENCES_MAX:
+            del noted[next(iter(noted))]
+
+    def check_bumped_marker(self, producer_id: int, epoch: int) -> None:
+        """Raise INVALID_PRODUCER_EPOCH for a late marker whose epoch was bumped (KIP-1228).
+
+        Such a marker has a later epoch than the transaction it ends, so an open transaction with
+        the same epoch is the next one. The largest epoch cannot be bumped.
+        """
+        if epoch != MAX_EPOCH and self.is_in_transaction(producer_id, epoch):
+            raise KafkaError(
+                ErrorCode.INVALID_PRODUCER_EPOCH,
+                f"a marker for producer {producer_id} on {self.name} is late: the next "
+                f"transaction is already open with epoch {epoch}",
+            )
 
     def check(
         self,
@@ -136,6 +168,7 @@ class ProducerState:
 
     def _check_client(self, entry: ProducerEntry | None, header: BatchHeader) -> Duplicate | None:
         if entry is None:
+            self._check_first_sequence(header)
             return None
         base_sequence = header.base_sequence
         if header.producer_epoch == entry.epoch:
@@ -152,6 +185,15 @@ class ProducerState:
         if entry.txn_first_offset >= 0:
             self._check_transaction(entry, header)
         return None
+
+    def _check_first_sequence(self, header: BatchHeader) -> None:
+        epoch, first = self._first_sequences.get(header.producer_id, (None, 0))
+        if header.producer_epoch == epoch and header.base_sequence > first:
+            raise KafkaError(
+                ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+                f"producer {header.producer_id} epoch {epoch} on {self.name} sent sequence "
+                f"{header.base_sequence}, but its first batch has sequence {first}",
+            )
 
     def _check_epoch(self, entry: ProducerEntry | None, header: BatchHeader) -> None:
         if entry is not None and header.producer_epoch < entry.epoch:
@@ -216,14 +258,12 @@ class ProducerState:
             if marker is None:  # emptied by compaction: the transaction is gone from the log
                 return None
             if entry is None:
-                entry = self._entries[producer_id] = ProducerEntry(
-                    producer_id, header.producer_epoch
-                )
+                entry = self._add_entry(header)
             return self._end_transaction(
                 entry, header, first_offset + header.last_offset_delta, timestamp, marker
             )
         if entry is None:
-            entry = self._entries[producer_id] = ProducerEntry(producer_id, header.producer_epoch)
+            entry = self._add_entry(header)
         entry.add(header, first_offset, timestamp)
         # A batch that compaction emptied belongs to a transaction whose end is known, and may
         # have outlived its marker: it opens nothing.
@@ -238,6 +278,12 @@ class ProducerState:
                 self.first_unstable_offset = first_offset
         return None
 
+    def _add_entry(self, header: BatchHeader) -> ProducerEntry:
+        producer_id = header.producer_id
+        self._first_sequences.pop(producer_id, None)
+        entry = self._entries[producer_id] = ProducerEntry(producer_id, header.producer_epoch)
+        return entry
+
     def _end_transaction(
         self,
         entry: ProducerEntry,
@@ -246,7 +292,7 @@ class ProducerState:
         timestamp: int,
         marker: Marker,
     ) -> CompletedTxn | None:
-        self.transactions_ended += 1
+        entry.last_marker_offset = offset
         if header.producer_epoch != entry.epoch:  # the coordinator fenced the producer by it
             entry.epoch = header.producer_epoch
             entry.forget_batches()
@@ -280,13 +326,15 @@ class ProducerState:
     def remove_expired(self, now_ms: int) -> list[int]:
         """Forget producers without open transaction and idle for ``expiration_ms`` or more.
 
-        Returns their ids. Idle counts from the timestamp of the last batch or marker.
+        Returns their ids. Idle time counts from the timestamp of the last batch or marker, or
+        from the first of these checks if the batch has none.
         """
-        expired = [
-            producer_id
-            for producer_id, entry in self._entries.items()
-            if self._is_expired(entry, now_ms)
-        ]
+        expired = []
+        for producer_id, entry in self._entries.items():
+            if entry.last_timestamp < 0:
+                entry.last_timestamp = now_ms
+            elif self._is_expired(entry, now_ms):
+                expired.append(producer_id)
         for producer_id in expired:
             del self._entries[producer_id]
         return expired
@@ -311,6 +359,7 @@ class ProducerState:
         Ended transactions stay unstable if their markers are below ``end_offset``: those above
         come again, or have been truncated.
         """
+        self._first_sequences.clear()
         self._entries = {entry.producer_id: entry for entry in entries}
         self._ongoing = {
             entry.txn_first_offset: entry.producer_id
@@ -343,6 +392,11 @@ class ProducerState:
         belongs to it."""
         entry = self._entries.get(producer_id)
         return entry is not None and entry.txn_first_offset >= 0 and entry.epoch == epoch
+
+    def last_marker_offset(self, producer_id: int) -> int:
+        """Return the offset of the producer's last marker since the log was loaded, or -1."""
+        entry = self._entries.get(producer_id)
+        return NO_OFFSET if entry is None else entry.last_marker_offset
 
     def entries(self) -> Iterator[ProducerEntry]:
         """All producers: for DescribeProducers, snapshots, and what the cleaner must keep."""

@@ -498,7 +498,7 @@ def test_transactions_that_take_too_long_are_aborted() -> None:
     assert harness.state("fast") == "CompleteAbort"
     assert harness.state("slow") == "Ongoing"
     assert harness.leaders.written == [
-        Written(ME, TxnMarker(fast.producer_id, 1, False, 5), frozenset({P1}))
+        Written(ME, TxnMarker(fast.producer_id, 1, False, 5, 2), frozenset({P1}))
     ]
     assert harness.end(fast, True, "fast") is ErrorCode.PRODUCER_FENCED
     harness.timers.advance(60)
@@ -561,6 +561,19 @@ def test_many_tombstones_are_several_batches(monkeypatch: pytest.MonkeyPatch) ->
     harness.timers.advance(7 * DAY_SECONDS + 3_600)
     assert len(harness.log.batches[0]) == before + 2
     assert harness.transactions.list_transactions((), (), -1).transactions == []
+
+
+def test_tombstones_of_long_ids_fit_the_largest_batch() -> None:
+    harness = Harness()
+
+    async def come() -> None:
+        for number in range(150):
+            await harness.transactions.init_producer_id(f"{number:8000}", 1_000, None)
+
+    run(come())
+    harness.timers.advance(7 * DAY_SECONDS + 3_600)
+    assert harness.transactions.list_transactions((), (), -1).transactions == []
+    assert max(map(len, harness.log.batches[0])) < 1_000_000
 
 
 def test_after_the_stop_nothing_happens_by_time() -> None:

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from kavka.broker.produce import transactions
 from kavka.broker.security.acl.model import Operation, PatternType, Permission, Resource
+from kavka.broker.transactions.inclusion import Inclusion
 from kavka.protocol import headers
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k00_produce import (
@@ -132,15 +132,14 @@ def test_nothing_follows_the_end_of_a_transaction(
 def test_requests_of_several_partitions(
     producer: TransactionalProducer, monkeypatch: pytest.MonkeyPatch, version: int
 ) -> None:
-    asked: list[transactions.Question] = []
-    questions = transactions.questions
+    asked = []
+    verify_now = Inclusion.verify_now
 
-    def noted(*args: Any) -> list[transactions.Question]:
-        found = questions(*args)
-        asked.extend(found)
-        return found
+    def noted(*args: Any) -> Any:
+        asked.append(args)
+        return verify_now(*args)
 
-    monkeypatch.setattr(transactions, "questions", noted)
+    monkeypatch.setattr(Inclusion, "verify_now", noted)
     client, names = producer.speaker, [producer.name, f"{producer.name}-other"]
     client.create_topic(names[1])
 

@@ -285,7 +285,7 @@ def test_a_new_producer_aborts_the_open_transaction_and_comes_again() -> None:
     assert driver.init().error is CONCURRENT
     assert driver.state is TransactionState.PREPARE_ABORT
     fence = ProducerIdentity(7, 1)
-    assert driver.markers == [WriteMarkers(fence, False, frozenset({P0, P1}))]
+    assert driver.markers == [WriteMarkers(fence, False, frozenset({P0, P1}), 2)]
     assert driver.init().error is CONCURRENT, "while partitions are marked"
     driver.mark(P0, P1)
     assert driver.state is TransactionState.COMPLETE_ABORT
@@ -300,7 +300,7 @@ def test_a_transaction_that_takes_too_long_is_aborted_and_its_producer_fenced() 
     assert driver.transaction.has_timed_out(end + 1)
     driver.carry_out(driver.transaction.time_out(end + 1))
     assert driver.answers == []
-    assert driver.markers == [WriteMarkers(ProducerIdentity(7, 1), False, frozenset({P0}))]
+    assert driver.markers == [WriteMarkers(ProducerIdentity(7, 1), False, frozenset({P0}), 2)]
     driver.mark(P0)
     assert driver.state is TransactionState.COMPLETE_ABORT
     assert driver.end(True, producer) is FENCED
@@ -439,7 +439,7 @@ def test_every_end_brings_a_new_epoch_and_the_markers_carry_it(committed: bool) 
     driver = bumping(P0, P1)
     before, after = ProducerIdentity(7, 4), ProducerIdentity(7, 5)
     assert driver.end_and_bump(committed) == Result(NONE, after)
-    assert driver.markers == [WriteMarkers(after, committed, frozenset({P0, P1}))]
+    assert driver.markers == [WriteMarkers(after, committed, frozenset({P0, P1}), 2)]
     assert driver.end_and_bump(committed, before).error is CONCURRENT
     assert driver.end_and_bump(committed, after).error is CONCURRENT
     driver.mark(P0, P1)
