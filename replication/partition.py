@@ -196,14 +196,16 @@ class Partition:
         self._others = tuple(each for each in remotes if each.broker_id not in maximal)
 
     def require_leader(self, current_leader_epoch: int = NO_EPOCH) -> None:
-        """Raise unless this broker leads the partition in the epoch the client believes in.
+        """Raise unless this broker leads the partition in the client's leader epoch.
 
-        NOT_LEADER_OR_FOLLOWER when it does not lead, FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH
-        when the client knows an older or a newer epoch (KIP-320).
+        FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH if the client's epoch is older or newer
+        (KIP-320), whether or not this broker leads; otherwise NOT_LEADER_OR_FOLLOWER.
         """
         if self.leader_id != self.node_id or self.deleted:  # is_leader, without another call
             if self.deleted and not self.elsewhere:
                 raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+            if not self.deleted:
+                self.require_epoch(current_leader_epoch)
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         if current_leader_epoch != NO_EPOCH and current_leader_epoch != self.leader_epoch:
             self.require_epoch(current_leader_epoch)
@@ -220,6 +222,15 @@ class Partition:
         if self.deleted or self.leader_id < 0:
             self.require_leader()
         self.require_epoch(current_leader_epoch)
+
+    def require_replica(self, broker_id: int, current_leader_epoch: int) -> None:
+        """Raise a retriable error unless ``broker_id`` is a follower of this leader."""
+        if broker_id not in self.remotes:
+            has_epoch = current_leader_epoch != NO_EPOCH
+            raise KafkaError(
+                ErrorCode.UNKNOWN_LEADER_EPOCH if has_epoch else ErrorCode.NOT_LEADER_OR_FOLLOWER,
+                f"broker {broker_id} is not a replica of {self.topic_partition}",
+            )
 
     def require_online(self) -> None:
         """Raise KAFKA_STORAGE_ERROR when the log's directory has failed."""
@@ -367,17 +378,11 @@ class Partition:
     # -- followers --------------------------------------------------------------------------
 
     def follower_fetched(self, broker_id: int, offset: int, log_start_offset: int) -> bool:
-        """A follower asks for what comes at ``offset``: it has all below, and nothing any more
-        below ``log_start_offset``. True when the high or the low watermark may have moved by it.
+        """Record a follower's fetch offset and log start offset; see :meth:`require_replica`.
 
-        Raises UNKNOWN_LEADER_EPOCH for a broker that is no replica as far as is known here.
+        Return whether the high or the low watermark may have moved.
         """
-        remote = self.remotes.get(broker_id)
-        if remote is None:
-            raise KafkaError(
-                ErrorCode.UNKNOWN_LEADER_EPOCH,
-                f"broker {broker_id} is no replica of {self.topic_partition}",
-            )
+        remote = self.remotes[broker_id]
         moved = offset > remote.log_end_offset
         deleted = log_start_offset > max(remote.log_start_offset, 0)
         remote.fetched(offset, log_start_offset, self.log.log_end_offset, self._clock.monotonic())

@@ -449,10 +449,7 @@ class ReplicaManager:
     def follower_fetched(
         self, partition: Partition, broker_id: int, offset: int, log_start_offset: int
     ) -> None:
-        """A follower of a partition led here fetches from ``offset`` on.
-
-        Raises UNKNOWN_LEADER_EPOCH for a broker that is no replica.
-        """
+        """Record the fetch offset of a follower that ``Partition.require_replica`` accepted."""
         if partition.follower_fetched(broker_id, offset, log_start_offset):
             self.waiting.notify(partition)
         if self._in_sync is not None and (

@@ -3,7 +3,6 @@
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
-from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication.partition import CONSUMER_REPLICA_ID, Partition
 
 if TYPE_CHECKING:
@@ -41,15 +40,13 @@ class NearReplicas:
         racks = {each.id: each.rack for each in brokers} if rack else {}
         return cls(node_id, replica_id, rack, racks)
 
-    def require_known(self, partition: Partition, offset: int) -> None:
-        """Raise OFFSET_NOT_AVAILABLE where a follower does not know so much yet."""
-        if not partition.is_leader and offset > partition.high_watermark:
-            raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE)
-
-    def look(self, read: "PartitionRead", partition: Partition, offset: int) -> None:
-        """Send a consumer to a replica near it; let a follower know at once what it may show."""
+    def look(
+        self, read: "PartitionRead", partition: Partition, offset: int, *, in_session: bool
+    ) -> None:
+        """Set a consumer's preferred read replica, or make a new high watermark urgent for a
+        follower. Only a session remembers which high watermark the follower was sent."""
         if not self.may_follow:
-            read.urgent = partition.high_watermark > read.entry.sent_high_watermark
+            read.urgent = in_session and partition.high_watermark > read.entry.sent_high_watermark
         elif self._rack and partition.is_leader:
             chosen = self._nearest(partition, offset)
             if chosen != self._node_id:
@@ -57,8 +54,10 @@ class NearReplicas:
                 read.urgent = True
 
     def _nearest(self, partition: Partition, offset: int) -> int:
-        """Who should serve a read from ``offset`` on: this broker, or a follower in the consumer's
-        rack that has that offset, the one that has most."""
+        """Return the most caught-up ISR member in the consumer's rack that has ``offset``.
+
+        The leader is chosen if it is in that rack or no follower qualifies.
+        """
         rack, racks = self._rack, self._racks
         if racks.get(self._node_id) == rack:
             return self._node_id
@@ -66,6 +65,7 @@ class NearReplicas:
             remote
             for remote in partition.remotes.values()
             if racks.get(remote.broker_id) == rack
+            and remote.broker_id in partition.isr.members
             and remote.log_start_offset <= offset <= remote.log_end_offset
         ]
         if not near:

@@ -18,6 +18,7 @@ class FetchOptions:
         "charge",
         "encrypted",
         "isolation_level",
+        "listener",
         "magic",
         "max_bytes",
         "min_bytes",
@@ -28,7 +29,13 @@ class FetchOptions:
     )
 
     def __init__(
-        self, version: int, replica_id: int, isolation_level: int, min_bytes: int, max_bytes: int
+        self,
+        version: int,
+        replica_id: int,
+        isolation_level: int,
+        min_bytes: int,
+        max_bytes: int,
+        listener: str = "",
     ) -> None:
         self.asker: Request | None = None  # set if there is an authorizer that has to let it read
         self.charge: Callable[[Sequence[Part]], bool] | None = None
@@ -40,6 +47,7 @@ class FetchOptions:
         self.isolation_level = isolation_level
         self.min_bytes = min_bytes
         self.max_bytes = max_bytes
+        self.listener = listener
         self.encrypted = 0
         """Bytes that were read last and must be decrypted."""
         self.near: NearReplicas | None = None  # set if followers serve consumers, too

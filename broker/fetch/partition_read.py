@@ -20,6 +20,7 @@ class PartitionRead:
     __slots__ = (
         "aborted",
         "available",
+        "current_leader",
         "diverging_epoch",
         "entry",
         "error",
@@ -42,6 +43,7 @@ class PartitionRead:
         self.log_start_offset = -1
         self.aborted: Sequence[AbortedTxn] | None = None
         self.diverging_epoch: tuple[int, int] | None = None  # (epoch, its end offset), KIP-595
+        self.current_leader: tuple[int, int] | None = None  # (id, epoch), KIP-951
         self.records: FetchSlice | Buffer = b""
         self.size = 0
         self.available = 0  # bytes that count towards min_bytes, whether or not they fit

@@ -115,23 +115,28 @@ def _read(
         near = options.near
         if near is not None and near.may_follow and not partition.is_leader:
             partition.require_follower(entry.current_leader_epoch)
-            near.require_known(partition, entry.fetch_offset)
-        elif options.replica_id != DEBUGGING_REPLICA_ID:
+        elif options.replica_id == DEBUGGING_REPLICA_ID:
+            partition.require_epoch(entry.current_leader_epoch)
+        else:
             partition.require_leader(entry.current_leader_epoch)
+            if options.replica_id >= 0:
+                partition.require_replica(options.replica_id, entry.current_leader_epoch)
         log = partition.log
         offset = entry.fetch_offset
+        if offset < log.log_start_offset:
+            raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)
         if entry.last_fetched_epoch >= 0:
             read.diverging_epoch = _divergence(partition, entry.last_fetched_epoch, offset)
         bound = partition.fetch_bound(options.replica_id, options.isolation_level)
         if read.diverging_epoch is None:
-            if offset < log.log_start_offset or offset > log.log_end_offset:
+            if offset > log.log_end_offset:
                 raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)
             if options.arriving:
                 broker.replicas.follower_fetched(
                     partition, options.replica_id, offset, entry.log_start_offset
                 )
             if near is not None:
-                near.look(read, partition, offset)
+                near.look(read, partition, offset, in_session=options.resting is not None)
             if (
                 offset < bound
                 and (budget > 0 or min_one)

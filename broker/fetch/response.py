@@ -13,6 +13,7 @@ from kavka.broker.fetch.partition_read import PartitionRead
 
 if TYPE_CHECKING:
     from kavka.broker.requests.request import Part
+    from kavka.protocol.messages.k01_fetch import NodeEndpoint
 
 _INT16: Final = Struct(">h")
 _INT32: Final = Struct(">i")
@@ -22,7 +23,8 @@ _PARTITION_V0: Final = Struct(">ihq")  # index, error, high watermark
 _PARTITION_V4: Final = Struct(">ihqq")  # + last stable offset
 _PARTITION_V5: Final = Struct(">ihqqq")  # + log start offset
 _ABORTED: Final = Struct(">qq")
-_DIVERGING: Final = Struct(">iqB")
+_DIVERGING: Final = Struct(">iqx")  # epoch, end offset, no tagged fields
+_LEADER: Final = Struct(">iix")  # id, epoch, no tagged fields
 
 
 def runs_of_topics(reads: Sequence[PartitionRead]) -> list[list[PartitionRead]]:
@@ -40,11 +42,15 @@ def runs_of_topics(reads: Sequence[PartitionRead]) -> list[list[PartitionRead]]:
 
 
 def write_response(
-    version: int, error: int, session_id: int, topics: Sequence[Sequence[PartitionRead]]
+    version: int,
+    error: int,
+    session_id: int,
+    topics: Sequence[Sequence[PartitionRead]],
+    endpoints: "Sequence[NodeEndpoint]" = (),
 ) -> "list[Part]":
-    """The body of a Fetch response of ``version``; ``topics`` are runs of one topic each."""
+    """Return the body of a Fetch response; ``topics`` are runs of one topic each."""
     if version >= 12:
-        return _write_flexible(version, error, session_id, topics)
+        return _write_flexible(version, error, session_id, topics, endpoints)
     return _write_classic(version, error, session_id, topics)
 
 
@@ -91,7 +97,11 @@ def _write_classic(
 
 
 def _write_flexible(
-    version: int, error: int, session_id: int, topics: Sequence[Sequence[PartitionRead]]
+    version: int,
+    error: int,
+    session_id: int,
+    topics: Sequence[Sequence[PartitionRead]],
+    endpoints: "Sequence[NodeEndpoint]",
 ) -> "list[Part]":
     parts: list[Part] = []
     out = bytearray(_TOP_V7.pack(0, error, session_id))
@@ -101,9 +111,7 @@ def _write_flexible(
         if version >= 13:
             out += entry.topic_id
         else:
-            name = entry.topic.encode()
-            out += _uvarint(len(name) + 1)
-            out += name
+            out += _compact_string(entry.topic)
         out += _uvarint(len(reads) + 1)
         for read in reads:
             out += _PARTITION_V5.pack(
@@ -124,15 +132,40 @@ def _write_flexible(
                 parts.append(out)
                 parts.append(read.records)
                 out = bytearray()
-            if read.diverging_epoch is None:
+            if read.diverging_epoch is None and read.current_leader is None:
                 out += b"\0"
             else:
-                out += b"\1\0\x0d"  # one tagged field: tag 0, 13 bytes
-                out += _DIVERGING.pack(*read.diverging_epoch, 0)
+                out += _tagged_fields(
+                    read.diverging_epoch and _DIVERGING.pack(*read.diverging_epoch),
+                    read.current_leader and _LEADER.pack(*read.current_leader),
+                )
         out += b"\0"
-    out += b"\0"
+    out += _tagged_fields(_endpoints(endpoints)) if endpoints else b"\0"
     parts.append(out)
     return parts
+
+
+def _endpoints(endpoints: "Sequence[NodeEndpoint]") -> bytes:
+    out = _uvarint(len(endpoints) + 1)
+    for each in endpoints:
+        out += _INT32.pack(each.node_id) + _compact_string(each.host) + _INT32.pack(each.port)
+        out += _compact_string(each.rack) + b"\0"
+    return out
+
+
+def _tagged_fields(*fields: bytes | None) -> bytes:
+    """Encode the fields that are present; the tag of each is its position."""
+    present = [
+        _uvarint(tag) + _uvarint(len(data)) + data for tag, data in enumerate(fields) if data
+    ]
+    return _uvarint(len(present)) + b"".join(present)
+
+
+def _compact_string(text: str | None) -> bytes:
+    if text is None:
+        return b"\0"
+    data = text.encode()
+    return _uvarint(len(data) + 1) + data
 
 
 def _uvarint(value: int) -> bytes:

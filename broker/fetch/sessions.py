@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from kavka.replication.partition import Partition
 
 EVICTION_SECONDS: Final = 120.0
+_SEARCH_PAUSE_SECONDS: Final = 1.0
 INITIAL_EPOCH: Final = 0
 FINAL_EPOCH: Final = -1
 NO_SESSION: Final = 0
@@ -86,6 +87,11 @@ class FetchSession:
         self.created = now
         self.last_used = now
 
+    @property
+    def rank(self) -> tuple[bool, int]:
+        """The order of eviction: consumers before followers, small sessions before large ones."""
+        return self.privileged, len(self.partitions)
+
     def advance(self) -> None:
         self.epoch = 1 if self.epoch == _MAX_EPOCH else self.epoch + 1
 
@@ -137,6 +143,8 @@ class FetchSessions:
         self._clock = clock
         self._rng = rng
         self._sessions: dict[int, FetchSession] = {}
+        self._search_again_at = 0.0
+        self._rejected_rank = (False, 0)
         self.partitions = 0
         """Of all sessions together."""
 
@@ -227,21 +235,38 @@ class FetchSessions:
             self.partitions -= len(session.partitions)
 
     def _evict(self, size: int, privileged: bool, now: float) -> bool:
-        """Make room for a session of ``size`` partitions; False when all others matter more."""
-        if not self._sessions:
+        """Evict a session for a new one of ``size`` partitions; False if all others rank higher.
+
+        A client without a session asks for one in every fetch, so a failed search is not repeated
+        at once for a session of the same or a lower rank.
+        """
+        rank = (privileged, size)
+        if now < self._search_again_at and rank <= self._rejected_rank:
             return False
-        stalest = min(self._sessions.values(), key=lambda session: session.last_used)
-        if now - stalest.last_used > EVICTION_SECONDS:
-            self._drop(stalest.id)
-            return True
-        settled = [s for s in self._sessions.values() if now - s.created > EVICTION_SECONDS]
-        if not settled:
+        evictable = self._find_evictable(rank, now)
+        if evictable is None:
+            self._search_again_at, self._rejected_rank = now + _SEARCH_PAUSE_SECONDS, rank
             return False
-        least = min(settled, key=lambda s: (s.privileged, len(s.partitions), s.id))
-        if (least.privileged, len(least.partitions)) < (privileged, size):
-            self._drop(least.id)
-            return True
-        return False
+        self._drop(evictable.id)
+        return True
+
+    def _find_evictable(self, rank: tuple[bool, int], now: float) -> FetchSession | None:
+        """Return the longest unused session if it is stale, else the lowest one below ``rank``.
+
+        A new session is protected, except a consumer's from a follower.
+        """
+        sessions = self._sessions.values()
+        stalest = min(sessions, key=lambda session: session.last_used, default=None)
+        if stalest is None or now - stalest.last_used > EVICTION_SECONDS:
+            return stalest
+        privileged, _ = rank
+        candidates = [
+            each
+            for each in sessions
+            if each.rank < rank
+            and (now - each.created > EVICTION_SECONDS or (privileged and not each.privileged))
+        ]
+        return min(candidates, key=lambda each: (each.rank, each.id), default=None)
 
 
 def _merge(wanted: Wanted, request: "FetchRequest", by_id: bool, follower: bool) -> Wanted:

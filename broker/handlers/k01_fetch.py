@@ -4,7 +4,7 @@ v0 base · v1 throttle time · v2 message format 1 · v3 max_bytes for the whole
 message format 2, isolation level, last stable offset, aborted transactions · v5 log start offset
 · v7 fetch sessions (KIP-227) · v9 current leader epoch (KIP-320) · v10 zstd (KIP-110) · v11 rack
 (KIP-392) · v12 flexible, diverging epochs (KIP-595)
-· v13 topic ids (KIP-516) · v15 replica state · v16 node endpoints (left out) · v17 directory id.
+· v13 topic ids (KIP-516) · v15 replica state · v16 leader hints (KIP-951) · v17 directory id.
 
 Clients older than v4 cannot read message format 2; what they get is down-converted, off the
 event loop. Records that are not in the page cache are read into it by a thread first, so that one
@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final, cast
 from kavka.broker.fetch.conversion import convert_reads, needs_conversion
 from kavka.broker.fetch.decryption import decrypt_reads, takes_long
 from kavka.broker.fetch.followers import count_sent, lacks_deletion
+from kavka.broker.fetch.leader_hints import add_leader_hints
 from kavka.broker.fetch.near import NearReplicas
 from kavka.broker.fetch.options import FetchOptions
 from kavka.broker.fetch.partition_read import PartitionRead
@@ -35,7 +36,7 @@ from kavka.config.limits import (
 from kavka.protocol import codec
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k01_fetch import FetchRequest
-from kavka.replication.partition import CONSUMER_REPLICA_ID, Partition
+from kavka.replication.partition import CONSUMER_REPLICA_ID, NO_EPOCH, Partition
 from kavka.replication.waiting import Waiter
 from kavka.storage.log.fetch_slice import FetchSlice
 
@@ -73,6 +74,7 @@ def handle(broker: "Broker", request: "Request", body: FetchRequest) -> Raw | by
         body.isolation_level,
         body.min_bytes,
         _limit(body, version),
+        request.listener,
     )
     if broker.replicas.rack_aware:
         options.near = NearReplicas.of(
@@ -225,14 +227,17 @@ class FetchWaiter(Waiter):
         self._finish(reads)
 
     def _has_more(self, partition: Partition) -> bool:
-        """Whether the partition that was touched has anything for us: a look, not a read."""
-        if not partition.is_leader or self._options.near is not None:
-            return True  # an error, which is an answer too; or more than offsets counts
+        """Return whether a changed partition has records or an error, without reading it."""
+        if not partition.is_leader or partition.log.offline is not None:
+            return True
+        if self._options.near is not None:
+            return True  # a preferred replica or a new high watermark also completes the fetch
         bound = partition.fetch_bound(self._options.replica_id, self._options.isolation_level)
         entry = self._context.find(partition.topic, partition.topic_id, partition.index)
         return entry is not None and (
             entry.fetch_offset < bound
             or entry.fetch_offset < partition.log.log_start_offset
+            or entry.current_leader_epoch not in (NO_EPOCH, partition.leader_epoch)
             or lacks_deletion(entry, partition.log, self._options.replica_id)
         )
 
@@ -293,8 +298,9 @@ def _respond(
         decrypt_reads(reads)
     if context.incremental:
         reads = [read for read in reads if read.has_news]
+    endpoints = add_leader_hints(broker.metadata, reads, options.version, options.listener)
     parts = write_response(
-        options.version, ErrorCode.NONE, context.session_id, runs_of_topics(reads)
+        options.version, ErrorCode.NONE, context.session_id, runs_of_topics(reads), endpoints
     )
     if options.charge is not None and not options.charge(parts):
         return _throttled(broker, context, options)
@@ -304,7 +310,7 @@ def _respond(
     if session is not None:
         for read in reads:
             read.mark_sent()
-            if read.size:
+            if read.size and context.incremental:
                 session.move_to_end(read.entry)
     if len(parts) == 1:
         return bytes(cast("bytearray", parts[0]))  # nothing new: sent together with others

@@ -297,7 +297,10 @@ class FollowedPartitions:
                     or _fit_in(partition_log, read_header(records), data.log_start_offset)
                 )
             ):
-                size = partition_log.append_as_follower(memoryview(records)).size
+                view = memoryview(records)
+                size = partition_log.append_as_follower(view, following.max_batch_epoch).size
+                if len(view) - size >= HEADER_SIZE:
+                    self._confirm_epoch(following, read_header(view, size).leader_epoch)
             moved = partition.follow_high_watermark(data.high_watermark)
             if data.log_start_offset > partition_log.log_start_offset:
                 moved = partition_log.increment_log_start_offset(data.log_start_offset)
@@ -307,6 +310,9 @@ class FollowedPartitions:
         following.leader_end_offset = data.high_watermark
         if size:
             following.failures = 0
+            # Without a session the request's order decides who gets the response's bytes.
+            tp = following.topic_partition
+            self._followings[tp] = self._followings.pop(tp)
             throttle = self._around.throttle
             if throttle is not None and throttle.is_on and throttle.covers(partition):
                 throttle.record(size)
@@ -320,6 +326,17 @@ class FollowedPartitions:
         if following.is_start_news:  # DeleteRecords waits for it at the leader
             self._changed[following.topic_partition] = None
             self.urgent = True
+
+    def _confirm_epoch(self, following: Following, batch_epoch: int) -> None:
+        """Fetch again before appending a batch of a later epoch than the leader's.
+
+        The leader may have been replaced, and its file rewritten, while it sent the response
+        (KAFKA-18723); then every new request fails. If one succeeds, the batch is from a log that
+        was taken over from another cluster, and must be replicated.
+        """
+        if batch_epoch > following.max_batch_epoch:
+            following.max_batch_epoch = batch_epoch
+            self._ready(following)
 
 
 def _fit_in(ours: Log, first: BatchHeader, leaders_start: int) -> bool:

@@ -30,6 +30,7 @@ class Following:
         "first_fetch",
         "leader_end_offset",
         "leader_epoch",
+        "max_batch_epoch",
         "not_before",
         "partition",
         "stage",
@@ -41,6 +42,7 @@ class Following:
         self.partition = partition
         self.topic_partition: TopicPartition = partition.topic_partition
         self.leader_epoch = leader_epoch
+        self.max_batch_epoch = leader_epoch  # batches of later leader epochs are not appended
         self.stage = Stage.COMPARE
         self.failures = 0  # in a row
         self.first_fetch = 0  # answers to earlier ones are not taken

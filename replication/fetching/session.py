@@ -67,7 +67,7 @@ class ClientSession:
         those of it that are wanted, and everything where the session begins.
         """
         session_id, epoch = self._id, self._epoch
-        topics: dict[str, FetchTopic] = {}
+        topics: list[FetchTopic] = []  # runs of one topic, to keep the order of partitions
         forgotten: dict[str, ForgottenTopic] = {}
         known = self._known
         if epoch == FIRST_EPOCH:
@@ -76,10 +76,9 @@ class ClientSession:
         for tp in changed:
             want = wanted.get(tp)
             if want is not None:
-                topic = topics.get(tp.topic)
-                if topic is None:
-                    topic = topics[tp.topic] = FetchTopic(topic=tp.topic)
-                topic.partitions.append(
+                if not topics or topics[-1].topic != tp.topic:
+                    topics.append(FetchTopic(topic=tp.topic))
+                topics[-1].partitions.append(
                     FetchPartition(
                         partition=tp.partition,
                         current_leader_epoch=want.leader_epoch,
@@ -100,9 +99,7 @@ class ClientSession:
             return None
         if epoch != FIRST_EPOCH:
             self._epoch = 1 if epoch == _LAST_EPOCH else epoch + 1
-        return SessionRequest(
-            session_id, epoch, list(topics.values()), list(forgotten.values()), self._generation
-        )
+        return SessionRequest(session_id, epoch, topics, list(forgotten.values()), self._generation)
 
     def answered(self, generation: int, session_id: int) -> None:
         """An answer without error; when it is to the request that began the session, it names

@@ -12,6 +12,7 @@ from kavka.storage.producers.entry import AppendOrigin, Duplicate
 __all__ = ["NO_TIMESTAMP", "AppendInfo", "AppendOrigin"]
 
 NO_TIMESTAMP: Final = -1
+ANY_EPOCH: Final = 2**31 - 1
 
 
 class AppendInfo(NamedTuple):
@@ -51,9 +52,9 @@ class LeadersBatches(NamedTuple):
 
 
 def read_leaders_batches(
-    data: memoryview, next_offset: int, topic_partition: TopicPartition
+    data: memoryview, next_offset: int, topic_partition: TopicPartition, max_epoch: int
 ) -> LeadersBatches:
-    """Check what a leader has sent; a cut last batch is left out.
+    """Validate the whole batches of a leader, up to the first of an epoch above ``max_epoch``.
 
     Raises KafkaError: CORRUPT_MESSAGE for a batch that is damaged, OFFSET_OUT_OF_RANGE for offsets
     that cannot follow.
@@ -68,6 +69,8 @@ def read_leaders_batches(
                 f"a batch for {topic_partition} is damaged at byte {position} of a fetch",
             )
         header = read_header(data, position)
+        if header.leader_epoch > max_epoch:
+            break
         if header.base_offset < next_offset or header.last_offset_delta < 0:
             raise KafkaError(
                 ErrorCode.OFFSET_OUT_OF_RANGE,

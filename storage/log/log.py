@@ -21,6 +21,7 @@ from kavka.storage.clock import Clock
 from kavka.storage.encryption.keys import NO_KEYS, Keyring
 from kavka.storage.fs import FileSystem, is_passing
 from kavka.storage.log.append import (
+    ANY_EPOCH,
     NO_TIMESTAMP,
     AppendInfo,
     AppendOrigin,
@@ -266,15 +267,15 @@ class Log:
             timestamp = NO_TIMESTAMP
         return new_append_info((first, last, timestamp, self.log_start_offset, size, False))
 
-    def append_as_follower(self, data: memoryview) -> AppendInfo:
-        """Write what the leader has sent, with its offsets and epochs; a cut last batch is left.
+    def append_as_follower(self, data: memoryview, max_epoch: int = ANY_EPOCH) -> AppendInfo:
+        """Append a leader's whole batches unchanged, up to the first above ``max_epoch``.
 
         Raises KafkaError: what :func:`read_leaders_batches` raises, KAFKA_STORAGE_ERROR.
         """
         self.trouble.require_online()
         offset = self.log_end_offset
         headers, size, end_offset, timestamp, timestamp_offset = read_leaders_batches(
-            data, offset, self.topic_partition
+            data, offset, self.topic_partition, max_epoch
         )
         if not headers:
             return AppendInfo(offset, offset - 1, NO_TIMESTAMP, self.log_start_offset, 0)

@@ -177,8 +177,8 @@ def _always_settled(before: Any) -> Any:
 
 
 def _no_epoch_kept(before: Any) -> Any:
-    def append(self: Log, data: memoryview) -> Any:
-        info = before(self, data)
+    def append(self: Log, *arguments: Any) -> Any:
+        info = before(self, *arguments)
         self.leader_epochs.clear()
         return info
 

@@ -287,10 +287,10 @@ def test_a_follower_shows_what_is_replicated_as_soon_as_it_is() -> None:
         assert cluster.world.now - began < 0.2
 
 
-def test_a_follower_that_lacks_an_offset_says_ask_again_and_one_that_is_not_asked_refuses() -> None:
+def test_a_follower_rejects_offsets_past_its_end_and_consumers_without_a_selector() -> None:
     cluster = Cluster(replica_selector_class=RACK_AWARE)
     cluster.produce(b"a")
-    assert cluster.consume(2, 7, "rack2").error_code == ErrorCode.OFFSET_NOT_AVAILABLE
+    assert cluster.consume(2, 7, "rack2").error_code == ErrorCode.OFFSET_OUT_OF_RANGE
     plain = Cluster()
     plain.produce(b"a")
     assert plain.consume(2, 0, "rack2").error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER

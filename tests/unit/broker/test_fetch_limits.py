@@ -145,7 +145,7 @@ def test_a_session_serves_oversized_partitions_in_turn(client, topic) -> None:
         served += [p.partition_index for p in response.responses[0].partitions if len(p.records)]
         following = FetchRequest(max_bytes=MIB, session_id=session, session_epoch=epoch)
         response = client.ask(following, FetchResponse, 12)
-    assert served == [0, 1, 2, 0, 1, 2]
+    assert served == [0, 0, 1, 2, 0, 1], "as in Kafka, only incremental responses rotate"
 
 
 # -- min_bytes ----------------------------------------------------------------------------------

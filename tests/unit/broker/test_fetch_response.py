@@ -12,6 +12,8 @@ from kavka.protocol.messages.k01_fetch import (
     EpochEndOffset,
     FetchableTopicResponse,
     FetchResponse,
+    LeaderIdAndEpoch,
+    NodeEndpoint,
     PartitionData,
 )
 from kavka.storage.log.txn_index import AbortedTxn
@@ -44,6 +46,7 @@ def partition_reads(draw: st.DrawFn) -> PartitionRead:
         )
     )
     read.diverging_epoch = draw(st.none() | st.tuples(int32, int64))
+    read.current_leader = draw(st.none() | st.tuples(int32, int32))
     read.records = draw(st.sampled_from([b"", b"x", b"record data" * 30]))
     read.size = len(read.records)
     return read
@@ -71,6 +74,11 @@ def declared(
                         else EpochEndOffset(
                             epoch=read.diverging_epoch[0], end_offset=read.diverging_epoch[1]
                         ),
+                        current_leader=None
+                        if read.current_leader is None
+                        else LeaderIdAndEpoch(
+                            leader_id=read.current_leader[0], leader_epoch=read.current_leader[1]
+                        ),
                         aborted_transactions=None
                         if read.aborted is None
                         else [
@@ -97,3 +105,12 @@ def test_every_version_equals_the_schema(
     topics = runs_of_topics(reads)
     body = b"".join(bytes(p) for p in write_response(version, error, session_id, topics))
     assert body == codec.encode(declared(version, error, session_id, topics), version)
+
+
+def test_node_endpoints_equal_the_schema() -> None:
+    endpoints = [
+        NodeEndpoint(node_id=1, host="h" * 200, port=9092, rack=None),
+        NodeEndpoint(node_id=2, host="other", port=9093, rack="зона"),
+    ]
+    body = b"".join(write_response(16, 0, 0, (), endpoints))
+    assert body == codec.encode(FetchResponse(node_endpoints=endpoints), 16)

@@ -156,3 +156,23 @@ def test_all_sessions_together_remember_a_bounded_number_of_partitions(
     assert cache.partitions == 2
     cache.open(fetch(first.session_id, -1), VERSION, follower=False)
     assert (len(cache), cache.partitions) == (0, 0)
+
+
+def test_a_follower_evicts_a_new_session_of_a_consumer_but_not_of_a_follower() -> None:
+    cache, _ = sessions(slots=1)
+    cache.open(fetch(0, 0, {"t": {0: 0, 1: 0}}), VERSION, follower=False)
+    assert not cache.open(fetch(0, 0, {"t": {0: 0, 1: 0, 2: 0}}), VERSION, follower=False).session
+    follower = cache.open(fetch(0, 0, {"t": {0: 0}}), VERSION, follower=True)
+    assert list(cache) == [follower.session]
+    assert not cache.open(fetch(0, 0, {"t": {0: 0, 1: 0}}), VERSION, follower=True).session
+
+
+def test_a_full_cache_is_not_searched_for_every_fetch(monkeypatch: pytest.MonkeyPatch) -> None:
+    cache, clock = sessions(slots=1)
+    searches, search = [], cache._find_evictable
+    monkeypatch.setattr(cache, "_find_evictable", lambda *a: searches.append(a) or search(*a))
+    for _ in range(10):
+        cache.open(fetch(0, 0, {"t": {0: 0}}), VERSION, follower=False)
+    assert len(searches) == 1
+    clock.advance(EVICTION_SECONDS + 1)
+    assert cache.open(fetch(0, 0, {"t": {0: 0}}), VERSION, follower=False).session

@@ -107,7 +107,7 @@ def test_the_high_watermark_is_what_all_in_sync_have_asked_past() -> None:
 def test_a_broker_that_is_no_replica_is_told_to_look_again() -> None:
     case = Case()
     with pytest.raises(KafkaError) as raised:
-        case.fetch(9, 0)
+        case.partition.require_replica(9, 5)
     assert raised.value.code is ErrorCode.UNKNOWN_LEADER_EPOCH
 
 
