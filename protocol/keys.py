@@ -156,6 +156,8 @@ OF_4: Final[Mapping[int, VersionRange]] = {
     26: (0, 5),
     28: (0, 5),
     27: (0, 2),  # markers carry their transaction version (KIP-1228)
+    45: (0, 1),  # a reassignment may forbid a change of the replication factor (KIP-860)
+    60: (0, 2),  # lists brokers that are down (KIP-1073)
     68: (0, 1),  # librdkafka speaks the consumer protocol only with this one
 }
 """Versions that Kafka 4 has added and this broker serves."""
