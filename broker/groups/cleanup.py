@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("kavka.groups")
 
 _TOMBSTONES_PER_BATCH: Final = 1_000
+_RETRY_SECONDS: Final = 0.1
 
 
 class _Removal(NamedTuple):
@@ -133,13 +134,39 @@ class Cleanup:
         self._remove(index, [(group, present)], finished)
 
     def forget_partitions(self, partitions: Iterable[TopicPartition]) -> None:
-        """Their topic was deleted: no group keeps an offset for them."""
+        """Delete all groups' offsets for the partitions of a deleted topic."""
         gone = frozenset(partitions)
         for owned in self._registry.partitions():
-            removals = [
-                (group, group.offsets.partitions() & gone) for group in owned.groups.values()
-            ]
-            self._remove(owned.index, [r for r in removals if r[1]], _nobody_waits)
+            self._forget_partitions_in(owned, gone)
+
+    def _forget_partitions_in(
+        self, owned: GroupPartition, gone: frozenset[TopicPartition], deleted_ms: int | None = None
+    ) -> None:
+        """Delete the offsets now, or as soon as ``owned`` is loaded and can be written.
+
+        A new topic of the same name would start from them. A retry has the time of the deletion
+        in ``deleted_ms``, and keeps later commits: those belong to such a topic.
+        """
+        if self._registry.partition(owned.index) is not owned:
+            return
+        first_ms = self._clock.wall_ms() if deleted_ms is None else deleted_ms
+        retry = partial(self._forget_partitions_in, owned, gone, first_ms)
+        if owned.loading:
+            self._call_later(_RETRY_SECONDS, retry)
+            return
+        removals = []
+        for group in owned.groups.values():
+            stale = group.offsets.partitions() & gone
+            if stale and deleted_ms is not None:
+                stale -= group.offsets.committed_after(deleted_ms)
+            if stale:
+                removals.append((group, stale))
+
+        def written(code: ErrorCode) -> None:
+            if code is not ErrorCode.NONE:
+                self._call_later(_RETRY_SECONDS * 10, retry)
+
+        self._remove(owned.index, removals, written)
 
     def _remove(
         self,

@@ -65,7 +65,7 @@ class ConsumerGroups:
             return
         if not beat.member_id and beat.epoch == JOINING:
             beat = beat._replace(member_id=self._new_member_id())
-        if beat.epoch == JOINING and not self._has_room_for(beat.topics or ()):
+        if self._may_grow(group_id, beat) and not self._has_room_for(beat.topics or ()):
             done(Outcome(ErrorCode.COORDINATOR_NOT_AVAILABLE))
             return
         try:
@@ -75,6 +75,16 @@ class ConsumerGroups:
             return
         self.step(group, beat, done, before)
 
+    def _may_grow(self, group_id: str, beat: Beat) -> bool:
+        """Return whether the heartbeat adds a member, or topics to a member's subscription."""
+        if beat.epoch == JOINING or not beat.topics:
+            return beat.epoch == JOINING
+        group = self._registry.find(group_id)
+        if not isinstance(group, ConsumerGroup):
+            return False
+        member = group.data.members.get(beat.member_id)
+        return member is not None and not beat.topics <= member.names
+
     def step(
         self,
         group: ConsumerGroup,
@@ -83,11 +93,13 @@ class ConsumerGroups:
         before: Group | None = None,
     ) -> None:
         """Lead a member on; ``before`` is the classic group whose place ``group`` takes by it."""
+        now = self._registry.now()
         try:
-            decision = group.heartbeat(beat, self._topics)
+            decision = group.heartbeat(beat, self._topics, now)
         except KafkaError as refused:
             done(Outcome(refused.code, message=refused.message))
             return
+        group.keep_alive(beat.member_id, now)
         self._write(group, decision, beat, done, before)
 
     def _find(self, group_id: str, beat: Beat) -> tuple[ConsumerGroup, Group | None]:
@@ -96,7 +108,10 @@ class ConsumerGroups:
         if isinstance(group, ConsumerGroup):
             return group, None
         if beat.epoch != JOINING:
-            raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, f"Consumer group {group_id} not found.")
+            problem = f"Group {group_id} is not a consumer group."
+            if group is None:
+                problem = f"Consumer group {group_id} not found."
+            raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, problem)
         if group is None:
             self._registry.require_room(group_id)
             return ConsumerGroup(group_id, self.settings, self._registry.now()), None
@@ -184,7 +199,7 @@ class ConsumerGroups:
         self, group: ConsumerGroup, leaves: Iterable[Leave], done: Callable[[list[ErrorCode]], None]
     ) -> None:
         """LeaveGroup: an error for each, once they are out for good."""
-        errors, decision = group.leave(leaves)
+        errors, decision = group.leave(leaves, self._registry.now())
 
         def written(outcome: Outcome) -> None:
             done([error or outcome.error for error in errors])

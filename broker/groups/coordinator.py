@@ -243,7 +243,10 @@ class GroupCoordinator:
             waiter(JoinResult(ErrorCode.UNKNOWN_MEMBER_ID, join.member_id))
             return
         if isinstance(group, ConsumerGroup) and group.data.members:
-            self.consumers.classic_members.join(group, join, waiter)
+            if self.consumers.settings.may_upgrade or self.consumers.settings.may_downgrade:
+                self.consumers.classic_members.join(group, join, waiter)
+            else:
+                waiter(JoinResult(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, join.member_id))
             return
         if not isinstance(group, Group):
             try:
@@ -360,7 +363,7 @@ class GroupCoordinator:
         if not self.registry.active:
             return ErrorCode.COORDINATOR_NOT_AVAILABLE, []
         error = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if self._owned.loading else ErrorCode.NONE
-        wanted_states = {state.lower() for state in states}
+        wanted_states = {state.strip().lower() for state in states}
         wanted_types = {name.lower() for name in types}
         return error, (
             listing

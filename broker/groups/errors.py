@@ -26,9 +26,9 @@ def commit_error(code: ErrorCode) -> ErrorCode:
 
 
 def group_error(code: ErrorCode) -> ErrorCode:
-    """What members are told when their group could not be written."""
+    """Return the error for members whose group could not be written."""
     if code in _TOO_LARGE:
         return ErrorCode.UNKNOWN_SERVER_ERROR
     if code is ErrorCode.REQUEST_TIMED_OUT:
-        return ErrorCode.REBALANCE_IN_PROGRESS
+        return ErrorCode.COORDINATOR_NOT_AVAILABLE
     return _GONE.get(code, code)

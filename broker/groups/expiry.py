@@ -1,10 +1,14 @@
-"""Which committed offsets are too old (KIP-211). Pure.
+"""Expiry of committed offsets (KIP-211). Pure.
 
-* An offset that came with a retention of its own lives until then.
-* Members present: an offset lives as long as it is wanted. Only a Stable consumer group tells
-  what it wants: offsets of topics it does not subscribe to (any more) go (2.4+).
-* All members gone: the time counts from when the group became Empty.
-* Never any members (offsets kept by hand): the time counts from each commit.
+An offset expires when the retention time has passed since its commit, or at the time that an old
+client set for it. These offsets are live, and stay:
+
+* those with a commit under way, plain or in a transaction;
+* those of subscribed topics, and all of them while the subscriptions are unknown or changing;
+* those of a group whose last member left less than the retention time ago.
+
+Kafka looks at only one of the two times: the commit for groups of the consumer protocol, the last
+member's departure for classic groups. Either rule alone deletes offsets that are in use.
 """
 
 from kavka.broker.groups.group import Group
@@ -15,31 +19,30 @@ from kavka.protocol.topics import TopicPartition
 
 
 def expired_offsets(group: AnyGroup, now_ms: int, retention_ms: int) -> list[TopicPartition]:
-    """The partitions whose offsets are to be deleted; never one with a commit under way."""
-    keep_topics: frozenset[str] = frozenset()
-    empty_since_ms: int | None = None
-    if group.state is GroupState.EMPTY:
-        if not isinstance(group, Group) or group.protocol_type is not None:
-            empty_since_ms = group.state_timestamp_ms
-    elif group.state is GroupState.STABLE:
+    """Return the partitions whose offsets are to be deleted."""
+    subscribed: frozenset[str] | None = None
+    recently_active = False
+    if group.state is GroupState.STABLE:
         subscribed = group.subscribed_topics()
-        if subscribed is None:
-            return []
-        keep_topics = subscribed
-    else:
+    elif group.state is GroupState.EMPTY and not (
+        isinstance(group, Group) and group.members.pending
+    ):
+        subscribed = frozenset()
+        since_ms = group.empty_since_ms
+        recently_active = since_ms is not None and now_ms - since_ms < retention_ms
+    if subscribed is None:
         return []
 
     def is_expired(value: CommittedOffset) -> bool:
         if value.expire_timestamp != NO_EXPIRY:
             return now_ms >= value.expire_timestamp
-        since = value.commit_timestamp if empty_since_ms is None else empty_since_ms
-        return now_ms - since >= retention_ms
+        return not recently_active and now_ms - value.commit_timestamp >= retention_ms
 
     offsets = group.offsets
     return [
         partition
         for partition, value in offsets
-        if partition.topic not in keep_topics
-        and not offsets.is_in_flight(partition)
+        if partition.topic not in subscribed
         and is_expired(value)
+        and not offsets.is_unstable(partition)
     ]

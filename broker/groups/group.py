@@ -132,9 +132,9 @@ class Group:
         return self._rebalancer.state
 
     @property
-    def state_timestamp_ms(self) -> int | None:
-        """When it came into this state; None when that is not known."""
-        return self._rebalancer.state_timestamp_ms
+    def empty_since_ms(self) -> int | None:
+        """When an Empty group's last member left; None if unknown, or if it never had one."""
+        return None if self.protocol_type is None else self._rebalancer.state_timestamp_ms
 
     @property
     def generation(self) -> int:

@@ -61,9 +61,6 @@ class GroupOffsets:
         """Whether there is any offset, committed or to be."""
         return bool(self._committed or self._in_flight or self._transactional)
 
-    def is_in_flight(self, partition: TopicPartition) -> bool:
-        return partition in self._in_flight
-
     def is_unstable(self, partition: TopicPartition) -> bool:
         """Whether a commit for the partition is under way, plain or in a transaction."""
         return partition in self._in_flight or any(
@@ -75,6 +72,17 @@ class GroupOffsets:
         found = set(self._committed) | set(self._in_flight)
         for entries in self._transactional.values():
             found |= entries.keys()
+        return found
+
+    def committed_after(self, timestamp_ms: int) -> set[TopicPartition]:
+        """Return the partitions with a later commit, or with one that is not replicated yet."""
+        found = set(self._in_flight)
+        for entries in (self._committed, *self._transactional.values()):
+            found.update(
+                partition
+                for partition, entry in entries.items()
+                if entry.value.commit_timestamp > timestamp_ms
+            )
         return found
 
     # -- plain commits ----------------------------------------------------------------------

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from kavka.broker.security.acl.authorizer import Authorizer
 
 KEY = 68
+_FIRST_WITH_CLIENT_MEMBER_ID = 1
 
 
 class _MayDescribe(NamedTuple):
@@ -50,7 +51,7 @@ def handle(
         if not is_allowed(broker, request, Operation.DESCRIBE, Resource.TOPIC, name):
             code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
             return ConsumerGroupHeartbeatResponse(error_code=code)
-    problem = _problem(body)
+    problem = _problem(body, request.version)
     if problem is not None:
         return ConsumerGroupHeartbeatResponse(
             error_code=ErrorCode.INVALID_REQUEST, error_message=problem
@@ -82,14 +83,16 @@ def handle(
     return pending
 
 
-def _problem(body: ConsumerGroupHeartbeatRequest) -> str | None:
-    """What is wrong with a request, in the words of Kafka."""
+def _problem(body: ConsumerGroupHeartbeatRequest, version: int) -> str | None:
+    """Return Kafka's message for an invalid request, None for a valid one."""
     texts = (
         *(body.member_id, body.instance_id, body.rack_id, body.server_assignor),
         body.subscribed_topic_regex,
     )
     if any(len(text or "") > GROUP_TEXT_CHARACTERS_MAX for text in texts):
         return "A text of the request is too long."
+    if version >= _FIRST_WITH_CLIENT_MEMBER_ID and not body.member_id.strip():
+        return "MemberId can't be empty."
     if not body.group_id.strip():
         return "GroupId can't be empty."
     if body.instance_id is not None and not body.instance_id.strip():

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from kavka.broker.groups.consumer.group import ConsumerGroup
 from kavka.broker.groups.consumer.member import Slots, by_topic
+from kavka.broker.requests.turns import Turns
 from kavka.broker.security.authorization import (
     Operation,
     Resource,
@@ -35,7 +36,7 @@ _CONSUMER = 1
 
 def handle(
     broker: "Broker", request: "Request", body: ConsumerGroupDescribeRequest
-) -> ConsumerGroupDescribeResponse:
+) -> Turns[ConsumerGroupDescribeResponse]:
     groups = dict.fromkeys(body.group_ids)
     denied = denied_among(broker, request, Operation.DESCRIBE, Resource.GROUP, groups)
     response = ConsumerGroupDescribeResponse()
@@ -59,6 +60,7 @@ def handle(
                 broker, request, Resource.GROUP, group_id
             )
         response.groups.append(described)
+        yield
     return response
 
 

@@ -78,6 +78,7 @@ class ConsumerGroupTargetAssignmentMetadataKey(Message, versions=(6, 6)):
 
 class ConsumerGroupTargetAssignmentMetadataValue(Message, versions=(0, 0), flexible=0):
     assignment_epoch: int = int32()
+    assignment_timestamp: int = int64(since=0, tag=0, default=0)
 
 
 class TopicPartitions(Struct):

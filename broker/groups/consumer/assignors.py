@@ -150,7 +150,10 @@ def _even_out(topic: Topic, readers: list[str], targets: dict[str, set[Slot]]) -
 
     Each move makes the sum of the squares of the counts smaller, so there is an end.
     """
-    held: dict[str, list[Slot]] = {member_id: [] for member_id in readers}
+    counts = [len(targets[member_id]) for member_id in readers]
+    if not counts or max(counts) - min(counts) < 2:
+        return False
+    held: dict[str, list[Slot]] = {}
     for member_id in readers:
         held[member_id] = sorted(s for s in targets[member_id] if s.topic_id == topic.topic_id)
     poor = [(len(targets[member_id]), member_id) for member_id in readers]

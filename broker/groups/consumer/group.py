@@ -9,6 +9,7 @@ epoch*. Who says it has an epoch that it was not given is fenced.
 
 from collections import Counter
 from collections.abc import Iterable
+from typing import Final
 
 from kavka.broker.groups.consumer.assignors import ASSIGNORS, Wish
 from kavka.broker.groups.consumer.member import (
@@ -43,7 +44,11 @@ from kavka.broker.groups.offsets import GroupOffsets
 from kavka.broker.groups.state import GroupState
 from kavka.protocol.errors import ErrorCode, KafkaError
 
-_TOPICS_CHANGED = "topics changed (created, deleted or resized)"
+_MEMBER_JOINED: Final = "member joined"
+_TOPICS_CHANGED: Final = "topics changed (created, deleted or resized)"
+
+_LARGE_GROUP: Final = 1_000  # members plus partitions
+_ASSIGNMENT_INTERVAL_MS: Final = 1_000  # Kafka's default, applied to large groups only
 
 
 class ConsumerGroup:
@@ -54,6 +59,7 @@ class ConsumerGroup:
     """
 
     __slots__ = (
+        "_created_ms",
         "_hash_of",
         "_patience",
         "_regexes",
@@ -62,7 +68,6 @@ class ConsumerGroup:
         "dead",
         "group_id",
         "offsets",
-        "state_timestamp_ms",
     )
 
     def __init__(
@@ -77,7 +82,7 @@ class ConsumerGroup:
         self.data = data or GroupData()
         self.offsets = GroupOffsets()
         self.dead = False
-        self.state_timestamp_ms: int | None = now.wall_ms
+        self._created_ms = now.wall_ms
         self._settings = settings
         self._patience = Patience(settings.session_timeout_ms)
         self._regexes = RegexResolver()
@@ -88,7 +93,7 @@ class ConsumerGroup:
 
     # -- heartbeats ----------------------------------------------------------------------------
 
-    def heartbeat(self, beat: Beat, topics: TopicSource) -> Decision:
+    def heartbeat(self, beat: Beat, topics: TopicSource, now: Moment) -> Decision:
         """Compute the records and the response for a member's heartbeat.
 
         Raises KafkaError: UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH, FENCED_INSTANCE_ID,
@@ -103,18 +108,21 @@ class ConsumerGroup:
             )
         step = Step(self.data)
         if beat.epoch in (LEFT, AWAY):
-            return self._leave(step, beat)
+            return self._leave(step, beat, now)
         before = self._present(step, beat)
         reason = self._take_note(step, beat, before, topics)
         if not reason and self._topics_hash(step.data, topics) != step.data.topics_hash:
             reason = _TOPICS_CHANGED
-        if reason or step.data.epoch > step.data.target_epoch:
+        if reason in ("", _MEMBER_JOINED) and beat.classic is None and self._defers_target(now):
+            if reason:
+                step.do(SetGroup(step.data.epoch + 1, self._topics_hash(step.data, topics)))
+        elif reason or step.data.epoch > step.data.target_epoch:
             unresolved = step.data.members.copy()
             self._regexes.resolve(step, topics, beat.member_id, beat.visible)
             if reason or step.data.members != unresolved:
                 reason = reason or _TOPICS_CHANGED
                 step.do(SetGroup(step.data.epoch + 1, self._topics_hash(step.data, topics)))
-            self._make_target(step, topics)
+            self._make_target(step, topics, now)
         data = step.data
         member = data.members[beat.member_id]
         after = reconcile(
@@ -201,7 +209,7 @@ class ConsumerGroup:
         resolved = names if regex is None else names | visible_matches(topics, regex, beat.visible)
         step.set_topics(told, resolved)
         if before is None:
-            return "member joined"
+            return _MEMBER_JOINED
         if (names, regex) != (known.names, known.regex):
             return "topics changed (a member subscribes to others)"
         return "" if resolved == known.topics else _TOPICS_CHANGED
@@ -214,7 +222,19 @@ class ConsumerGroup:
         self._hash_of = topics.version, names, value
         return value
 
-    def _make_target(self, step: Step, topics: TopicSource) -> None:
+    def _defers_target(self, now: Moment) -> bool:
+        """Return whether joins and leaves wait to share the next assignment (KIP-1263).
+
+        An assignment costs in proportion to the whole group, so one for each of many joins would
+        stall the event loop. Small groups do not wait.
+        """
+        data = self.data
+        return (
+            len(data.members) + len(data.holders) >= _LARGE_GROUP
+            and 0 <= now.wall_ms - data.target_timestamp_ms < _ASSIGNMENT_INTERVAL_MS
+        )
+
+    def _make_target(self, step: Step, topics: TopicSource, now: Moment) -> None:
         data = step.data
         wishes = {
             member.member_id: Wish(
@@ -226,7 +246,7 @@ class ConsumerGroup:
         for member_id, slots in targets.items():
             if data.targets.get(member_id) != slots:
                 step.do(SetTarget(member_id, slots))
-        step.do(SetTargetEpoch(data.epoch))
+        step.do(SetTargetEpoch(data.epoch, now.wall_ms))
 
     def assignor(self, data: GroupData | None = None) -> str:
         """The assignor that most members ask for; the first of the settings if nobody does."""
@@ -239,7 +259,7 @@ class ConsumerGroup:
 
     # -- leaving -------------------------------------------------------------------------------
 
-    def _leave(self, step: Step, beat: Beat) -> Decision:
+    def _leave(self, step: Step, beat: Beat, now: Moment) -> Decision:
         member = self.member(beat.member_id, beat.instance_id)
         reply = Reply(member.member_id, beat.epoch)
         if beat.epoch == AWAY:
@@ -251,18 +271,21 @@ class ConsumerGroup:
             )
             step.do(SetCurrent(member.member_id, away))
             return Decision(step.updates, step.data, reply)
-        self._remove(step, [member.member_id])
+        self._remove(step, [member.member_id], now)
         return Decision(step.updates, step.data, reply, "member left", member)
 
-    def _remove(self, step: Step, member_ids: Iterable[str]) -> None:
+    def _remove(self, step: Step, member_ids: Iterable[str], now: Moment) -> None:
         for member_id in member_ids:
             step.do(SetCurrent(member_id, None))
             step.do(SetTarget(member_id, None))
             step.do(DropMember(member_id))
         step.drop_unused_regexes()
         step.do(SetGroup(step.data.epoch + 1, step.data.topics_hash))
+        if not step.data.members:
+            # Offset retention counts from this time, also at the next coordinator.
+            step.do(SetTargetEpoch(step.data.target_epoch, now.wall_ms))
 
-    def leave(self, leaves: Iterable[Leave]) -> tuple[list[ErrorCode], Decision]:
+    def leave(self, leaves: Iterable[Leave], now: Moment) -> tuple[list[ErrorCode], Decision]:
         """LeaveGroup, of members of the classic protocol and by administrators; an error each."""
         errors: list[ErrorCode] = []
         leaving: dict[str, str] = {}
@@ -277,7 +300,7 @@ class ConsumerGroup:
         step = Step(self.data)
         if not leaving:
             return errors, Decision(step.updates, step.data, Reply("", LEFT))
-        self._remove(step, leaving)
+        self._remove(step, leaving, now)
         first, reason = next(iter(leaving.items()))
         cause = self.data.members[first]
         return errors, Decision(step.updates, step.data, Reply("", LEFT), reason, cause)
@@ -310,12 +333,11 @@ class ConsumerGroup:
             return None
         first, reason = next(iter(late.items()))
         step = Step(self.data)
-        self._remove(step, late)
+        self._remove(step, late, now)
         return Decision(step.updates, step.data, Reply("", LEFT), reason, self.data.members[first])
 
     def carry_on(self, decision: Decision, beat: Beat | None, now: Moment) -> None:
         """The records of ``decision`` are written: from now on it counts."""
-        was_empty = not self.data.members
         self.data = decision.data
         if decision.updates:
             self._patience.keep(self.data.members)
@@ -327,8 +349,12 @@ class ConsumerGroup:
             if member.classic is not None:
                 self._patience.expect_nothing(member.member_id)  # it has rejoined
                 self._patience.expect(member, Duty.SYNC, now.seconds)
-        if was_empty != (not self.data.members):
-            self.state_timestamp_ms = now.wall_ms
+
+    def keep_alive(self, member_id: str, now: Moment) -> None:
+        """Restart a known member's session, whether or not its heartbeat's records get written."""
+        member = self.data.members.get(member_id)
+        if member is not None:
+            self._patience.heard_of(member, now.seconds)
 
     def _heard_of(self, member: ConsumerMember, now: Moment) -> None:
         self._patience.heard_of(member, now.seconds)
@@ -417,6 +443,11 @@ class ConsumerGroup:
             if member.state is not MemberState.STABLE or member.epoch != data.target_epoch:
                 return GroupState.RECONCILING
         return GroupState.STABLE
+
+    @property
+    def empty_since_ms(self) -> int:
+        """When the last member left; the time of loading if older records do not say."""
+        return self.data.target_timestamp_ms or self._created_ms
 
     def awaited(self) -> list[ConsumerMember]:
         """Members without whom the rebalance does not go on."""

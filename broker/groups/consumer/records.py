@@ -59,10 +59,12 @@ def _stored(group_id: str, update: Update) -> tuple[stored.Key, stored.Value | N
             return target_key, stored.ConsumerGroupTargetAssignmentMemberValue(
                 topic_partitions=_stored_slots(slots)
             )
-        case SetTargetEpoch(epoch):
+        case SetTargetEpoch(epoch, timestamp_ms):
             return (
                 stored.ConsumerGroupTargetAssignmentMetadataKey(group_id=group_id),
-                stored.ConsumerGroupTargetAssignmentMetadataValue(assignment_epoch=epoch),
+                stored.ConsumerGroupTargetAssignmentMetadataValue(
+                    assignment_epoch=epoch, assignment_timestamp=timestamp_ms
+                ),
             )
         case SetCurrent(member_id, current):
             return (
@@ -160,7 +162,7 @@ def read_update(key: stored.Key, data: bytes | None) -> Update | None:
         case _, stored.ConsumerGroupMetadataValue():
             return SetGroup(value.epoch, value.metadata_hash)
         case _, stored.ConsumerGroupTargetAssignmentMetadataValue():
-            return SetTargetEpoch(value.assignment_epoch)
+            return SetTargetEpoch(value.assignment_epoch, value.assignment_timestamp)
         case stored.ConsumerGroupMemberMetadataKey(), None:
             return DropMember(key.member_id)
         case (

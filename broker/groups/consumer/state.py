@@ -38,9 +38,10 @@ class SetTarget(NamedTuple):
 
 
 class SetTargetEpoch(NamedTuple):
-    """All targets are those of this group epoch."""
+    """The group epoch of all targets, and when they last changed (0: unknown)."""
 
     epoch: int
+    timestamp_ms: int = 0
 
 
 class SetCurrent(NamedTuple):
@@ -87,6 +88,7 @@ class GroupData:
         "matches",
         "members",
         "target_epoch",
+        "target_timestamp_ms",
         "targets",
         "topics_hash",
     )
@@ -95,6 +97,7 @@ class GroupData:
         self.epoch = 0
         self.topics_hash = 0
         self.target_epoch = 0
+        self.target_timestamp_ms = 0
         self.members: dict[str, ConsumerMember] = {}
         self.instances: dict[str, str] = {}  # instance id → member id
         self.matches: dict[str, frozenset[str]] = {}  # topics by expression, as stored
@@ -106,7 +109,7 @@ class GroupData:
         """One that can be changed without this one."""
         twin = GroupData()
         twin.epoch, twin.topics_hash = self.epoch, self.topics_hash
-        twin.target_epoch = self.target_epoch
+        twin.target_epoch, twin.target_timestamp_ms = self.target_epoch, self.target_timestamp_ms
         twin.members, twin.instances = dict(self.members), dict(self.instances)
         twin.targets, twin.holders = dict(self.targets), dict(self.holders)
         twin.matches = dict(self.matches)
@@ -136,7 +139,7 @@ class GroupData:
         yield SetGroup(self.epoch, self.topics_hash)
         for member_id, slots in self.targets.items():
             yield SetTarget(member_id, slots)
-        yield SetTargetEpoch(self.target_epoch)
+        yield SetTargetEpoch(self.target_epoch, self.target_timestamp_ms)
         for member in self.members.values():
             yield SetCurrent(member.member_id, current_of(member))
 
@@ -173,8 +176,8 @@ class GroupData:
                     self.targets.pop(member_id, None)
                 else:
                     self.targets[member_id] = slots
-            case SetTargetEpoch(epoch):
-                self.target_epoch = epoch
+            case SetTargetEpoch(epoch, timestamp_ms):
+                self.target_epoch, self.target_timestamp_ms = epoch, timestamp_ms
             case SetCurrent(member_id, current):
                 self._set_current(member_id, current)
             case SetRegex(regex, topics):

@@ -8,6 +8,7 @@ from kavka.broker.groups.consumer.assignors import Topic
 from kavka.broker.groups.consumer.group import ConsumerGroup
 from kavka.broker.groups.consumer.member import JOINING, LEFT, NOTHING, Slot
 from kavka.broker.groups.consumer.messages import Beat, Outcome, Reply
+from kavka.broker.groups.consumer.settings import ConsumerGroupSettings
 from kavka.broker.groups.coordinator import GroupCoordinator
 from kavka.broker.groups.settings import GroupSettings
 from kavka.broker.groups.state import GroupState
@@ -42,6 +43,7 @@ class ConsumerHarness(Harness):
         settings: GroupSettings = AT_ONCE,
         random_id: Callable[[], str] = lambda: "random",
         topics: object = None,
+        consumer_settings: ConsumerGroupSettings | None = None,
     ) -> None:
         super().__init__(settings, log=log)
         self.groups = GroupCoordinator(
@@ -53,6 +55,7 @@ class ConsumerHarness(Harness):
             lambda: 1,
             random_id,
             topics=topics or OneTopic(),
+            consumer_settings=consumer_settings,
         )
         self.groups.start()
         self.groups.on_elected(0, 0)

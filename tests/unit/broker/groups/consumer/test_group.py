@@ -65,7 +65,7 @@ class Driver:
         self.version += 1
 
     def send(self, beat: Beat) -> Reply:
-        decision = self.group.heartbeat(beat, self)
+        decision = self.group.heartbeat(beat, self, self.now)
         self.write(decision)
         self.group.carry_on(decision, beat, self.now)
         return decision.reply

@@ -1,0 +1,122 @@
+"""Heartbeats of the consumer protocol in large groups, during outages and at the edges."""
+
+from kavka.broker.groups.consumer.assignors import Topic
+from kavka.broker.groups.consumer.member import AWAY, JOINING, LEFT, NOTHING, MemberState
+from kavka.broker.groups.consumer.messages import Beat, Outcome
+from kavka.broker.groups.consumer.settings import ConsumerGroupSettings
+from kavka.broker.groups.state import GroupState
+from kavka.config import limits
+from kavka.protocol.errors import ErrorCode
+from tests.unit.broker.groups.consumer.test_coordinator import ConsumerHarness
+from tests.unit.broker.groups.consumer.test_group import Driver, refused, slots, topic_id
+from tests.unit.broker.groups.test_cleanup import subscription
+
+
+def test_replication_timeout_is_retriable():
+    """The Java consumer treats REBALANCE_IN_PROGRESS from this API as fatal."""
+    harness = ConsumerHarness()
+    harness.log.replicates = False
+    outcomes = []
+    beat = Beat("a", JOINING, rebalance_timeout_ms=1, topics=frozenset("t"), owned=NOTHING)
+    harness.groups.consumers.heartbeat("g", beat, outcomes.append)
+    harness.log.replicate(ErrorCode.REQUEST_TIMED_OUT)
+    assert outcomes == [Outcome(ErrorCode.COORDINATOR_NOT_AVAILABLE)]
+
+
+def test_heartbeats_keep_the_session_while_the_log_rejects_writes():
+    harness = ConsumerHarness()
+    harness.join_consumer("a")
+    harness.join_consumer("b")
+    harness.log.refuse = ErrorCode.NOT_ENOUGH_REPLICAS
+    for _ in range(12):
+        assert harness.beat(Beat("a", 1)).error is ErrorCode.COORDINATOR_NOT_AVAILABLE
+        harness.timers.advance(5)
+    harness.log.refuse = None
+    harness.timers.advance(2)
+    assert list(harness.group.data.members) == ["a"]
+
+
+def test_joins_of_a_large_group_share_one_assignment():
+    driver = Driver(partitions=1_000)
+    for number in range(10):
+        driver.join(f"m{number}")
+    assert (driver.group.data.epoch, driver.group.data.target_epoch) == (10, 1)
+    assert driver.group.state is GroupState.ASSIGNING
+    driver.reload()
+    driver.seconds += 1
+    driver.settle()
+    assert driver.group.state is GroupState.STABLE
+    assert {len(owned) for owned in driver.owned.values()} == {100}
+    assert driver.beat("m0", topics=frozenset()).assigned == NOTHING, "unsubscribing never waits"
+
+
+def test_second_revocation_keeps_the_epoch_and_restarts_the_timeout():
+    driver = Driver()
+    driver.join("a")
+    driver.join("b")
+    kept = driver.beat("a").assigned
+    driver.join("c")
+    driver.seconds += 9
+    reply = driver.beat("a", owned=kept)
+    assert (reply.epoch, len(reply.assigned)) == (1, 2)
+    driver.seconds += 9
+    assert driver.group.on_time(driver.now) is None
+
+
+def test_revoked_partitions_return_at_once_if_the_target_changed_back():
+    driver = Driver()
+    driver.join("a")
+    driver.join("b")
+    kept = driver.beat("a").assigned
+    driver.send(Beat("b", LEFT))
+    assert driver.beat("a", owned=kept).assigned == slots(*range(6))
+
+
+def test_unsubscribing_during_a_revocation_takes_effect_at_once():
+    driver = Driver()
+    driver.topics["u"] = Topic(topic_id("u"), 1)
+    driver.join("a", ["t", "u"])
+    driver.join("b")
+    driver.beat("a")
+    assert driver.beat("a", topics=frozenset("u")).assigned == slots(0, topic="u")
+    assert driver.group.data.members["a"].state is MemberState.UNREVOKED
+    assert driver.beat("b").assigned is None, "a has released nothing yet"
+
+
+def test_static_member_that_left_releases_what_it_was_revoking():
+    driver = Driver()
+    driver.join("a", instance_id="i")
+    driver.join("b")
+    driver.beat("a")
+    driver.send(Beat("a", AWAY, "i"))
+    assert len(driver.beat("b").assigned) == 3
+
+
+def test_late_heartbeat_of_a_static_member_that_left_is_fenced():
+    driver = Driver()
+    driver.join("a", instance_id="i")
+    driver.send(Beat("a", AWAY, "i"))
+    assert refused(driver, Beat("a", 1, "i", owned=NOTHING)) is ErrorCode.FENCED_MEMBER_EPOCH
+
+
+def test_member_cannot_take_an_instance_id_without_rejoining():
+    driver = Driver()
+    driver.join("a")
+    assert refused(driver, Beat("a", 1, "i")) is ErrorCode.UNKNOWN_MEMBER_ID
+
+
+def test_classic_member_cannot_join_when_migration_is_disabled():
+    disabled = ConsumerGroupSettings(may_upgrade=False, may_downgrade=False)
+    harness = ConsumerHarness(consumer_settings=disabled)
+    harness.join_consumer("a")
+    metadata = b"\0\0" + subscription("t")[2:]
+    assert harness.join(metadata=metadata).joined.error is ErrorCode.INCONSISTENT_GROUP_PROTOCOL
+
+
+def test_growing_subscription_counts_against_the_member_budget(monkeypatch):
+    monkeypatch.setattr(limits, "GROUP_MEMBERS_BYTES_MAX", 3_000)
+    harness = ConsumerHarness()
+    harness.join_consumer("a")
+    many = frozenset(f"topic-{number}" for number in range(1_000))
+    assert harness.beat(Beat("a", 1, topics=many)).error is ErrorCode.COORDINATOR_NOT_AVAILABLE
+    assert harness.beat(Beat("a", 1, topics=frozenset("t"))).error is ErrorCode.NONE
