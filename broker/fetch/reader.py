@@ -210,15 +210,12 @@ def _read_records(
     bound: int,
     min_one: bool,
 ) -> None:
-    config = log.config
     if options.magic < 2:
-        if not config.message_downconversion_enable:
+        if not log.config.message_downconversion_enable:
             raise KafkaError(ErrorCode.UNSUPPORTED_VERSION)
         limit = min(limit, DOWN_CONVERTED_BYTES_MAX)
     if options.encrypted:
         limit = min(limit, CONVERTED_FETCH_BYTES_MAX - options.encrypted)
-    if options.version < 10 and config.compression_type == "zstd":
-        raise KafkaError(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE)
     records = log.read(entry.fetch_offset, max(limit, 0), bound, min_one)
     if records.in_older_segment:
         read.available = options.min_bytes

@@ -166,7 +166,7 @@ class FetchSessions:
             self._drop(session_id)
             wanted = _merge({}, request, by_id, follower)
             session = None
-            if epoch == INITIAL_EPOCH and wanted:
+            if epoch == INITIAL_EPOCH:
                 session = self._create(wanted, by_id=by_id, privileged=follower)
             return FetchContext(list(wanted.values()), session, incremental=False)
         session = self._sessions.get(session_id)
@@ -186,7 +186,8 @@ class FetchSessions:
         self.partitions += len(session.partitions) - before
         if not session.partitions:
             self._drop(session_id)
-            return FetchContext([], None, incremental=False)
+            wanted = _merge({}, request, by_id, follower)  # served as if it had no session
+            return FetchContext(list(wanted.values()), None, incremental=False)
         if self.partitions > FETCH_SESSION_PARTITIONS_MAX:
             self._drop(session_id)
             raise KafkaError(ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
@@ -284,7 +285,8 @@ def _merge(wanted: Wanted, request: "FetchRequest", by_id: bool, follower: bool)
             entry.fetch_offset = asked.fetch_offset
             entry.log_start_offset = asked.log_start_offset
             entry.max_bytes = asked.partition_max_bytes
-            entry.current_leader_epoch = asked.current_leader_epoch
+            epoch = asked.current_leader_epoch
+            entry.current_leader_epoch = epoch if epoch >= 0 else -1  # any negative one means none
             entry.last_fetched_epoch = asked.last_fetched_epoch
             if follower:  # it leaves aside what comes while it compares or syncs its log
                 entry.sent_high_watermark = -1

@@ -6,6 +6,7 @@ import pytest
 
 from kavka.broker.embed import EmbeddedBroker
 from kavka.config.limits import CONVERTED_FETCH_BYTES_MAX, FETCH_BYTES_MAX, MIB
+from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k01_fetch import (
     FetchPartition,
     FetchRequest,
@@ -146,6 +147,13 @@ def test_a_session_serves_oversized_partitions_in_turn(client, topic) -> None:
         following = FetchRequest(max_bytes=MIB, session_id=session, session_epoch=epoch)
         response = client.ask(following, FetchResponse, 12)
     assert served == [0, 0, 1, 2, 0, 1], "as in Kafka, only incremental responses rotate"
+
+
+def test_zstd_is_served_from_v4_and_cannot_be_down_converted(client, topic) -> None:
+    fill(client, topic, [100], compression_type="zstd")
+    assert fetch(client, request(topic, [0]), 4) == [1]
+    old = client.ask(request(topic, [0]), FetchResponse, 3).responses[0].partitions[0]
+    assert old.error_code == ErrorCode.UNSUPPORTED_COMPRESSION_TYPE
 
 
 # -- min_bytes ----------------------------------------------------------------------------------

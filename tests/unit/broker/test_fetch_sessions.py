@@ -176,3 +176,20 @@ def test_a_full_cache_is_not_searched_for_every_fetch(monkeypatch: pytest.Monkey
     assert len(searches) == 1
     clock.advance(EVICTION_SECONDS + 1)
     assert cache.open(fetch(0, 0, {"t": {0: 0}}), VERSION, follower=False).session
+
+
+def test_a_session_may_begin_empty_and_its_last_request_is_served() -> None:
+    cache, _ = sessions()
+    first = cache.open(fetch(0, 0), VERSION, follower=False)
+    assert first.session_id
+    closing = fetch(first.session_id, 1, {"t": {0: 5}}, {"t": [0]})
+    last = cache.open(closing, VERSION, follower=False)
+    assert (last.session_id, [p.fetch_offset for p in last.partitions]) == (0, [5])
+    assert (len(cache), cache.partitions) == (0, 0)
+
+
+def test_every_negative_leader_epoch_means_none() -> None:
+    request = fetch(wanted={"t": {0: 0}})
+    request.topics[0].partitions[0].current_leader_epoch = -2
+    context = sessions()[0].open(request, VERSION, follower=False)
+    assert context.partitions[0].current_leader_epoch == -1
