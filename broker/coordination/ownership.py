@@ -1,21 +1,27 @@
-"""Which partitions of a coordinator's own topic are led here, and what was found in them.
+"""The partitions of a coordinator's topic that this broker leads, and their loading.
 
 A group or transactional id belongs to the partition its name hashes to, whose leader is its
-coordinator. A new leader first reads the whole partition; until that is done who asks is told to
-wait (14). Both coordinators use this.
+coordinator. A new leader first replays the partition, and responds with
+COORDINATOR_LOAD_IN_PROGRESS until that is done. Both coordinators use this.
+
+Loading runs in a thread, in steps of a few milliseconds. The partitions take steps in rotation, so
+a small one does not wait for a large one. Only one step runs at a time: more threads would not be
+faster, and each would compete with the event loop for the interpreter lock.
 """
 
 import logging
+from collections import deque
 from collections.abc import Callable, Iterator
 from functools import lru_cache, partial
-from typing import Final, Generic, Protocol, TypeAlias, TypeVar
+from typing import Final, Generic, TypeAlias, TypeVar
 
+from kavka.broker.coordination.replay import StateReplay
 from kavka.broker.coordination.state_log import Slice, StateLog
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.clock import Clock
 
-# Small enough that decoding the last, partial share of a partition never holds up a thread long.
-LOAD_BYTES: Final = 1024 * 1024
+STEP_BYTES: Final = 256 * 1024  # read in one step
+STEP_RECORDS: Final = 1_000  # decoded in one step
 
 Offload: TypeAlias = Callable[[Callable[[], int], Callable[[int | BaseException], None]], None]
 """Runs the first in a thread, then calls the second on the event loop with what came of it."""
@@ -38,13 +44,6 @@ def partition_for(key: str, partitions: int) -> int:
     return (0 if value == -(1 << 31) else abs(value)) % partitions
 
 
-class Replaying(Protocol):
-    """The state of a partition in the making; see ``loading.Replay``."""
-
-    def feed(self, data: memoryview) -> int:
-        """Take in whole batches; gives the offset after the last one. Runs in a thread."""
-
-
 class OwnedPartition:
     """A partition led here; subclasses keep what is in it."""
 
@@ -58,7 +57,19 @@ class OwnedPartition:
 
 
 P = TypeVar("P", bound=OwnedPartition)
-R = TypeVar("R", bound=Replaying)
+R = TypeVar("R", bound=StateReplay)
+
+
+class _Load(Generic[P, R]):
+    """The progress of loading one partition."""
+
+    __slots__ = ("began", "offset", "owned", "replay")
+
+    def __init__(self, owned: P, replay: R, began: float) -> None:
+        self.owned = owned
+        self.replay = replay
+        self.began = began
+        self.offset = 0  # the next one to read
 
 
 class Ownership(Generic[P, R]):
@@ -89,6 +100,8 @@ class Ownership(Generic[P, R]):
         self._what = what
         self._logger = logger
         self._owned: dict[int, P] = {}
+        self._steps: deque[tuple[_Load[P, R], Callable[[], int]]] = deque()  # waiting to run
+        self._is_stepping = False
         self._when_idle: list[Callable[[], None]] = []
 
     def __iter__(self) -> Iterator[P]:
@@ -117,7 +130,8 @@ class Ownership(Generic[P, R]):
             known.leader_epoch = leader_epoch
             return
         owned = self._owned[index] = self._new_partition(index, leader_epoch)
-        self._load_from(owned, self._new_replay(), None, self._clock.monotonic())
+        self._advance(_Load(owned, self._new_replay(), self._clock.monotonic()))
+        self._run_next_step()
 
     def resigned(self, index: int) -> P | None:
         """The partition is led elsewhere; gives what is to be unloaded."""
@@ -127,54 +141,63 @@ class Ownership(Generic[P, R]):
 
     # -- loading ----------------------------------------------------------------------------
 
-    def _load_from(self, owned: P, replay: R, offset: int | None, began: float) -> None:
-        if self._owned.get(owned.index) is not owned:
-            return  # resigned meanwhile
+    def _is_current(self, owned: P) -> bool:
+        return self._owned.get(owned.index) is owned
+
+    def _advance(self, load: _Load[P, R]) -> None:
+        """Queue the next step of a load, or complete it.
+
+        The end of the log is looked up anew each time, because transaction markers are appended
+        during a load. None can slip in between the last look and the handover.
+        """
+        index = load.owned.index
         try:
-            first, end = self._log.bounds(owned.index)
-            offset = first if offset is None else offset
-            part = self._log.read(owned.index, offset, LOAD_BYTES) if offset < end else None
+            first, end = self._log.bounds(index)
+            offset = max(load.offset, first)
+            part = self._log.read(index, offset, STEP_BYTES) if offset < end else None
         except KafkaError as error:
-            self._failed(owned, error)
+            self._failed(load.owned, error)
             return
-        if part is None:
-            self._loaded(owned, replay, began)
-            return
-        self._offload(
-            partial(_replay_part, replay, part),
-            partial(self._part_done, owned, replay, offset, began),
-        )
-
-    def _part_done(
-        self,
-        owned: P,
-        replay: R,
-        offset: int,
-        began: float,
-        outcome: int | BaseException,
-    ) -> None:
-        if isinstance(outcome, BaseException):
-            self._failed(owned, outcome)
-            if isinstance(outcome, OSError):
-                self._log.unreadable(owned.index, outcome)
-        elif outcome <= offset:
-            self._failed(owned, KafkaError(ErrorCode.CORRUPT_MESSAGE, "no whole batch to read"))
+        if part is None and not load.replay.undecoded:
+            self._loaded(load)
         else:
-            self._load_from(owned, replay, outcome, began)
+            self._steps.append((load, partial(_step, load.replay, part, offset, end)))
 
-    def _loaded(self, owned: P, replay: R, began: float) -> None:
+    def _run_next_step(self) -> None:
+        while self._steps and not self._is_stepping:
+            load, step = self._steps.popleft()
+            if self._is_current(load.owned):
+                self._is_stepping = True
+                self._offload(step, partial(self._step_done, load))
+
+    def _step_done(self, load: _Load[P, R], outcome: int | BaseException) -> None:
+        self._is_stepping = False
+        try:
+            if isinstance(outcome, BaseException):
+                self._failed(load.owned, outcome)
+                if isinstance(outcome, OSError):
+                    self._log.unreadable(load.owned.index, outcome)
+            elif self._is_current(load.owned):
+                load.offset = outcome
+                self._advance(load)
+        finally:
+            self._run_next_step()  # a failure of one partition must not stop the others
+
+    def _loaded(self, load: _Load[P, R]) -> None:
+        owned = load.owned
+        load.replay.finish()
         owned.loading = False
-        found = self._on_loaded(owned, replay)
+        found = self._on_loaded(owned, load.replay)
         if found:
             self._logger.info(
                 "%s loaded partition=%d found=%d ms=%d",
                 *(self._what, owned.index, found),
-                (self._clock.monotonic() - began) * 1000,
+                (self._clock.monotonic() - load.began) * 1000,
             )
         self._tell_idle()
 
     def _failed(self, owned: P, error: BaseException) -> None:
-        if self._owned.get(owned.index) is not owned:
+        if not self._is_current(owned):
             return
         owned.loading = False
         owned.failed = True
@@ -192,5 +215,15 @@ class Ownership(Generic[P, R]):
                 callback()
 
 
-def _replay_part(replay: Replaying, part: Slice) -> int:
-    return replay.feed(part.view())
+def _step(replay: StateReplay, part: Slice | None, offset: int, end: int) -> int:
+    """Feed ``part``, read at ``offset``, and decode some records once the ``end`` is reached.
+
+    Returns the next offset to read. Runs in a thread.
+    """
+    if part is not None:
+        previous, offset = offset, replay.feed(part.view())
+        if offset <= previous:
+            raise KafkaError(ErrorCode.CORRUPT_MESSAGE, "no whole batch to read")
+    if part is None or offset >= end:
+        replay.decode(STEP_RECORDS)
+    return offset
