@@ -6,6 +6,7 @@ All other methods are for the event loop.
 """
 
 import asyncio
+import contextlib
 import logging
 import os
 import random
@@ -16,7 +17,7 @@ from typing import Final
 from kavka.config.broker import BrokerConfig
 from kavka.config.topic import TopicConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.topics import TopicPartition
+from kavka.protocol.topics import INTERNAL_TOPICS, TopicPartition
 from kavka.storage.checkpoints import (
     CLEANER_OFFSETS,
     LOG_START_OFFSETS,
@@ -45,6 +46,9 @@ from kavka.storage.workers import NewWorkers
 log = logging.getLogger("kavka.storage.manager")
 
 SYNC_THREADS: Final = 4
+_EARLY_ROLLS_PER_WAKE: Final = 8
+"""A burst of commits wakes the cleaner after this many early rolls. In one backoff it could write
+more than a coordinator replays in a second; waking it at every roll starts too many processes."""
 
 TopicConfigs = Callable[[str], TopicConfig]
 
@@ -89,6 +93,7 @@ class LogManager:
         self._logs: dict[TopicPartition, Log] = {}
         self._homes: dict[TopicPartition, LogDirectory] = {}
         self._started = False
+        self._early_rolls = 0
         self._flusher: Flusher | None = None
         self._remover: Remover | None = None
         self._departures = Departures(self.directories)
@@ -165,7 +170,18 @@ class LogManager:
         self._started = True
         self.upkeep.begin(loop)
         if self.cleaner is not None:
+            self._roll_outgrown()
             self.cleaner.start()
+
+    def _roll_outgrown(self) -> None:
+        """Hand large active segments that Kafka or an older version left to the cleaner.
+
+        Otherwise an idle coordinator partition would load slowly at every start.
+        """
+        for each in self:
+            if each.files.is_outgrown:
+                with contextlib.suppress(KafkaError):  # logged by the log; the next append retries
+                    each.roll()
 
     def _load(
         self, found: Found, topic_id: bytes = ZERO_TOPIC_ID, *, is_new: bool = False
@@ -192,6 +208,10 @@ class LogManager:
         added.trouble.on_error = lambda error: self.directories.failed(directory, error)
         added.on_config = self.upkeep.configured
         self.upkeep.configured(added)
+        # A coordinator replays its whole log, and the cleaner leaves the active segment alone.
+        added.files.rolls_early = (
+            self.cleaner is not None and added.topic_partition.topic in INTERNAL_TOPICS
+        )
         if directory.offline is not None:
             added.trouble.go_offline(OSError(directory.offline), directory.offline)
 
@@ -351,6 +371,10 @@ class LogManager:
 
     def _rolled(self, rolled: Log) -> None:
         self.flusher.request(rolled)
+        if rolled.files.rolls_early and self.cleaner is not None:
+            self._early_rolls += 1
+            if self._early_rolls % _EARLY_ROLLS_PER_WAKE == 0:
+                self.cleaner.wake()
 
     def _truncated(self, truncated: Log, deletions: list[SegmentDeletion]) -> None:
         self.remove_segments(deletions)

@@ -28,6 +28,12 @@ _ALWAYS: Final = -2  # no timestamp is below it
 _SYNCED_OFTEN_MESSAGES: Final = 10_000
 _SYNCED_OFTEN_MS: Final = 10_000
 
+EARLY_ROLL_BYTES: Final = 1024 * 1024
+"""The size at which a log with ``rolls_early`` begins a new segment."""
+_EARLY_ROLL_SHARE: Final = 16
+"""A larger log waits for this fraction of its size, so that segments stay few where compaction
+cannot shrink it."""
+
 
 class SegmentDeletion:
     """A segment that is out of the log; its files are renamed and wait to be removed."""
@@ -68,6 +74,7 @@ class LogFiles:
         "_unsynced",
         "active",
         "roll_after",
+        "rolls_early",
     )
 
     def __init__(
@@ -98,6 +105,8 @@ class LogFiles:
         self.roll_after = _ALWAYS
         """The next record with a larger timestamp, in ms, may need a new segment: :meth:`is_due`
         tells."""
+        self.rolls_early = False
+        """Whether to roll long before segment.bytes, so that the cleaner gets at the records."""
         self._activate(segments.last)
 
     def configure(self, config: TopicConfig) -> None:
@@ -142,9 +151,22 @@ class LogFiles:
             size, timestamp, last_offset, now_ms, self._config.segment_bytes, limit
         ):
             return True
+        if self.rolls_early:
+            return self.is_outgrown  # roll_after stays as it is, so that every append checks
         if segment.size and segment.first_timestamp >= 0:
             self.roll_after = segment.first_timestamp + limit - segment.roll_jitter_ms
         return False
+
+    @property
+    def is_outgrown(self) -> bool:
+        """Whether the active segment is large enough for an early roll."""
+        size = self.active.size
+        return (
+            size >= EARLY_ROLL_BYTES
+            and size * _EARLY_ROLL_SHARE >= self._segments.size
+            and self.rolls_early
+            and self._config.compact
+        )
 
     @property
     def key(self) -> Key | None:

@@ -1,0 +1,185 @@
+"""Restarts and coordinator changes after a long history of commits.
+
+The long tests print their measurements: run them with ``pytest --long -s``.
+"""
+
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from kavka.broker.coordination.ownership import partition_for
+from kavka.protocol.errors import ErrorCode
+from kavka.protocol.messages.k08_offset_commit import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+    OffsetCommitResponse,
+)
+from kavka.protocol.messages.k09_offset_fetch import OffsetFetchRequest, OffsetFetchResponse
+from kavka.protocol.messages.k10_find_coordinator import (
+    FindCoordinatorRequest,
+    FindCoordinatorResponse,
+)
+from kavka.protocol.messages.k22_init_producer_id import (
+    InitProducerIdRequest,
+    InitProducerIdResponse,
+)
+from kavka.protocol.records.batch import build_batch
+from kavka.protocol.records.record import Record
+from tests.broker_process import BrokerProcess, running_broker, wait_for
+from tests.wire import WireClient
+
+GROUP = "orders-service"
+TOPIC = "orders"
+MIB = 1 << 20
+OFFSETS_LOG = f"__consumer_offsets-{partition_for(GROUP, 50)}"
+
+
+def find_coordinator(client: WireClient, key: str = GROUP, key_type: int = 0):
+    def found():
+        request = FindCoordinatorRequest(key=key, key_type=key_type)
+        response = client.ask(request, FindCoordinatorResponse, 2)
+        return None if response.error_code else response
+
+    return wait_for("a coordinator", found)
+
+
+def committed(client: WireClient, group: str = GROUP) -> dict[int, int] | None:
+    """Return a group's offsets by partition, or None while it is not served here."""
+    response = client.ask(OffsetFetchRequest(group_id=group, topics=None), OffsetFetchResponse, 5)
+    if response.error_code:
+        assert response.error_code in (
+            ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+            ErrorCode.NOT_COORDINATOR,
+        )
+        return None
+    return {p.partition_index: p.committed_offset for t in response.topics for p in t.partitions}
+
+
+def commits(rounds: int, partitions: int, per_commit: int, metadata: str) -> Iterator[object]:
+    for offset in range(rounds):
+        for first in range(0, partitions, per_commit):
+            offsets = [
+                OffsetCommitRequestPartition(
+                    partition_index=index, committed_offset=offset, committed_metadata=metadata
+                )
+                for index in range(first, first + per_commit)
+            ]
+            topic = OffsetCommitRequestTopic(name=TOPIC, partitions=offsets)
+            yield OffsetCommitRequest(group_id=GROUP, topics=[topic])
+
+
+def commit_history(
+    client: WireClient, rounds: int, partitions: int, per_commit: int, metadata: str = ""
+) -> dict[int, int]:
+    """Commit every partition ``rounds`` times, with requests in flight; return the last offsets."""
+    wait_for("the group to be served", lambda: committed(client) is not None)
+    in_flight = 0
+
+    def receive_all() -> None:
+        for _ in range(in_flight):
+            (topic,) = client.receive(OffsetCommitResponse, 7).topics
+            assert not any(each.error_code for each in topic.partitions)
+
+    for request in commits(rounds, partitions, per_commit, metadata):
+        client.send(request, 7)
+        in_flight += 1
+        if in_flight == 20:
+            receive_all()
+            in_flight = 0
+    receive_all()
+    return dict.fromkeys(range(partitions), rounds - 1)
+
+
+def log_bytes(directory: Path) -> int:
+    """Return the size of a partition's records, without the space reserved behind them."""
+    while True:
+        try:
+            return sum(len(each.read_bytes().rstrip(b"\0")) for each in directory.glob("*.log"))
+        except FileNotFoundError:  # the cleaner has just replaced it
+            continue
+
+
+def test_a_burst_of_commits_is_compacted_without_waiting_for_the_backoff(tmp_path: Path) -> None:
+    with running_broker(tmp_path / "data", {"log.cleaner.backoff.ms": "3600000"}) as broker:
+        with WireClient(broker.port) as client:
+            client.create_topics(TOPIC, partitions=10)
+            find_coordinator(client)
+            last = commit_history(client, 300, 10, 10, "m" * 4_000)  # 12 MB
+        wait_for("compaction", lambda: log_bytes(broker.data_dir / OFFSETS_LOG) < 5 * MIB, 5)
+        broker.kill()
+        with WireClient(broker.start().port) as client:
+            assert wait_for("the offsets", lambda: committed(client)) == last
+
+
+def test_a_large_active_segment_is_compacted_after_a_start(tmp_path: Path) -> None:
+    with running_broker(tmp_path / "data", {"log.cleaner.enable": "false"}) as broker:
+        with WireClient(broker.port) as client:
+            client.create_topics(TOPIC, partitions=10)
+            find_coordinator(client)
+            last = commit_history(client, 75, 10, 10, "m" * 4_000)  # 3 MB
+        assert broker.stop() == 0
+        directory = broker.data_dir / OFFSETS_LOG
+        assert len([*directory.glob("*.log")]) == 1  # small segments only serve the cleaner
+        del broker.settings["log.cleaner.enable"]
+        broker.start()
+        wait_for("compaction", lambda: log_bytes(directory) < MIB // 10, 5)
+        assert broker.stop() == 0
+        with WireClient(broker.start().port) as client:
+            assert wait_for("the offsets", lambda: committed(client)) == last
+
+
+def test_the_transaction_log_is_compacted_early(tmp_path: Path) -> None:
+    name = "x" * 900
+    request = InitProducerIdRequest(transactional_id=name, transaction_timeout_ms=60_000)
+
+    def next_epoch(client: WireClient) -> int:
+        def initialized():
+            response = client.ask(request, InitProducerIdResponse, 1)
+            return None if response.error_code else response
+
+        return wait_for("a producer id", initialized).producer_epoch
+
+    with running_broker(tmp_path / "data", {"log.cleaner.backoff.ms": "100"}) as broker:
+        with WireClient(broker.port) as client:
+            find_coordinator(client, name, 1)
+            epochs = [next_epoch(client) for _ in range(1_200)]  # 1.2 MB
+        directory = broker.data_dir / f"__transaction_state-{partition_for(name, 50)}"
+        wait_for("compaction", lambda: log_bytes(directory) < MIB // 2, 5)
+        broker.kill()
+        with WireClient(broker.start().port) as client:
+            assert next_epoch(client) == epochs[-1] + 1
+
+
+# -- at real size -----------------------------------------------------------------------------
+
+
+def restart_and_report(broker: BrokerProcess, last: dict[int, int], after: str) -> None:
+    size = log_bytes(broker.data_dir / OFFSETS_LOG)
+    began = time.monotonic()
+    with WireClient(broker.start().port) as client:
+        response = client.produce(TOPIC, build_batch([Record(0, 1, None, b"v")], base_offset=0))
+        assert not response.responses[0].partition_responses[0].error_code
+        produced = time.monotonic() - began
+        assert wait_for("the offsets", lambda: committed(client)) == last
+    loaded = time.monotonic() - began
+    print(
+        f"\nafter {after}: {size / MIB:.1f} MiB, produce {produced:.2f} s, offsets {loaded:.2f} s"
+    )
+    assert size < 32 * MIB  # of 120 or 240 that were written
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("per_commit", [200, 1])
+def test_restarts_after_two_million_offsets(tmp_path: Path, per_commit: int) -> None:
+    with running_broker(tmp_path / "data") as broker:
+        with WireClient(broker.port) as client:
+            client.create_topics(TOPIC, partitions=200)
+            find_coordinator(client)
+            last = commit_history(client, 10_000, 200, per_commit)
+        broker.kill()
+        restart_and_report(broker, last, "kill -9")
+        assert broker.stop() == 0
+        restart_and_report(broker, last, "a clean stop")
