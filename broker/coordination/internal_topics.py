@@ -78,13 +78,6 @@ async def _create(
     from kavka.replication.controller.operations import NewTopic
 
     wanted = layout(topic, config)
-    alive = len(metadata.brokers)
-    if alive < wanted.replication_factor:
-        log.error(
-            "Internal topic not created, too few brokers are alive topic=%s alive=%d needed=%d",
-            *(topic, alive, wanted.replication_factor),
-        )
-        return False
     new = NewTopic(
         topic, wanted.partitions, wanted.replication_factor, configs=dict(wanted.configs)
     )
