@@ -7,6 +7,8 @@ from typing import NamedTuple
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.records import batch
 from kavka.protocol.schema import NEW, Struct
+from tests.differential.accepted import Accepted, find_accepted
+from tests.differential.normalise import Keyed
 
 MISSING = "<missing>"
 USUAL = {"base_offset": 0, "magic": 2, "crc": True, "attributes": 0} | dict.fromkeys(
@@ -19,6 +21,7 @@ class Difference(NamedTuple):
     path: str
     kafka: object
     kavka: object
+    accepted: Accepted | None = None
 
     def __str__(self):
         kafka, kavka = (_show_field(self.path, value) for value in (self.kafka, self.kavka))
@@ -29,14 +32,15 @@ def differences(path, kafka, kavka):
     """Yield the fields that differ. A differing error code stands for the fields beside it."""
     if kafka == kavka:
         return
-    if not (isinstance(kafka, dict) and isinstance(kavka, dict)):
-        yield Difference(path, kafka, kavka)
+    accepted = find_accepted(path, kafka, kavka)
+    if accepted or not (isinstance(kafka, dict) and isinstance(kavka, dict)):
+        yield Difference(path, kafka, kavka, accepted)
         return
     keys = kafka | kavka
     if kafka.get("error_code") != kavka.get("error_code"):
         keys = ["error_code"]
     for key in keys:
-        step = f".{key}" if isinstance(key, str) and key.isidentifier() else f"[{key!s:.40}]"
+        step = f"[{key!s:.40}]" if isinstance(kafka, Keyed) else f".{key}"
         yield from differences(path + step, kafka.get(key, MISSING), kavka.get(key, MISSING))
 
 
@@ -53,7 +57,7 @@ class Finding:
     @property
     def kind(self):
         """The first difference without names and numbers, by which like findings are grouped."""
-        path, kafka, kavka = self.differences[0]
+        path, kafka, kavka, _ = self.differences[0]
         path = re.sub(r"(?<!configs)\[.*?\]", "[]", path)
         if path.endswith("error_code") or isinstance(kafka, bool):
             return str(Difference(path, kafka, kavka))

@@ -51,6 +51,10 @@ SPLIT_TOPICS = {"FetchableTopicResponse"}
 LISTINGS = {"ListedGroup": "group_id"}
 
 
+class Keyed(dict):
+    """A list of a response, with its elements by key."""
+
+
 class Normaliser:
     """Translator between one broker's messages and the terms of one sequence."""
 
@@ -118,10 +122,10 @@ class Normaliser:
             values = [each for each in values if getattr(each, owner).startswith(self._prefix)]
         elements = [self._plain(name, each, version) for each in values]
         if name in ORDERED_LISTS:
-            return dict(enumerate(elements))
+            return Keyed(enumerate(elements))
         if elements and not isinstance(elements[0], dict):
             return sorted(elements)
-        keyed = {}
+        keyed = Keyed()
         for element in elements:
             key = next((element[each] for each in KEY_FIELDS if element.get(each) is not None), 0)
             if key in keyed and type(values[0]).__name__ in SPLIT_TOPICS:
@@ -155,7 +159,7 @@ class Normaliser:
         return self._counts[kind]
 
     def _batches(self, data):
-        batches, end = {}, 0
+        batches, end = Keyed(), 0
         for position, size, _ in batch.iter_batches(data):
             batches[len(batches)] = self._batch(data[position : position + size])
             end = position + size

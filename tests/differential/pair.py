@@ -8,7 +8,6 @@ import time
 
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
 from tests.broker_process import PATIENCE
-from tests.differential.accepted import is_accepted
 from tests.differential.findings import Finding, differences
 from tests.differential.normalise import Normaliser
 from tests.wire import WireClient
@@ -153,11 +152,11 @@ class Pair:
         """Record a step, and a finding if the responses differ; return Kafka's response."""
         self.steps.append((version, request, kafka))
         api = type(request).__name__.removesuffix("Request")
-        found = [each for each in differences(api, kafka, kavka) if not is_accepted(*each)]
-        if found:
+        differing = list(differences(api, kafka, kavka))
+        if found := [each for each in differing if not each.accepted]:
             self.findings.append(Finding(self.seed, list(self.steps), kavka, found))
-            if not reads:
-                raise Diverged
+        if any(each.accepted.diverges if each.accepted else not reads for each in differing):
+            raise Diverged
         return kafka
 
     def until(self, request, version, condition):

@@ -198,7 +198,17 @@ class Reader:
         request = k02.ListOffsetsRequest(
             replica_id=pair.mostly(-1, -2), isolation_level=pair.pick(0, 1), topics=topics
         )
-        pair.read(request)
+        version = pair.version(k02.ListOffsetsRequest)
+        responses = [side.call(request, version) for side in pair.sides]
+        # An accepted difference applies only to searches by time in a log whose start has moved.
+        starts = {(each.topic, each.index): each.start for each in partitions}
+        for topic, response in itertools.product(topics, responses):
+            for entry in topic.partitions:
+                start = starts[topic.name, entry.partition_index]
+                if start and (entry.timestamp >= 0 or entry.timestamp == MAX_TIMESTAMP):
+                    results = response["topics"][topic.name]["partitions"]
+                    results[entry.partition_index]["searched_from"] = start
+        pair.compare(request, version, *responses, reads=True)
 
     def offset_for_leader_epoch(self):
         pair = self.pair
