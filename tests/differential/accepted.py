@@ -34,7 +34,9 @@ ACCEPTED = (
     Accepted(
         "Fetch.responses[*].partitions[*]",
         lambda kafka, kavka: (
-            kafka["last_stable_offset"] < kavka["last_stable_offset"] == kavka.get("log_start_offset", kavka["last_stable_offset"])
+            kafka["last_stable_offset"]
+            < kavka["last_stable_offset"]
+            == kavka.get("log_start_offset", kavka["last_stable_offset"])
             and kafka | {"last_stable_offset": 0} == kavka | {"last_stable_offset": 0}
         ),
         "After DeleteRecords in an open transaction Kafka may report a deleted offset as stable.",

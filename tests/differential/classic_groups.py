@@ -11,7 +11,11 @@ from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages import k11_join_group as k11
 from kavka.protocol.messages import k13_leave_group as k13
 from kavka.protocol.messages import k14_sync_group as k14
-from kavka.protocol.messages.consumer_protocol import ConsumerProtocolSubscription
+from kavka.protocol.messages.consumer_protocol import (
+    ConsumerProtocolAssignment,
+    ConsumerProtocolSubscription,
+    TopicPartitions,
+)
 from kavka.protocol.messages.k12_heartbeat import HeartbeatRequest
 from kavka.protocol.messages.k15_describe_groups import DescribeGroupsRequest
 from tests.differential.offsets import Identity, Offsets, draw_identity
@@ -140,11 +144,16 @@ class ClassicGroup:
             **fields,
         )
 
+    def _assignment(self, index):
+        partition = self.offsets.partitions[index]
+        assigned = TopicPartitions(topic=partition.topic, partitions=[partition.index])
+        return b"\0\0" + codec.encode(ConsumerProtocolAssignment(assigned_partitions=[assigned]), 0)
+
     def _sync(self):
         pair, sent = self.pair, []
         assignments = [
-            k14.SyncGroupRequestAssignment(member_id=each.id, assignment=pair.random.randbytes(4))
-            for each in pair.some(self.members)
+            k14.SyncGroupRequestAssignment(member_id=each.id, assignment=self._assignment(index))
+            for index, each in enumerate(pair.some(self.members))
         ]
         for member in pair.random.sample(self.members, len(self.members)):
             request = self._sync_request(

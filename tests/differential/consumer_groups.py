@@ -6,9 +6,11 @@ So members that share topics use the range assignor, and under the uniform one t
 
 from dataclasses import dataclass, field
 
+from kavka.protocol.messages import k37_create_partitions as k37
 from kavka.protocol.messages import k68_consumer_group_heartbeat as k68
+from tests.differential.classic_groups import ClassicGroup
 from tests.differential.offsets import Identity, Offsets
-from tests.differential.partitions import create_topics
+from tests.differential.partitions import Partition, await_metadata, create_topics
 from tests.differential.transactions import TransactionalProducer
 
 JOIN, LEAVE, LEAVE_FOR_NOW = 0, -1, -2
@@ -36,11 +38,12 @@ class ConsumerGroup:
         self.topics = sorted({each.topic for each in partitions})
         self.members = []
         self._joined = 0
+        await_metadata(pair)  # Kafka's coordinator learns of topics after their leaders do
 
     def steps(self):
         """Return the steps with their weights."""
         own = {self.join: 5, self.heartbeat: 16, self.resubscribe: 2, self.leave: 2}
-        return self.offsets.steps() | own | {self.heartbeat_wrongly: 3}
+        return self.offsets.steps() | own | {self.heartbeat_wrongly: 3, self.add_partition: 0.4}
 
     def _identities(self):
         return [Identity(each.id, each.epoch, each.instance_id) for each in self.members]
@@ -116,6 +119,15 @@ class ConsumerGroup:
                 member, self._request(member, member_epoch=epoch, instance_id=member.instance_id)
             )
 
+    def add_partition(self):
+        partitions = self.offsets.partitions
+        first = partitions[0]
+        count = sum(each.topic == first.topic for each in partitions)
+        topic = k37.CreatePartitionsTopic(name=first.topic, count=count + 1, assignments=None)
+        self.pair.call(k37.CreatePartitionsRequest(topics=[topic], timeout_ms=60_000))
+        await_metadata(self.pair)
+        partitions.append(Partition(first.topic, first.topic_id, count))
+
     def heartbeat_wrongly(self):
         pair = self.pair
         version = pair.version(k68.ConsumerGroupHeartbeatRequest)
@@ -152,3 +164,18 @@ def consumer_group(pair):
         steps |= {producer.commit_offsets: 5, producer.end: 2}
     pair.run_steps(50, steps)
     group.offsets.describe()
+    if pair.chance(0.2):
+        group.offsets.delete_topic()
+
+
+def migration(pair):
+    """Let members of the consumer protocol join a classic group, whose members stay."""
+    partitions = create_topics(pair, (3, {}), (1, {}))
+    classic = ClassicGroup(pair, partitions)
+    pair.run_steps(3, {classic.add_member: 4, classic.leave: 1, classic.offsets.commit: 1})
+    group = ConsumerGroup(pair, partitions)
+    group.assignor = "range"
+    group.join()
+    # No member leaves: after the last one the group would rebalance as a classic one.
+    steps = {group.join: 1, group.heartbeat: 4, classic.heartbeat: 3}
+    pair.run_steps(15, steps | classic.offsets.steps())

@@ -8,9 +8,10 @@ from kavka.protocol.messages import k10_find_coordinator as k10
 from kavka.protocol.messages import k47_offset_delete as k47
 from kavka.protocol.messages.k15_describe_groups import DescribeGroupsRequest
 from kavka.protocol.messages.k16_list_groups import ListGroupsRequest
+from kavka.protocol.messages.k20_delete_topics import DeleteTopicsRequest
 from kavka.protocol.messages.k42_delete_groups import DeleteGroupsRequest
 from kavka.protocol.messages.k69_consumer_group_describe import ConsumerGroupDescribeRequest
-from tests.differential.partitions import by_topic, draw_partitions
+from tests.differential.partitions import await_metadata, by_topic, draw_partitions
 
 METADATA_MAX_BYTES = 4096
 
@@ -151,6 +152,15 @@ class Offsets:
 
     def delete_group(self):
         self.pair.call(DeleteGroupsRequest(groups_names=[self._draw_group()]))
+
+    def delete_topic(self):
+        """Delete a topic, and wait until its offsets are gone. No other step may follow."""
+        topic = self.partitions[0].topic
+        self.pair.call(DeleteTopicsRequest(topic_names=[topic], timeout_ms=60_000), 5)
+        await_metadata(self.pair)
+        request = k09.OffsetFetchRequest(group_id=self.group, topics=None)
+        self.pair.until(request, 7, lambda response: topic not in response["topics"])
+        self.pair.read(request, 7)
 
     def find_coordinator(self):
         key = self.pair.mostly(self.group, "")

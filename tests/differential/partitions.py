@@ -1,12 +1,19 @@
 """A sequence's topics, with what it has learned of their partitions' logs."""
 
+import itertools
+import os
 from dataclasses import dataclass, field
 
 from kavka.protocol.messages import k02_list_offsets as k02
 from kavka.protocol.messages import k19_create_topics as k19
-from tests.differential.pair import succeeded
+from kavka.protocol.messages import k32_describe_configs as k32
+from kavka.protocol.messages import k33_alter_configs as k33
+from tests.differential.pair import leaves, succeeded
 
 UNKNOWN_TOPIC_ID = b"unknown-topic-id"
+TOPIC = 2  # the type of a config resource
+BARRIER_TOPIC = f"barrier-{os.getpid()}"
+_BARRIERS = itertools.count(1)
 
 
 @dataclass(eq=False)
@@ -69,6 +76,21 @@ def await_leaders(pair, partitions):
         for topic, group in by_topic(partitions)
     ]
     pair.until(k02.ListOffsetsRequest(replica_id=-1, topics=topics), 1, succeeded)
+
+
+def await_metadata(pair):
+    """Wait until all parts of both brokers have applied the metadata changes made so far.
+
+    Kafka's broker applies its controller's changes later, but one after the other. So they are all
+    in effect once it shows a later change to a topic that exists for this purpose.
+    """
+    config = k33.AlterableConfig(name="retention.bytes", value=str(next(_BARRIERS)))
+    topic = {"resource_type": TOPIC, "resource_name": BARRIER_TOPIC}
+    altered = k33.AlterConfigsResource(configs=[config], **topic)
+    pair.until(k33.AlterConfigsRequest(resources=[altered]), 2, succeeded)
+    described = k32.DescribeConfigsResource(configuration_keys=[config.name], **topic)
+    request = k32.DescribeConfigsRequest(resources=[described])
+    pair.until(request, 4, lambda response: config.value in leaves(response, "value"))
 
 
 def draw_partitions(pair, partitions, unknown_rate=0.06):

@@ -2,12 +2,14 @@
 
 import contextlib
 
+from kavka.protocol.messages import k19_create_topics as k19
 from kavka.protocol.messages.k09_offset_fetch import OffsetFetchRequest
 from kavka.protocol.messages.k10_find_coordinator import FindCoordinatorRequest
 from kavka.protocol.messages.k20_delete_topics import DeleteTopicsRequest
 from kavka.protocol.messages.k22_init_producer_id import InitProducerIdRequest
 from tests.differential import classic_groups, consumer_groups, logs, topics, transactions
 from tests.differential.pair import Diverged, Pair, succeeded
+from tests.differential.partitions import BARRIER_TOPIC
 
 SCENARIOS = (
     logs.reading,
@@ -19,12 +21,15 @@ SCENARIOS = (
     topics.administration,
     logs.reading,
     transactions.transactions,
+    consumer_groups.migration,
 )
 
 
 def prepare(ports):
-    """Wait until both brokers have created and loaded the topics of their coordinators."""
+    """Create the barrier topic, and wait until both brokers have loaded their coordinators."""
     with contextlib.closing(Pair(ports, 0, "prepare-")) as pair:
+        barrier = k19.CreatableTopic(name=BARRIER_TOPIC, num_partitions=1, replication_factor=1)
+        pair.until(k19.CreateTopicsRequest(topics=[barrier]), 4, succeeded)
         for key in "ab":  # one for each partition of these topics
             for key_type in (0, 1):
                 pair.until(FindCoordinatorRequest(key=key, key_type=key_type), 3, succeeded)
@@ -33,9 +38,15 @@ def prepare(ports):
             pair.until(request, 4, succeeded)
 
 
+def scenario_of(seed):
+    if seed % 500 == 499:
+        return transactions.epoch_exhaustion  # it takes as long as a hundred others
+    return SCENARIOS[seed % len(SCENARIOS)]
+
+
 def run_sequence(ports, seed, scenario=None, prefix="s"):
     """Run one sequence against the brokers at ``ports``, and return its pair."""
-    scenario = scenario or SCENARIOS[seed % len(SCENARIOS)]
+    scenario = scenario or scenario_of(seed)
     with contextlib.closing(Pair(ports, seed, f"{prefix}{seed}-")) as pair:
         with contextlib.suppress(Diverged):
             scenario(pair)

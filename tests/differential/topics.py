@@ -1,5 +1,6 @@
 """Sequences of topic administration: creation, growth, deletion, metadata and configs."""
 
+from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages import k03_metadata as k03
 from kavka.protocol.messages import k19_create_topics as k19
 from kavka.protocol.messages import k20_delete_topics as k20
@@ -8,10 +9,9 @@ from kavka.protocol.messages import k33_alter_configs as k33
 from kavka.protocol.messages import k37_create_partitions as k37
 from kavka.protocol.messages import k44_incremental_alter_configs as k44
 from kavka.protocol.messages import k75_describe_topic_partitions as k75
-from tests.differential.pair import leaves, succeeded
-from tests.differential.partitions import UNKNOWN_TOPIC_ID
+from tests.differential.pair import succeeded
+from tests.differential.partitions import TOPIC, UNKNOWN_TOPIC_ID, await_metadata
 
-TOPIC = 2  # the resource type
 SET, DELETE, APPEND, SUBTRACT = range(4)
 LONG_MAX = 2**63 - 1
 
@@ -61,8 +61,6 @@ class Admin:
         self.pair = pair
         self.names = [f"{pair.prefix}{name}" for name in ("a", "b.c", "b_c")]
         self.ids = {}
-        self._changes = 0
-        self._marker = f"{pair.prefix}marker"
 
     def steps(self):
         """Return the steps with their weights."""
@@ -71,6 +69,7 @@ class Admin:
             self.add_partitions: 2,
             self.delete: 1,
             self.metadata: 3,
+            self.create_by_metadata: 0.7,
             self.describe_partitions: 1,
             self.alter_configs: 2,
             self.alter_configs_incrementally: 5,
@@ -102,34 +101,9 @@ class Admin:
     def _draw_replicas(self):
         return self.pair.mostly([1], [], [5], [1, 1], [1, 5], [-1], rate=0.3)
 
-    def _change(self, request, version=None):
-        """Send a request that may change metadata, and wait until both brokers show the change.
-
-        Kafka's broker applies the controller's changes later, but in order. So a change to a
-        marker topic that is made afterwards is the last to show.
-        """
-        pair = self.pair
-        response = pair.call(request, version)
-        self._changes += 1
-        config = k33.AlterableConfig(name="retention.bytes", value=str(self._changes))
-        resource = k33.AlterConfigsResource(
-            resource_type=TOPIC, resource_name=self._marker, configs=[config]
-        )
-        pair.until(k33.AlterConfigsRequest(resources=[resource]), 2, succeeded)
-        marker = k32.DescribeConfigsResource(
-            resource_type=TOPIC, resource_name=self._marker, configuration_keys=[config.name]
-        )
-        pair.until(
-            k32.DescribeConfigsRequest(resources=[marker]),
-            4,
-            lambda described: config.value in leaves(described, "value"),
-        )
-        return response
-
-    def create_marker(self):
-        self.pair.topics.add(self._marker)
-        topic = k19.CreatableTopic(name=self._marker, num_partitions=1, replication_factor=1)
-        self._change(k19.CreateTopicsRequest(topics=[topic]), 4)
+    def _change(self, request):
+        self.pair.call(request)
+        await_metadata(self.pair)
 
     def _draw_topic(self, name):
         pair = self.pair
@@ -216,6 +190,18 @@ class Admin:
         )
         pair.read(request, version)
 
+    def create_by_metadata(self):
+        pair, name = self.pair, self._draw_name()
+        if name in self.names[1:]:
+            return  # if the other of the two exists, the creation fails later and without a sign
+        pair.topics.add(name)
+        request = k03.MetadataRequest(topics=[k03.MetadataRequestTopic(name=name)])
+        error = pair.call(request)["topics"][name]["error_code"]
+        if error == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            request.allow_auto_topic_creation = False
+            pair.until(request, 12, succeeded)
+            self._learn_ids([name])
+
     def describe_partitions(self):
         pair, names = self.pair, self._draw_names()
         cursor = k75.Cursor(
@@ -285,6 +271,5 @@ class Admin:
 def administration(pair):
     """Create, change, describe and delete topics, with valid and invalid arguments."""
     admin = Admin(pair)
-    admin.create_marker()
     pair.run_steps(2, {admin.create: 1})
     pair.run_steps(14, admin.steps())

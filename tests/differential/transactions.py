@@ -1,6 +1,7 @@
 """Sequences of transactions, in the first protocol and in the second (KIP-890)."""
 
 from kavka.protocol.messages import k24_add_partitions_to_txn as k24
+from kavka.protocol.messages import k27_write_txn_markers as k27
 from kavka.protocol.messages import k28_txn_offset_commit as k28
 from kavka.protocol.messages.k00_produce import ProduceRequest
 from kavka.protocol.messages.k22_init_producer_id import InitProducerIdRequest
@@ -10,7 +11,7 @@ from kavka.protocol.messages.k65_describe_transactions import DescribeTransactio
 from kavka.protocol.messages.k66_list_transactions import ListTransactionsRequest
 from kavka.protocol.records.batch import TRANSACTIONAL_MASK
 from tests.differential import batches, writes
-from tests.differential.logs import Writer
+from tests.differential.logs import MAX_EPOCH, Writer
 from tests.differential.normalise import OWN_PRODUCER_IDS
 from tests.differential.offsets import Offsets, draw_commit, draw_identity
 from tests.differential.pair import leaves, succeeded
@@ -60,7 +61,7 @@ class TransactionalProducer:
         return self.pair.pick(
             *self.identities[-3:],
             (producer_id, epoch - 1),
-            (producer_id, min(epoch + 1, 32767)),
+            (producer_id, min(epoch + 1, MAX_EPOCH)),
             (OWN_PRODUCER_IDS, epoch),
         )
 
@@ -189,6 +190,34 @@ class TransactionalProducer:
         )
         self._call(request, self._draw_version(EndTxnRequest))
 
+    def write_marker(self):
+        """Write a marker past the coordinator, as a late one or ``kafka-transactions abort``."""
+        pair = self.pair
+        producer_id, epoch = self.identities[-1]
+        partition = pair.pick(*self.partitions)
+        marker = k27.WritableTxnMarker(
+            producer_id=producer_id,
+            producer_epoch=max(0, min(pair.around(epoch), MAX_EPOCH)),
+            transaction_result=pair.chance(0.3),
+            topics=[
+                k27.WritableTxnMarkerTopic(
+                    name=partition.topic, partition_indexes=[pair.mostly(partition.index, 99)]
+                )
+            ],
+            coordinator_epoch=pair.pick(0, 0, -1),
+            transaction_version=self.protocol,
+        )
+        pair.call(k27.WriteTxnMarkersRequest(markers=[marker]))
+
+    def use_up_epochs(self):
+        """Raise the epoch until only a few are left."""
+        request = InitProducerIdRequest(transactional_id=self.id, transaction_timeout_ms=600_000)
+        for _ in range(MAX_EPOCH - self.pair.pick(2, 3, 4)):
+            self.pair.send(request, 4, "main")
+            for side in self.pair.sides:
+                side.receive(request, 4, "main")
+        self._call(request)
+
     def retry(self):
         """Send the last request again, as after a lost response."""
         if self._last_request:
@@ -221,8 +250,19 @@ def transactions(pair):
             producer.init()
             steps |= producer.steps()
         pair.run_steps(40, steps)
+        # Last, since the coordinator's own markers may be rejected after these, again and again.
+        pair.run_steps(pair.pick(0, 2), {each.write_marker: 1 for each in producers})
         reader.fetch_everything()
         for producer in producers:
             producer.describe()
     finally:
         reader.close_session()
+
+
+def epoch_exhaustion(pair):
+    """Run transactions while a producer's epochs run out and it gets a new producer id."""
+    partitions = create_topics(pair, (2, {}))
+    producer = TransactionalProducer(pair, "a", Offsets(pair, partitions), 0.05)
+    producer.use_up_epochs()
+    pair.run_steps(80, producer.steps())
+    Reader(pair, partitions).fetch_everything()
