@@ -6,20 +6,28 @@ from typing import NamedTuple
 
 from kavka.protocol.errors import ErrorCode
 
+MISSING = "<missing>"
+"""The value of a field or an element that only the other broker has."""
+INTERNAL_ERROR = ErrorCode.UNKNOWN_SERVER_ERROR
 REJECTED_BATCH = (
     ErrorCode.CORRUPT_MESSAGE,
     ErrorCode.INVALID_RECORD,
     ErrorCode.UNSUPPORTED_COMPRESSION_TYPE,
 )
 GROUP_CONFIG_OPERATIONS = 1 << 10 | 1 << 11
-DYNAMIC_DEFAULT_BROKER_CONFIG = 3
+DEFAULT_CONFIG = 5
+EXTRA_CONFIGS = {
+    *("message.downconversion.enable", "message.format.version"),
+    *("message.timestamp.difference.max.ms", "encryption.enable", "validate.all.batches"),
+}
+OWN_DEFAULTS = {"log.retention.hours", "message.max.bytes"}
 
 
 class Accepted(NamedTuple):
     path: str
     """The API's name and the path to a field; ``*`` stands for any text without ``[``."""
     applies: Callable[..., bool]
-    """A condition on Kafka's value and Kavka's."""
+    """A condition on the :class:`~tests.differential.findings.Difference`."""
     reason: str
     diverges: bool = False
     """Whether the brokers' states differ afterwards, so that the sequence must end."""
@@ -27,49 +35,70 @@ class Accepted(NamedTuple):
 
 ACCEPTED = (
     Accepted(
-        "Produce.responses[*].partition_responses[*]",
-        lambda kafka, kavka: kafka["error_code"] == -1 and kavka["error_code"] in REJECTED_BATCH,
+        "Produce.responses[*].partition_responses[*].error_code",
+        lambda case: case.kafka == INTERNAL_ERROR and case.kavka in REJECTED_BATCH,
         "For some unreadable batches Kafka reports an internal error; Kavka names the fault.",
     ),
     Accepted(
-        "Fetch.responses[*].partitions[*]",
-        lambda kafka, kavka: (
-            kafka["last_stable_offset"]
-            < kavka["last_stable_offset"]
-            == kavka.get("log_start_offset", kavka["last_stable_offset"])
-            and kafka | {"last_stable_offset": 0} == kavka | {"last_stable_offset": 0}
-        ),
+        "OffsetFetch.groups[*].error_code",
+        lambda case: (case.kafka, case.kavka) == (INTERNAL_ERROR, ErrorCode.UNKNOWN_MEMBER_ID),
+        "The same for a member epoch without a member id.",
+    ),
+    Accepted(
+        "Fetch.responses[*].partitions[*].aborted_transactions",
+        lambda case: not case.beside["records"],
+        "Without records the list means nothing, and Kafka's depends on why there are none.",
+    ),
+    Accepted(
+        "Fetch.responses[*].partitions[*].last_stable_offset",
+        lambda case: case.kafka < case.kavka == case.beside.get("log_start_offset", case.kavka),
         "After DeleteRecords in an open transaction Kafka may report a deleted offset as stable.",
     ),
     Accepted(
-        "ListOffsets.topics[*].partitions[*]",
-        lambda kafka, kavka: (
-            kafka["error_code"] == kavka["error_code"]
-            and kafka["offset"] < kafka.get("searched_from", -1)
+        "Fetch.waited",
+        lambda case: case.kavka and case.beside["beyond_end"],
+        "Kafka responds at once to a fetch above the last stable offset, so that the client spins.",
+    ),
+    Accepted(
+        "ListOffsets.topics[*].partitions[*].*",
+        lambda case: (
+            not case.path.endswith("error_code")
+            and case.beside["offset"] < case.beside.get("searched_from", -1)
         ),
         "After DeleteRecords, Kafka's search by time may return a deleted record, or give up at a"
         " segment whose matches are deleted. Kavka searches the records that remain.",
     ),
     Accepted(
         "*Describe*.groups[*].authorized_operations",
-        lambda kafka, kavka: kafka == kavka | GROUP_CONFIG_OPERATIONS,
+        lambda case: case.kafka == case.kavka | GROUP_CONFIG_OPERATIONS,
         "Kavka has no group configs, and so no operations on them.",
     ),
     Accepted(
+        "*[*].configs[*]",
+        lambda case: case.kafka == MISSING and case.kavka["name"] in EXTRA_CONFIGS,
+        "Kavka keeps the configs that Kafka 4 has removed, and has two of its own.",
+    ),
+    Accepted(
         "*[*].configs[min.insync.replicas]",
-        lambda kafka, kavka: (
-            kafka["config_source"] == DYNAMIC_DEFAULT_BROKER_CONFIG
-            and kafka["value"] == kavka["value"]
+        lambda case: (
+            MISSING not in (case.kafka, case.kavka) and case.kafka["value"] == case.kavka["value"]
         ),
-        "A KRaft controller stores a cluster-wide min.insync.replicas for itself (KIP-966).",
+        "A KRaft controller stores a cluster-wide value for itself (KIP-966), a further source.",
+    ),
+    Accepted(
+        "*[*].configs[*].synonyms[*].value",
+        lambda case: (
+            case.beside["source"] == DEFAULT_CONFIG and case.beside["name"] in OWN_DEFAULTS
+        ),
+        "Kavka has other defaults for these settings; the test sets them alike.",
     ),
 )
 _PATTERNS = [re.compile(re.escape(row.path).replace(r"\*", r"[^\[]*")) for row in ACCEPTED]
 
 
-def find_accepted(path, kafka, kavka):
-    """Return the row that covers a difference between two values, or None."""
+def find_accepted(difference):
+    """Return the row that covers a difference, or None."""
     for pattern, row in zip(_PATTERNS, ACCEPTED, strict=True):
-        if pattern.fullmatch(path) and type(kafka) is type(kavka) and row.applies(kafka, kavka):
+        if pattern.fullmatch(difference.path) and row.applies(difference):
             return row
     return None

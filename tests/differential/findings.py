@@ -7,10 +7,9 @@ from typing import NamedTuple
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.records import batch
 from kavka.protocol.schema import NEW, Struct
-from tests.differential.accepted import Accepted, find_accepted
+from tests.differential.accepted import MISSING, find_accepted
 from tests.differential.normalise import Keyed
 
-MISSING = "<missing>"
 USUAL = {"base_offset": 0, "magic": 2, "crc": True, "attributes": 0} | dict.fromkeys(
     ("leader_epoch", "producer_id", "producer_epoch", "base_sequence"), -1
 )
@@ -21,27 +20,28 @@ class Difference(NamedTuple):
     path: str
     kafka: object
     kavka: object
-    accepted: Accepted | None = None
+    beside: dict | None = None
+    """The struct of Kafka's response that holds the field."""
 
     def __str__(self):
         kafka, kavka = (_show_field(self.path, value) for value in (self.kafka, self.kavka))
         return f"{self.path}: Kafka {kafka:.300}, Kavka {kavka:.300}"
 
 
-def differences(path, kafka, kavka):
+def differences(path, kafka, kavka, beside=None):
     """Yield the fields that differ. A differing error code stands for the fields beside it."""
     if kafka == kavka:
         return
-    accepted = find_accepted(path, kafka, kavka)
-    if accepted or not (isinstance(kafka, dict) and isinstance(kavka, dict)):
-        yield Difference(path, kafka, kavka, accepted)
+    whole = Difference(path, kafka, kavka, beside)
+    if not (isinstance(kafka, dict) and isinstance(kavka, dict)) or find_accepted(whole):
+        yield whole
         return
     keys = kafka | kavka
     if kafka.get("error_code") != kavka.get("error_code"):
         keys = ["error_code"]
     for key in keys:
         step = f"[{key!s:.40}]" if isinstance(kafka, Keyed) else f".{key}"
-        yield from differences(path + step, kafka.get(key, MISSING), kavka.get(key, MISSING))
+        yield from differences(path + step, kafka.get(key, MISSING), kavka.get(key, MISSING), kafka)
 
 
 @dataclass

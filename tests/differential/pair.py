@@ -8,6 +8,7 @@ import time
 
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
 from tests.broker_process import PATIENCE
+from tests.differential.accepted import find_accepted
 from tests.differential.findings import Finding, differences
 from tests.differential.normalise import Normaliser
 from tests.wire import WireClient
@@ -152,10 +153,10 @@ class Pair:
         """Record a step, and a finding if the responses differ; return Kafka's response."""
         self.steps.append((version, request, kafka))
         api = type(request).__name__.removesuffix("Request")
-        differing = list(differences(api, kafka, kavka))
-        if found := [each for each in differing if not each.accepted]:
+        differing = [(each, find_accepted(each)) for each in differences(api, kafka, kavka)]
+        if found := [each for each, accepted in differing if not accepted]:
             self.findings.append(Finding(self.seed, list(self.steps), kavka, found))
-        if any(each.accepted.diverges if each.accepted else not reads for each in differing):
+        if any(accepted.diverges if accepted else not reads for _, accepted in differing):
             raise Diverged
         return kafka
 

@@ -157,6 +157,8 @@ class Reader:
             responses = self._timed_fetch(request, version)
             if responses[0]["waited"] == responses[1]["waited"]:
                 break
+        for response in responses:
+            response["beyond_end"] = _is_beyond_end(request, version, responses[0])
         pair.compare(request, version, *responses, reads=True)
 
     def _timed_fetch(self, request, version):
@@ -234,3 +236,15 @@ class Reader:
             for topic, group in by_topic(draw_partitions(self.pair, self.partitions))
         ]
         self.pair.read(k61.DescribeProducersRequest(topics=topics))
+
+
+def _is_beyond_end(request, version, response):
+    """Return whether a read_committed fetch starts above a partition's last stable offset."""
+    return request.isolation_level == 1 and any(
+        entry.fetch_offset
+        > response["responses"][topic.topic if version < 13 else topic.topic_id]["partitions"][
+            entry.partition
+        ]["last_stable_offset"]
+        for topic in request.topics
+        for entry in topic.partitions
+    )

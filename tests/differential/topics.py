@@ -221,7 +221,7 @@ class Admin:
                 resource_name=name,
                 configs=[k33.AlterableConfig(**each) for each in self._draw_configs()],
             )
-            for name in self._draw_names()
+            for name in dict.fromkeys(self._draw_names())  # Kafka 4.3 hangs on a duplicate
         ]
         self._alter(k33.AlterConfigsRequest(resources=resources))
 
