@@ -134,6 +134,7 @@ class ConfigAdmin:
             self._topic_entry(option, render(values[option.name]), option.name in overrides)
             for option in topic.TOPIC_OPTIONS.values()
             if self._offered(option)
+            and (option.name != topic.INTERNAL_SEGMENT_BYTES or option.name in overrides)
         ]
 
     def _topic_entry(self, option: Option, value: str | None, overridden: bool) -> Entry:

@@ -1,6 +1,6 @@
 """What may be changed while the broker runs, and how (``DynamicBrokerConfig``, KIP-226).
 
-* A setting that is read-only cannot be changed; TLS and SASL ones only under a listener's prefix.
+* A setting that is read-only cannot be changed; key and trust stores only per listener.
 * Settings of one broker (addresses, keys) cannot be given as the cluster's default.
 * A name that no table knows is kept and described, for whoever reads it.
 * Thread counts move by at most a factor of two at a time.
@@ -20,7 +20,7 @@ from kavka.config.options import (
     synonyms_of,
 )
 from kavka.config.profiles import check_moved, profile_of
-from kavka.config.security_table import SECURITY_OPTIONS
+from kavka.config.security_table import PREFIXED_ONLY
 
 _PUBLIC_BANDWIDTH: Final = "public.bandwidth.mbits"
 _THREAD_COUNTS: Final = (
@@ -69,7 +69,7 @@ def validate(config: BrokerConfig, overrides: Mapping[str, str], per_broker: boo
         (name for name in overrides if _is_fixed(name)), "Cannot update these configs dynamically"
     )
     _refuse(
-        (name for name in overrides if name in SECURITY_OPTIONS),
+        (name for name in overrides if name in PREFIXED_ONLY),
         "These security configs can be dynamically updated only per-listener using the listener "
         "prefix",
     )

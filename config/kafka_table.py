@@ -100,9 +100,6 @@ _ACCEPTED: Final = {
         fetch.max.bytes max.request.partition.size.limit sasl.server.max.receive.size
         socket.listen.backlog.size telemetry.max.bytes
         """,
-    "the codecs' own levels are used": """
-        compression.gzip.level compression.lz4.level compression.zstd.level
-        """,
     "partitions join transactions without a request between brokers that could be repeated": """
         add.partitions.to.txn.retry.backoff.max.ms add.partitions.to.txn.retry.backoff.ms
         transaction.partition.verification.enable

@@ -309,6 +309,11 @@ AT_LEAST_1: Final = Range(1)
 CLEANUP_POLICIES: Final = ListOf("compact", "delete")
 COMPRESSION_TYPES: Final = OneOf("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer")
 TIMESTAMP_TYPES: Final = OneOf("CreateTime", "LogAppendTime")
+GZIP_LEVELS: Final = Pattern(
+    "-1|[1-9]", "a level from 1 to 9, or -1", "Value must be between 1 and 9 or equal to -1"
+)
+LZ4_LEVELS: Final = Range(1, 17)
+ZSTD_LEVELS: Final = Range(-131072, 22)
 KAFKA_VERSION: Final = Pattern(
     r"(0\.(8\.[012]|9\.0|10\.[012]|11\.0)|1\.[01]|2\.\d|3\.\d)(\.\d+)*(-IV\d)?",
     "a Kafka version, such as 0.10.2 or 2.3-IV1",

@@ -243,9 +243,20 @@ OPTIONS: Final[tuple[Option, ...]] = (
 )
 """The static table of TLS, SASL, tokens and stored passwords."""
 
-SECURITY_OPTIONS: Final[frozenset[str]] = frozenset(
-    option.name
-    for option in OPTIONS
-    if option.dynamic is BROKER and option.name.startswith(("ssl.", "sasl."))
-) | {"principal.builder.class", "allowed.principals"}
-"""What can change while the broker runs, but only under a listener's prefix."""
+PREFIXED_ONLY: Final = frozenset(
+    {
+        "allowed.principals",
+        "ssl.key.password",
+        "ssl.keystore.certificate.chain",
+        "ssl.keystore.key",
+        "ssl.keystore.location",
+        "ssl.keystore.password",
+        "ssl.keystore.type",
+        "ssl.truststore.certificates",
+        "ssl.truststore.location",
+        "ssl.truststore.password",
+        "ssl.truststore.type",
+    }
+)
+"""Settings that are dynamic only under a listener's prefix: as in Kafka, those of key and trust
+stores; and ``allowed.principals``, which could lock everyone out of all listeners at once."""

@@ -9,9 +9,12 @@ from kavka.config.option import (
     AT_LEAST_1,
     CLEANUP_POLICIES,
     COMPRESSION_TYPES,
+    GZIP_LEVELS,
     KAFKA_VERSION,
     LONG_MAX,
+    LZ4_LEVELS,
     TIMESTAMP_TYPES,
+    ZSTD_LEVELS,
     ConfigError,
     ConfigType,
     Dynamic,
@@ -22,6 +25,7 @@ from kavka.config.option import (
     UnknownOptionError,
     Validator,
     Value,
+    invalid,
     table,
 )
 from kavka.config.options import BROKER_OPTIONS
@@ -38,6 +42,9 @@ MEDIUM: Final = Importance.MEDIUM
 LOW: Final = Importance.LOW
 
 _FUTURE_MS: Final = BROKER_OPTIONS["log.message.timestamp.after.max.ms"].default
+
+INTERNAL_SEGMENT_BYTES: Final = "internal.segment.bytes"
+"""Described only for a topic that sets it, as in Kafka."""
 
 THROTTLED_REPLICAS: Final = Pattern(
     r"\*|([0-9]+:[0-9]+(,[0-9]+:[0-9]+)*)?",
@@ -119,6 +126,34 @@ _LATER_ROWS: Final[tuple[_Row, ...]] = (
      "How far in the future a record's time may lie (KIP-937)."),
 )
 
+_LEVEL_ROWS: Final[tuple[_Row, ...]] = (
+    ("compression.gzip.level", INT, -1, GZIP_LEVELS, MEDIUM, "compression.gzip.level",
+     "Level at which batches are compressed if compression.type is gzip; -1 is zlib's default."),
+    ("compression.lz4.level", INT, 9, LZ4_LEVELS, MEDIUM, "compression.lz4.level",
+     "Level at which batches are compressed if compression.type is lz4."),
+    ("compression.zstd.level", INT, 3, ZSTD_LEVELS, MEDIUM, "compression.zstd.level",
+     "Level at which batches are compressed if compression.type is zstd."),
+)
+
+# Without tiered storage these have no effect in Kafka either. Tools copy them along with topics.
+_TIERED_STORAGE_ROWS: Final[tuple[_Row, ...]] = (
+    ("local.retention.bytes", LONG, -2, Range(-2), MEDIUM, None,
+     "Size of the local part of a tiered partition; here retention.bytes alone counts."),
+    ("local.retention.ms", LONG, -2, Range(-2), MEDIUM, None,
+     "How long a tiered topic keeps records locally; here retention.ms alone counts."),
+    ("remote.log.copy.disable", BOOLEAN, False, None, MEDIUM, None,
+     "Whether a tiered topic stops copying segments to remote storage."),
+    ("remote.log.delete.on.disable", BOOLEAN, False, None, MEDIUM, None,
+     "Whether remote segments are deleted when tiered storage is turned off."),
+    ("remote.storage.enable", BOOLEAN, False, None, MEDIUM, None,
+     "Whether the topic uses tiered storage; only false is accepted."),
+)
+
+_INTERNAL_SEGMENT_BYTES_ROW: Final[_Row] = (
+    INTERNAL_SEGMENT_BYTES, INT, None, None, LOW, None,
+    "Replaces segment.bytes; tests use it because Kafka 4 wants segment.bytes of 1 MiB or more.",
+)
+
 _OWN_ROWS: Final[tuple[_Row, ...]] = (
     ("encryption.enable", BOOLEAN, False, None, MEDIUM, "log.encryption.enable",
      "Whether new records are encrypted on the disks of brokers."),
@@ -141,6 +176,9 @@ TOPIC_OPTIONS: Final[Mapping[str, Option]] = table(
     (
         *(_option(row) for row in _ROWS),
         *(_option(row, "3.6") for row in _LATER_ROWS),
+        *(_option(row, "3.8") for row in _LEVEL_ROWS),
+        *(_option(row, "3.9")._replace(effective=False) for row in _TIERED_STORAGE_ROWS),
+        _option(_INTERNAL_SEGMENT_BYTES_ROW, "4.1"),
         *(_option(row, "kavka") for row in _OWN_ROWS),
     )
 )
@@ -163,7 +201,10 @@ class TopicConfig:
 
     __slots__ = (
         "cleanup_policy",
+        "compression_gzip_level",
+        "compression_lz4_level",
         "compression_type",
+        "compression_zstd_level",
         "delete_retention_ms",
         "encryption_enable",
         "file_delete_delay_ms",
@@ -171,7 +212,10 @@ class TopicConfig:
         "flush_ms",
         "follower_replication_throttled_replicas",
         "index_interval_bytes",
+        "internal_segment_bytes",
         "leader_replication_throttled_replicas",
+        "local_retention_bytes",
+        "local_retention_ms",
         "max_compaction_lag_ms",
         "max_message_bytes",
         "message_downconversion_enable",
@@ -184,6 +228,9 @@ class TopicConfig:
         "min_compaction_lag_ms",
         "min_insync_replicas",
         "preallocate",
+        "remote_log_copy_disable",
+        "remote_log_delete_on_disable",
+        "remote_storage_enable",
         "retention_bytes",
         "retention_ms",
         "segment_bytes",
@@ -195,7 +242,10 @@ class TopicConfig:
     )
 
     cleanup_policy: frozenset[str]
+    compression_gzip_level: int
+    compression_lz4_level: int
     compression_type: str
+    compression_zstd_level: int
     delete_retention_ms: int
     encryption_enable: bool
     file_delete_delay_ms: int
@@ -203,7 +253,10 @@ class TopicConfig:
     flush_ms: int
     follower_replication_throttled_replicas: tuple[str, ...]
     index_interval_bytes: int
+    internal_segment_bytes: int | None
     leader_replication_throttled_replicas: tuple[str, ...]
+    local_retention_bytes: int
+    local_retention_ms: int
     max_compaction_lag_ms: int
     max_message_bytes: int
     message_downconversion_enable: bool
@@ -216,6 +269,9 @@ class TopicConfig:
     min_compaction_lag_ms: int
     min_insync_replicas: int
     preallocate: bool
+    remote_log_copy_disable: bool
+    remote_log_delete_on_disable: bool
+    remote_storage_enable: bool
     retention_bytes: int
     retention_ms: int
     segment_bytes: int
@@ -232,12 +288,23 @@ class TopicConfig:
         policies = values["cleanup.policy"]
         assert isinstance(policies, tuple)
         self.cleanup_policy = frozenset(policies)
+        if self.internal_segment_bytes is not None:
+            self.segment_bytes = self.internal_segment_bytes
         # KIP-937: the older setting stands in for each of the newer two that is not set.
         if self.message_timestamp_before_max_ms == LONG_MAX:
             self.message_timestamp_before_max_ms = self.message_timestamp_difference_max_ms
         bounded = self.message_timestamp_difference_max_ms != LONG_MAX
         if bounded and self.message_timestamp_after_max_ms in (LONG_MAX, _FUTURE_MS):
             self.message_timestamp_after_max_ms = self.message_timestamp_difference_max_ms
+
+    @property
+    def compression_level(self) -> int | None:
+        """The level of the codec that ``compression.type`` names; None if it has no levels."""
+        return {
+            "gzip": self.compression_gzip_level,
+            "lz4": self.compression_lz4_level,
+            "zstd": self.compression_zstd_level,
+        }.get(self.compression_type)
 
     @property
     def compact(self) -> bool:
@@ -263,6 +330,17 @@ def validate(overrides: Mapping[str, str | None]) -> None:
         if text is None:
             raise ConfigError(name, f"Null value not supported for topic configs: {name}")
         values[name] = TOPIC_OPTIONS[name].parse(text)
+    # Not a rule of the row: a topic that Kafka left in ZooKeeper with this value must still load.
+    if values.get("remote.storage.enable"):
+        raise invalid(
+            "remote.storage.enable",
+            "true",
+            "Tiered storage is not supported, so all records stay on the brokers' disks. Set it to "
+            "false or leave it out",
+        )
+    if INTERNAL_SEGMENT_BYTES in overrides:
+        as_segment_bytes = TOPIC_OPTIONS["segment.bytes"]._replace(name=INTERNAL_SEGMENT_BYTES)
+        as_segment_bytes.parse(overrides[INTERNAL_SEGMENT_BYTES])
     low, high = (
         values.get(name, TOPIC_OPTIONS[name].default)
         for name in ("min.compaction.lag.ms", "max.compaction.lag.ms")

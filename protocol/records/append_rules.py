@@ -122,6 +122,7 @@ class AppendRules:
             before_max_ms=config.message_timestamp_before_max_ms,
             after_max_ms=config.message_timestamp_after_max_ms,
             codec=codec_of_setting(config.compression_type),
+            level=config.compression_level,
             validate_all=config.validate_all_batches,
         )
 

@@ -186,7 +186,7 @@ def broker() -> Harness:
 def test_a_topic_shows_all_its_settings(broker: Harness) -> None:
     broker.alter(TOPIC, "t1", [("retention.ms", "1000"), ("cleanup.policy", " compact ")])
     configs = broker.shown(TOPIC, "t1")
-    assert len(configs) == 30
+    assert len(configs) == 38
     assert all(not c.read_only and not c.is_sensitive for c in configs.values())
     assert (configs["cleanup.policy"].value, configs["cleanup.policy"].config_source) == (
         "compact",

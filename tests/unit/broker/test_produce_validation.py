@@ -213,6 +213,20 @@ def test_batches_without_acks_are_stored_although_the_client_left(broker, client
     wait_for("the batches", lambda: len(stored(client, topic)) == 3)
 
 
+@pytest.mark.parametrize(
+    ("codec", "low", "high"), [("gzip", "1", "9"), ("lz4", "9", "17"), ("zstd", "-50", "19")]
+)
+def test_the_compression_level_of_the_topic_is_used(client, codec, low, high) -> None:
+    records = (Record(n, NOW, None, b"order %d of %d" % (n * n, n % 7)) for n in range(500))
+    sent, sizes = build_batch(records, base_offset=0), []
+    for level in (low, high):
+        settings = {"compression.type": codec, f"compression.{codec}.level": level}
+        client.create_topics(codec + level, **settings)
+        assert not error_of(client, codec + level, sent)
+        sizes.append(stored(client, codec + level)[0].size)
+    assert sizes[1] < sizes[0]
+
+
 def test_all_batches_are_validated_once_the_setting_is_changed() -> None:
     setting = AlterableConfig(name="log.validate.all.batches", config_operation=0, value="true")
     resource = AlterConfigsResource(resource_type=4, resource_name="", configs=[setting])

@@ -47,11 +47,27 @@ def test_read_only_settings() -> None:
 
 
 @pytest.mark.parametrize("per_broker", [True, False])
-def test_security_settings_need_a_listener(per_broker: bool) -> None:
+def test_key_stores_need_a_listener(per_broker: bool) -> None:
     assert refused({"ssl.keystore.location": "x"}, per_broker) == (
         "These security configs can be dynamically updated only per-listener using the listener "
         "prefix: Set(ssl.keystore.location)"
     )
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("ssl.client.auth", "required"),
+        ("ssl.enabled.protocols", "TLSv1.3"),
+        ("ssl.protocol", "TLSv1.3"),
+        ("sasl.enabled.mechanisms", "PLAIN"),
+        ("sasl.kerberos.service.name", "kafka"),
+        ("sasl.login.refresh.window.factor", "0.7"),
+    ],
+)
+def test_other_security_settings_need_a_broker_but_no_listener(name: str, value: str) -> None:
+    assert dynamic.validate(BrokerConfig(), {name: value}, True).dynamic_broker == {name: value}
+    assert "broker id must be specified" in refused({name: value}, False)
 
 
 @pytest.mark.parametrize(

@@ -102,6 +102,9 @@ LATER_OR_OWN = {
     "log.encryption.key.command",
     "log.encryption.key.location",
     "log.initial.task.delay.ms",
+    "compression.gzip.level",
+    "compression.lz4.level",
+    "compression.zstd.level",
     "log.level",
     "log.validate.all.batches",
     "producer.id.expiration.ms",
@@ -207,7 +210,7 @@ def test_every_setting_of_kafka_is_read_accepted_or_refused_with_a_reason() -> N
 
 def test_topics_have_kafkas_settings_later_ones_and_our_own() -> None:
     assert len(TOPIC_ROWS) == 26
-    later = {"message.timestamp.before.max.ms", "message.timestamp.after.max.ms"}
+    later = set(NEWEST_TOPIC) - set(TOPIC_ROWS) | {"internal.segment.bytes"}
     own = {"encryption.enable", "validate.all.batches"}
     assert set(TOPIC_OPTIONS) == set(TOPIC_ROWS) | later | own
     assert {o.name for o in TOPIC_OPTIONS.values() if o.since} == later | own
@@ -254,7 +257,9 @@ def test_a_topic_setting_has_the_type_of_its_broker_setting() -> None:
     for option in TOPIC_OPTIONS.values():
         if option.broker_key is not None:
             assert BROKER_OPTIONS[option.broker_key].type is option.type, option.name
-    assert [o.name for o in TOPIC_OPTIONS.values() if not o.effective] == ["message.format.version"]
+    without_effect = [o.name for o in TOPIC_OPTIONS.values() if not o.effective]
+    tiered = [name for name in TOPIC_OPTIONS if name.startswith(("local.", "remote."))]
+    assert without_effect == ["message.format.version", *tiered]
 
 
 CODECS = "uncompressed, zstd, lz4, snappy, gzip, producer"

@@ -115,6 +115,41 @@ def test_validation_tells_unknown_names_and_bad_values_apart() -> None:
         validate({"retention.ms": None})
 
 
+@pytest.mark.parametrize(
+    "overrides",
+    [
+        {"local.retention.ms": "1000", "local.retention.bytes": "1"},
+        {"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"},
+        {"remote.log.copy.disable": "true"},
+    ],
+)
+def test_settings_of_tiered_storage_are_accepted_without_effect(overrides: dict[str, str]) -> None:
+    validate(overrides)
+    config = resolve(overrides, BrokerConfig())
+    assert (config.retention_ms, config.retention_bytes) == (72 * 3600 * 1000, -1)
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "reason"),
+    [
+        ("remote.storage.enable", "TRUE", "Tiered storage is not supported"),
+        ("local.retention.ms", "-3", "at least -2"),
+        ("compression.gzip.level", "0", "between 1 and 9 or equal to -1"),
+        ("compression.lz4.level", "18", "no more than 17"),
+        ("compression.zstd.level", "23", "no more than 22"),
+        ("internal.segment.bytes", "0", "at least 14"),
+    ],
+)
+def test_values_that_cannot_be_honoured_are_rejected(name: str, value: str, reason: str) -> None:
+    with pytest.raises(ConfigError, match=f"for configuration {name}: .*{reason}"):
+        validate({name: value})
+
+
+def test_internal_segment_bytes_replaces_segment_bytes() -> None:
+    overrides = {"internal.segment.bytes": "500", "segment.bytes": "2000000"}
+    assert resolve(overrides, BrokerConfig()).segment_bytes == 500
+
+
 def test_compaction_lags_must_not_cross() -> None:
     with pytest.raises(ConfigError) as caught:
         validate({"min.compaction.lag.ms": "10", "max.compaction.lag.ms": "5"})
@@ -126,6 +161,6 @@ def test_compaction_lags_must_not_cross() -> None:
 
 
 def test_overrides_of_a_later_kafka_are_passed_over() -> None:
-    assert resolve({"remote.storage.enable": "true"}, BrokerConfig()).retention_ms > 0
+    assert resolve({"remote.storage.enable": "true", "new": "1"}, BrokerConfig()).retention_ms > 0
     with pytest.raises(ConfigError):
         resolve({"retention.ms": "x"}, BrokerConfig())
