@@ -1,13 +1,17 @@
-"""MirrorMaker, which is a Kafka Connect, moves a topic and a group by the file of the manual."""
+"""MirrorMaker moves a topic and a group by the steps of the manual, and no record is lost."""
 
 import re
 import subprocess
+import time
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
 
 from tests.broker_process import BrokerProcess, running_broker, wait_for
+from tests.clients.kafka_node import KafkaNode
 from tests.java import command
 from tests.management.running import kavka
 
@@ -19,39 +23,92 @@ SOONER = """
 emit.checkpoints.interval.seconds=1
 sync.group.offsets.interval.seconds=1
 refresh.groups.interval.seconds=1
+sync.topic.configs.interval.seconds=1
 """
+FREQUENT_RETENTION = {"log.retention.check.interval.ms": "100", "log.initial.task.delay.ms": "0"}
+TOPIC_SETTINGS = {
+    "compression.zstd.level": "5",
+    "local.retention.ms": "1000",
+    "max.message.bytes": "5000000",
+    "remote.storage.enable": "false",
+}
+DAY_MS = 86_400_000
+COUNT = 100
+
+Broker = BrokerProcess | KafkaNode
 
 
-def test_a_topic_and_its_group_are_copied(tmp_path: Path) -> None:
-    with running_broker(tmp_path / "old") as old, running_broker(tmp_path / "new") as new:
-        producer = Producer({"bootstrap.servers": old.bootstrap})
-        for number in range(100):
-            producer.produce("orders", str(number), partition=0)
-        assert producer.flush(30) == 0
-        read_to(b"59", old)
-        (text,) = re.findall(r"```properties\n(clusters=.*?)```", MANUAL.read_text(), re.DOTALL)
-        text = text.replace("127.0.0.1:9192", old.bootstrap)
-        text = text.replace("127.0.0.1:9092", new.bootstrap)
+@pytest.fixture(params=["kavka", pytest.param("kafka", marks=pytest.mark.long)])
+def old(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Broker]:
+    """The cluster to move from, with Kafka's default retention."""
+    if request.param == "kavka":
+        with running_broker(tmp_path / "old", {"log.retention.hours": "168"}) as broker:
+            yield broker
+        return
+    node = KafkaNode(tmp_path / "old", {})
+    try:
+        yield node.start()
+    finally:
+        node.stop()
+
+
+def test_a_topic_with_old_records_and_its_group_are_copied(old: Broker, tmp_path: Path) -> None:
+    section = MANUAL.read_text().partition("## By MirrorMaker")[2].partition("\n## ")[0]
+    before, _, after = section.partition("```properties\n")
+    create_with_old_records(old, "orders", TOPIC_SETTINGS)
+    read_to(b"59", old)
+    with running_broker(tmp_path / "new", FREQUENT_RETENTION) as new:
+        run_commands(before, new)
+        text = after.partition("```")[0].replace("127.0.0.1:9192", old.bootstrap)
         file = tmp_path / "mirror.properties"
-        file.write_text(text + SOONER)
+        file.write_text(text.replace("127.0.0.1:9092", new.bootstrap) + SOONER)
         line = command("mirror-4.3", "org.apache.kafka.connect.mirror.MirrorMaker", str(file))
         with (tmp_path / "mirror.log").open("w") as log:
             mirror = subprocess.Popen(line, stdout=log, stderr=log)
         try:
-            wait_for(
-                "the group",
-                lambda: kavka(new, *DESCRIBE).returncode == 0,
-                timeout=120,
-            )
+            wait_for("the group", lambda: kavka(new, *DESCRIBE).returncode == 0, timeout=120)
+            wait_for("the copy", lambda: offsets(new, "orders")[1] == COUNT, timeout=60)
         finally:
             mirror.terminate()
             mirror.wait(60)
+        run_commands(after, new)
+        # Retention has run since the copy once it has emptied a topic that keeps 3 days.
+        create_with_old_records(new, "short", {"retention.ms": str(3 * DAY_MS)})
+        wait_for("retention", lambda: offsets(new, "short") == (COUNT, COUNT))
+        assert offsets(new, "orders") == (0, COUNT)
         rest = list(map(int, read_to(b"99", new)))
-        assert rest == [*range(rest[0], 100)]
+        assert rest == [*range(rest[0], COUNT)]
         assert 0 < rest[0] <= 60  # some may come again
 
 
-def read_to(last: bytes, broker: BrokerProcess) -> list[bytes]:
+def run_commands(text: str, broker: BrokerProcess) -> None:
+    for line in re.findall(r"^ *kavka (.*)$", text, re.MULTILINE):
+        done = kavka(broker, *line.split())
+        assert done.returncode == 0, done
+
+
+def create_with_old_records(broker: Broker, topic: str, settings: dict[str, str]) -> None:
+    """Create a topic with records that are 6 to 4 days old; the last but one has 2 MB."""
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+    admin.create_topics([NewTopic(topic, 1, 1, config=settings)])[topic].result(30)
+    producer = Producer({"bootstrap.servers": broker.bootstrap, "message.max.bytes": 5_000_000})
+    oldest = int(time.time() * 1000) - 6 * DAY_MS
+    for number in range(COUNT):
+        key = bytes(2_000_000) if number == COUNT - 2 else None
+        producer.produce(topic, str(number), key, timestamp=oldest + number * 2 * DAY_MS // COUNT)
+    assert producer.flush(30) == 0
+
+
+def offsets(broker: Broker, topic: str) -> tuple[int, int]:
+    """Return the first and the next offset of a topic's only partition."""
+    consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "unused"})
+    try:
+        return consumer.get_watermark_offsets(TopicPartition(topic, 0), timeout=30)
+    finally:
+        consumer.close()
+
+
+def read_to(last: bytes, broker: Broker) -> list[bytes]:
     """What the group has not committed yet, until this value, which it commits."""
     consumer = Consumer(
         {
