@@ -14,7 +14,7 @@ and everybody goes to work until something changes::
     any state ──deleted, expired, or the coordinator moved──▶ Dead
 
 * PreparingRebalance: JoinGroups wait. From Empty the wait is ``group.initial.rebalance.delay.ms``,
-  longer while members of a brand-new group keep coming; otherwise it ends when every known member
+  longer while new members keep coming; otherwise it ends when every known member
   has rejoined and every promised id was used, at the latest after the largest rebalance time-out.
   Dynamic members that are not back by then are out; static ones (KIP-345) keep their place until
   their session ends.
@@ -162,7 +162,7 @@ class Group:
         return self._rebalancer.image()
 
     def describe(self) -> GroupDescription:
-        """As DescribeGroups shows it: metadata and assignments only when Stable."""
+        """Return the group for DescribeGroups; protocol and metadata only when it is Stable."""
         protocol = self._rebalancer.protocol if self.state is GroupState.STABLE else None
         return GroupDescription(
             self.state,

@@ -124,14 +124,14 @@ class Member:
         return JoinedMember(self.member_id, self.instance_id, self.metadata(protocol))
 
     def describe(self, protocol: str | None) -> MemberDescription:
-        """As DescribeGroups shows it, with metadata and assignment if a protocol is given."""
+        """Return the member for DescribeGroups, with its metadata if a protocol is given."""
         return MemberDescription(
             self.member_id,
             self.instance_id,
             self.client_id,
             self.client_host,
             b"" if protocol is None else self.metadata(protocol),
-            b"" if protocol is None else self.assignment,
+            self.assignment,
         )
 
     def image(self, protocol: str, assignment: bytes) -> MemberImage:

@@ -23,6 +23,7 @@ from kavka.broker.groups.consumer.topics import hash_of
 from kavka.broker.groups.group import Group
 from kavka.broker.groups.image import GroupImage, MemberImage
 from kavka.broker.groups.messages import Moment
+from kavka.broker.groups.state import GroupState
 from kavka.broker.groups.subscription import CONSUMER_PROTOCOL
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.consumer_protocol import ConsumerProtocolAssignment, TopicPartitions
@@ -76,7 +77,9 @@ def to_consumer(
         data.apply(SetMember(member))
         data.apply(SetTarget(member.member_id, slots))
         data.apply(SetCurrent(member.member_id, current_of(member)))
-    data.topics_hash = hash_of(find_topics(data.topics))
+    if group.state is GroupState.STABLE:
+        # Otherwise the assignment is outdated, and the missing hash forces a new one.
+        data.topics_hash = hash_of(find_topics(data.topics))
     return data
 
 

@@ -140,8 +140,8 @@ class Rebalancer:
         self._rebalance_deadline = now.seconds + timeout_ms / 1000
 
     def note_newcomer(self) -> None:
-        """A member has joined for the first time; while others may follow, it is worth waiting."""
-        if self.state is GroupState.PREPARING and self.generation == 0:
+        """Extend the initial delay of a group that was empty, since more members may follow."""
+        if self.state is GroupState.PREPARING and self._initial:
             self._newcomers = True
 
     def complete_if_all_joined(self, now: Moment) -> None:
@@ -209,7 +209,6 @@ class Rebalancer:
         )
         for member in self._members:
             member.owes_sync = False
-            member.assignment = b""
             if member.join_waiter is None:
                 continue  # a static member that is absent: its session goes on as it was
             self._effects.answer_held_join(member, self.current_generation(member))

@@ -90,8 +90,8 @@ def _describe(broker: "Broker", request: "Request", group: ConsumerGroup) -> Des
                 client_id=member.client_id,
                 client_host=member.client_host,
                 subscribed_topic_names=sorted(member.names),
-                subscribed_topic_regex=member.regex,
-                assignment=_assignment(broker, member.assigned),
+                subscribed_topic_regex=member.regex or "",
+                assignment=_assignment(broker, member.holds),
                 target_assignment=_assignment(broker, data.target_of(member.member_id)),
                 member_type=_CONSUMER if member.classic is None else _CLASSIC,
             )

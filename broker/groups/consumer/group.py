@@ -47,6 +47,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 _MEMBER_JOINED: Final = "member joined"
 _TOPICS_CHANGED: Final = "topics changed (created, deleted or resized)"
 
+_INITIAL_EPOCH: Final = 1  # of the empty assignment, so the first member gets epoch 2
 _LARGE_GROUP: Final = 1_000  # members plus partitions
 _ASSIGNMENT_INTERVAL_MS: Final = 1_000  # Kafka's default, applied to large groups only
 
@@ -79,7 +80,10 @@ class ConsumerGroup:
     ) -> None:
         """A new group, or with ``data`` one that was loaded; its members' sessions begin now."""
         self.group_id = group_id
-        self.data = data or GroupData()
+        if data is None:
+            data = GroupData()
+            data.epoch = data.target_epoch = _INITIAL_EPOCH
+        self.data = data
         self.offsets = GroupOffsets()
         self.dead = False
         self._created_ms = now.wall_ms

@@ -399,3 +399,17 @@ def test_several_members_leave_at_once() -> None:
     assert error is ErrorCode.NONE
     assert errors == [ErrorCode.NONE, ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.NONE]
     assert harness.groups.describe("g")[1].state == GroupState.EMPTY
+
+
+def test_newcomers_extend_the_initial_delay_of_a_group_that_was_used_before() -> None:
+    harness = Harness(GroupSettings())
+    harness.join()
+    harness.timers.advance(20)
+    assert harness.groups.describe("g")[1].state == "Empty"
+    first = harness.join()
+    harness.timers.advance(2)
+    harness.join()
+    harness.timers.advance(2)
+    harness.join()
+    harness.timers.advance(6)
+    assert len(first.joined.members) == 3

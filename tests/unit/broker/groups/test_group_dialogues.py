@@ -601,7 +601,7 @@ def test_only_stable_groups_are_described_in_full() -> None:
     Stable consumer range A-1[a]=0,1 B-2[b]=2,3
     > join C v=3 meta=c
     > describe
-    PreparingRebalance consumer  A-1[]= B-2[]= C-3[]=
+    PreparingRebalance consumer  A-1[]=0,1 B-2[]=2,3 C-3[]=
     """,
         AT_ONCE,
     )

@@ -53,15 +53,15 @@ def test_what_happens_to_a_group_of_the_consumer_protocol() -> None:
     harness = ConsumerHarness()
     harness.join_consumer("a", client_id="A")
     harness.join_consumer("b", client_id="B")
-    harness.beat(Beat("a", 1, client_id="A", topics=frozenset({"t", "u"})))
+    harness.beat(Beat("a", 2, client_id="A", topics=frozenset({"t", "u"})))
     harness.beat(Beat("a", LEFT))
     harness.timers.advance(46)
     assert reasons(harness) == [
-        (0, "member joined", "A"),
-        (1, "member joined", "B"),
-        (2, "topics changed (a member subscribes to others)", "A"),
-        (3, "member left", "A"),
-        (4, "heartbeats stopped for 45000 ms", "B"),
+        (1, "member joined", "A"),
+        (2, "member joined", "B"),
+        (3, "topics changed (a member subscribes to others)", "A"),
+        (4, "member left", "A"),
+        (5, "heartbeats stopped for 45000 ms", "B"),
     ]
 
 
@@ -85,7 +85,7 @@ def test_for_whom_a_group_of_the_consumer_protocol_waits() -> None:
     harness.join_consumer("a", client_id="A")
     assert awaited(harness) == []
     harness.join_consumer("b", client_id="B")
-    harness.beat(Beat("a", 1, client_id="A"))  # it is told to give partitions up
+    harness.beat(Beat("a", 2, client_id="A"))  # it is told to give partitions up
     assert awaited(harness) == ["A"]
 
 

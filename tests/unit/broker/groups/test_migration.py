@@ -166,6 +166,22 @@ def test_members_that_wait_rejoin_in_the_new_group() -> None:
     assert (joined.leader, joined.members) == ("", ()), "the coordinator assigns"
 
 
+def test_upgrade_during_a_rebalance_hands_out_no_partition_that_is_still_owned() -> None:
+    harness = ConsumerHarness()
+    a, b = classic_group(harness)
+    a.join()
+    b.join()
+    assert group(harness).state is GroupState.COMPLETING
+    assert harness.join_consumer("new").assigned == NOTHING
+
+
+def test_upgrade_by_a_static_member_finishes_the_pending_rebalance() -> None:
+    harness = ConsumerHarness()
+    a, _ = classic_group(harness)
+    harness.leave("g", [Leave(a.member_id)])
+    assert harness.join_consumer("b-new", instance_id="static-b").assigned == EVERYTHING
+
+
 def test_the_last_new_member_gives_the_group_back() -> None:
     harness, a, b, _ = upgraded()
     settle(harness, a, b)

@@ -37,12 +37,12 @@ def acknowledge(harness, member_id):
 
 
 def shared_with_b(**more):
-    """Return a group where ``a``, now at epoch 2, has held partitions 0 and 1 since epoch 1."""
+    """Return a group where ``a``, now at epoch 3, has held partitions 0 and 1 since epoch 2."""
     harness = ConsumerHarness()
     harness.join_consumer("a", **more)
     harness.join_consumer("b")
     acknowledge(harness, "a")
-    assert acknowledge(harness, "a").epoch == 2
+    assert acknowledge(harness, "a").epoch == 3
     acknowledge(harness, "b")
     return harness
 
@@ -52,18 +52,18 @@ def shared_with_b(**more):
 def test_older_epoch_commits_only_partitions_held_since(transactional, restart):
     harness = shared_with_b()
     harness.beat(Beat("b", LEFT))
-    assert acknowledge(harness, "a").epoch == 3  # with partitions 2 and 3 again
+    assert acknowledge(harness, "a").epoch == 4  # with partitions 2 and 3 again
     if restart:
         harness = ConsumerHarness(harness.log)
     stale = ErrorCode.ILLEGAL_GENERATION if transactional else ErrorCode.STALE_MEMBER_EPOCH
     for epoch, partitions, expected in [
-        (1, (0, 1), ErrorCode.NONE),
-        (2, (0,), ErrorCode.NONE),
-        (3, (0, 1, 2, 3), ErrorCode.NONE),
-        (0, (0,), stale),
-        (1, (2,), stale),
-        (2, (0, 2), stale),
-        (4, (0,), stale),
+        (2, (0, 1), ErrorCode.NONE),
+        (3, (0,), ErrorCode.NONE),
+        (4, (0, 1, 2, 3), ErrorCode.NONE),
+        (1, (0,), stale),
+        (2, (2,), stale),
+        (3, (0, 2), stale),
+        (5, (0,), stale),
     ]:
         assert commit(harness, epoch, *partitions, transactional=transactional) is expected
 
@@ -73,10 +73,10 @@ def test_older_epoch_commits_a_partition_until_it_is_revoked():
     harness.join_consumer("c")
     harness.join_consumer("d")
     assert len(acknowledge(harness, "a").assigned) == 1
-    assert commit(harness, 1, 0, 1) is ErrorCode.NONE
+    assert commit(harness, 2, 0, 1) is ErrorCode.NONE
     acknowledge(harness, "a")
-    assert commit(harness, 1, 0) is ErrorCode.NONE
-    assert commit(harness, 1, 1) is ErrorCode.STALE_MEMBER_EPOCH
+    assert commit(harness, 2, 0) is ErrorCode.NONE
+    assert commit(harness, 2, 1) is ErrorCode.STALE_MEMBER_EPOCH
 
 
 def test_successor_of_a_static_member_holds_its_partitions_from_epoch_zero():
@@ -85,18 +85,18 @@ def test_successor_of_a_static_member_holds_its_partitions_from_epoch_zero():
     harness.join_consumer("a2", instance_id="i")
     assert commit(harness, 0, 0, 1, member="a2") is ErrorCode.NONE
     assert commit(harness, 0, 2, member="a2") is ErrorCode.STALE_MEMBER_EPOCH
-    assert commit(harness, 2, 0) is ErrorCode.UNKNOWN_MEMBER_ID
+    assert commit(harness, 3, 0) is ErrorCode.UNKNOWN_MEMBER_ID
 
 
 def current_assignment_value(tagged_fields):
-    """Return the record of a stable member at epoch 2 with partitions 0 and 1."""
+    """Return the record of a stable member at epoch 3 with partitions 0 and 1."""
     topic = TOPIC_ID + b"\x03" + struct.pack(">ii", 0, 1) + tagged_fields
-    return struct.pack(">hiib", 0, 2, 1, 0) + b"\x02" + topic + b"\x01\x00"
+    return struct.pack(">hiib", 0, 3, 2, 0) + b"\x02" + topic + b"\x01\x00"
 
 
 def test_assignment_epochs_are_stored_in_tag_zero():
     latest = {record.key: record.value for record in shared_with_b().log.records(0)}
-    epochs = b"\x01\x00\x09\x03" + struct.pack(">ii", 1, 1)
+    epochs = b"\x01\x00\x09\x03" + struct.pack(">ii", 2, 2)
     assert latest[CURRENT_OF_A] == current_assignment_value(epochs)
 
 
@@ -105,6 +105,6 @@ def test_records_without_assignment_epochs_use_the_member_epoch():
     log.append_records(0, [(CURRENT_OF_A, current_assignment_value(b"\x00"))])
     harness = ConsumerHarness(log)
     harness.beat(Beat("b", LEFT))
-    assert acknowledge(harness, "a").epoch == 3
-    assert commit(harness, 2, 0, 1) is ErrorCode.NONE
-    assert commit(harness, 1, 0, 1) is ErrorCode.STALE_MEMBER_EPOCH
+    assert acknowledge(harness, "a").epoch == 4
+    assert commit(harness, 3, 0, 1) is ErrorCode.NONE
+    assert commit(harness, 2, 0, 1) is ErrorCode.STALE_MEMBER_EPOCH

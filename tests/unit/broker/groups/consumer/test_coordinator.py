@@ -95,7 +95,7 @@ def test_answers_wait_for_replication() -> None:
     harness.groups.consumers.heartbeat("g", beat, outcomes.append)
     assert outcomes == []
     harness.log.replicate()
-    assert outcomes == [Outcome(ErrorCode.NONE, Reply("a", 1, EVERYTHING))]
+    assert outcomes == [Outcome(ErrorCode.NONE, Reply("a", 2, EVERYTHING))]
     harness.groups.consumers.heartbeat("h", beat, outcomes.append)
     harness.log.replicate(ErrorCode.NOT_LEADER_OR_FOLLOWER)
     assert outcomes[1] == Outcome(ErrorCode.NOT_COORDINATOR)
@@ -118,23 +118,23 @@ def test_what_cannot_be_written_does_not_count() -> None:
     assert harness.beat(beat) == Outcome(ErrorCode.COORDINATOR_NOT_AVAILABLE)
     assert harness.groups.registry.find("g") is None
     harness.log.refuse = None
-    assert harness.join_consumer() == Reply("a", 1, EVERYTHING)
+    assert harness.join_consumer() == Reply("a", 2, EVERYTHING)
 
 
 def test_a_group_is_there_after_a_restart() -> None:
     harness = ConsumerHarness()
     harness.join_consumer("a")
     harness.join_consumer("b", instance_id="i", regex="t+", topics=None)
-    harness.beat(Beat("a", 1))
-    assert harness.commit(42, member_id="a", generation=1) is ErrorCode.NONE
+    harness.beat(Beat("a", 2))
+    assert harness.commit(42, member_id="a", generation=2) is ErrorCode.NONE
     again = ConsumerHarness(harness.log)
     assert again.group.data.members == harness.group.data.members
     assert again.group.data.targets == harness.group.data.targets
     assert again.group.state is harness.group.state is GroupState.RECONCILING
     assert again.fetch() == 42
     assert again.group.data.members["b"].regex == "t+"
-    reply = again.beat(Beat("a", 1, owned=again.group.data.members["a"].assigned))
-    assert reply == Outcome(ErrorCode.NONE, Reply("a", 2)), "nobody had to join again"
+    reply = again.beat(Beat("a", 2, owned=again.group.data.members["a"].assigned))
+    assert reply == Outcome(ErrorCode.NONE, Reply("a", 3)), "nobody had to join again"
 
 
 def test_sessions_end_by_themselves() -> None:
@@ -142,7 +142,7 @@ def test_sessions_end_by_themselves() -> None:
     harness.join_consumer("a")
     harness.join_consumer("b")
     harness.timers.advance(30)
-    assert harness.beat(Beat("b", 2)) == Outcome(ErrorCode.NONE, Reply("b", 2))
+    assert harness.beat(Beat("b", 3)) == Outcome(ErrorCode.NONE, Reply("b", 3))
     harness.timers.advance(16)
     assert list(harness.group.data.members) == ["b"]
     harness.log.refuse = ErrorCode.NOT_ENOUGH_REPLICAS
@@ -161,14 +161,14 @@ def test_a_member_without_an_id_is_given_one() -> None:
 def test_offsets_are_fenced_by_epochs() -> None:
     harness = ConsumerHarness()
     harness.join_consumer("a")
-    assert harness.commit(1, member_id="a", generation=0) is ErrorCode.STALE_MEMBER_EPOCH
+    assert harness.commit(1, member_id="a", generation=1) is ErrorCode.STALE_MEMBER_EPOCH
     assert harness.commit(1) is ErrorCode.UNKNOWN_MEMBER_ID
-    old = harness.commit(1, member_id="a", generation=1, version=8)
+    old = harness.commit(1, member_id="a", generation=2, version=8)
     assert old is ErrorCode.UNSUPPORTED_VERSION
-    assert harness.commit(1, member_id="a", generation=1) is ErrorCode.NONE
+    assert harness.commit(1, member_id="a", generation=2) is ErrorCode.NONE
     keeper = harness.groups.offsets
-    assert keeper.may_fetch("g", "a", 1) is ErrorCode.NONE
-    assert keeper.may_fetch("g", "a", 2) is ErrorCode.STALE_MEMBER_EPOCH
+    assert keeper.may_fetch("g", "a", 2) is ErrorCode.NONE
+    assert keeper.may_fetch("g", "a", 3) is ErrorCode.STALE_MEMBER_EPOCH
     assert keeper.may_fetch("classic", "a", 2) is ErrorCode.NONE
 
 
@@ -176,21 +176,21 @@ def test_a_late_member_may_rejoin_as_long_as_its_group_is_known() -> None:
     """Clients take GROUP_ID_NOT_FOUND for fatal, so a group does not go with its last offset."""
     harness = ConsumerHarness()
     harness.join_consumer("a")
-    assert harness.commit(1, member_id="a", generation=1) is ErrorCode.NONE
+    assert harness.commit(1, member_id="a", generation=2) is ErrorCode.NONE
     harness.timers.advance(60)  # the session ends
     harness.groups.cleanup.forget_partitions([T0])
-    assert harness.beat(Beat("a", 1)).error is ErrorCode.UNKNOWN_MEMBER_ID
+    assert harness.beat(Beat("a", 2)).error is ErrorCode.UNKNOWN_MEMBER_ID
     harness.timers.advance(601)
-    for epoch in (1, LEFT):
+    for epoch in (2, LEFT):
         assert harness.beat(Beat("a", epoch)).error is ErrorCode.GROUP_ID_NOT_FOUND
-    assert harness.join_consumer("a").epoch == 1
+    assert harness.join_consumer("a").epoch == 2
 
 
 def test_topics_by_expression_only_as_far_as_the_member_may_read() -> None:
     harness = ConsumerHarness()
     assert harness.join_consumer("a", regex="t+", topics=None).assigned == EVERYTHING
-    outcome = harness.beat(Beat("a", 1, visible=lambda topic: topic != "t"))
-    assert outcome.reply == Reply("a", 1, NOTHING)
+    outcome = harness.beat(Beat("a", 2, visible=lambda topic: topic != "t"))
+    assert outcome.reply == Reply("a", 2, NOTHING)
 
 
 def test_topics_by_name_and_by_expression() -> None:
@@ -201,8 +201,8 @@ def test_topics_by_name_and_by_expression() -> None:
     assert member.assigned == EVERYTHING
     again = ConsumerHarness(harness.log)
     assert again.group.data.members["a"] == member
-    assert again.beat(Beat("a", 1)) == Outcome(ErrorCode.NONE, Reply("a", 1)), "nothing has changed"
-    again.beat(Beat("a", 1, regex=""))
+    assert again.beat(Beat("a", 2)) == Outcome(ErrorCode.NONE, Reply("a", 2)), "nothing has changed"
+    again.beat(Beat("a", 2, regex=""))
     assert again.group.data.members["a"].topics == {"named"}
     again.beat(Beat("a", LEFT))
     assert again.delete_groups("g") == {"g": ErrorCode.NONE}
@@ -218,7 +218,7 @@ def test_an_empty_group_changes_its_protocol_and_keeps_its_offsets() -> None:
     member_id = harness.stable()
     assert harness.commit(7, member_id=member_id, generation=1) is ErrorCode.NONE
     harness.timers.advance(11)
-    assert harness.join_consumer() == Reply("a", 1, EVERYTHING)
+    assert harness.join_consumer() == Reply("a", 2, EVERYTHING)
     assert harness.fetch() == 7
     assert ConsumerHarness(harness.log).group.data.members.keys() == {"a"}
     harness.beat(Beat("a", LEFT))
@@ -234,7 +234,7 @@ def test_an_empty_group_can_be_deleted(has_offsets: bool) -> None:
     harness = ConsumerHarness()
     harness.join_consumer()
     if has_offsets:
-        assert harness.commit(7, member_id="a", generation=1) is ErrorCode.NONE
+        assert harness.commit(7, member_id="a", generation=2) is ErrorCode.NONE
     assert harness.delete_groups("g") == {"g": ErrorCode.NON_EMPTY_GROUP}
     assert harness.delete_offsets("g", T0) == (
         *(ErrorCode.NONE, {T0: ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC}),

@@ -112,6 +112,8 @@ class Driver:
 
     def reload(self) -> None:
         """Another coordinator takes over, from the log, compacted."""
+        if not self.log:
+            return
         data = GroupData()
         for key, value in dict(self.log).items():
             parsed = stored.decode_key(key)
@@ -138,9 +140,9 @@ def refused(driver: Driver, beat: Beat) -> ErrorCode:
 def test_the_first_member_gets_everything_at_once() -> None:
     driver = Driver()
     assert driver.group.state is GroupState.EMPTY
-    assert driver.join("a") == Reply("a", 1, slots(*range(6)))
+    assert driver.join("a") == Reply("a", 2, slots(*range(6)))
     assert driver.group.state is GroupState.STABLE
-    assert driver.beat("a") == Reply("a", 1), "nothing has changed, nothing is said"
+    assert driver.beat("a") == Reply("a", 2), "nothing has changed, nothing is said"
     written = len(driver.log)
     driver.beat("a")
     assert len(driver.log) == written
@@ -149,17 +151,17 @@ def test_the_first_member_gets_everything_at_once() -> None:
 def test_a_newcomer_gets_only_what_was_given_up() -> None:
     driver = Driver()
     driver.join("a")
-    assert driver.join("b") == Reply("b", 2, NOTHING)
+    assert driver.join("b") == Reply("b", 3, NOTHING)
     assert driver.group.state is GroupState.RECONCILING
     reply = driver.beat("a")
-    assert reply.epoch == 1
+    assert reply.epoch == 2
     assert reply.assigned is not None
     assert len(reply.assigned) == 3
     given_up = slots(*range(6)) - reply.assigned
     assert driver.beat("b").assigned is None, "a has not said that it gave anything up"
-    assert driver.beat("a", owned=slots(*range(6))).epoch == 1
-    assert driver.beat("a", owned=reply.assigned) == Reply("a", 2)
-    assert driver.beat("b") == Reply("b", 2, given_up)
+    assert driver.beat("a", owned=slots(*range(6))).epoch == 2
+    assert driver.beat("a", owned=reply.assigned) == Reply("a", 3)
+    assert driver.beat("b") == Reply("b", 3, given_up)
     assert driver.group.state is GroupState.STABLE
 
 
@@ -175,8 +177,8 @@ def test_who_does_not_give_up_in_time_is_thrown_out() -> None:
     assert decision is not None
     driver.write(decision)
     driver.group.carry_on(decision, None, driver.now)
-    assert driver.beat("b") == Reply("b", 3, slots(*range(6)))
-    assert refused(driver, Beat("a", 1)) is ErrorCode.UNKNOWN_MEMBER_ID
+    assert driver.beat("b") == Reply("b", 4, slots(*range(6)))
+    assert refused(driver, Beat("a", 2)) is ErrorCode.UNKNOWN_MEMBER_ID
 
 
 def test_silence_ends_a_session() -> None:
@@ -222,7 +224,7 @@ def test_epochs_fence() -> None:
     epoch, owned = driver.epochs["a"], driver.assigned("a")
     assert refused(driver, Beat("a", epoch + 1)) is ErrorCode.FENCED_MEMBER_EPOCH
     assert refused(driver, Beat("a", epoch - 1)) is ErrorCode.FENCED_MEMBER_EPOCH
-    assert refused(driver, Beat("x", 1)) is ErrorCode.UNKNOWN_MEMBER_ID
+    assert refused(driver, Beat("x", 2)) is ErrorCode.UNKNOWN_MEMBER_ID
     driver.resize(7)
     driver.beat("b")
     driver.beat("a")
@@ -304,15 +306,15 @@ def test_offsets_are_committed_in_the_present_epoch() -> None:
     group = driver.group
     assert group.may_commit("", -1, slots(0)) is ErrorCode.NONE, "a tool, nobody there"
     driver.join("a")
-    assert group.may_commit("a", 1, slots(0)) is ErrorCode.NONE
-    assert group.may_commit("a", 0, slots(0)) is ErrorCode.STALE_MEMBER_EPOCH
+    assert group.may_commit("a", 2, slots(0)) is ErrorCode.NONE
+    assert group.may_commit("a", 1, slots(0)) is ErrorCode.STALE_MEMBER_EPOCH
     assert group.may_commit("", -1, slots(0)) is ErrorCode.UNKNOWN_MEMBER_ID
     assert group.may_commit_in_transaction("a", None, 0, slots(0)) is ErrorCode.ILLEGAL_GENERATION
     assert group.may_commit_in_transaction("", None, -1, slots(0)) is ErrorCode.NONE
     assert group.may_commit_in_transaction("", "i", -1, slots(0)) is ErrorCode.UNKNOWN_MEMBER_ID
     assert group.may_fetch(None, -1) is ErrorCode.NONE
-    assert group.may_fetch("a", 1) is ErrorCode.NONE
-    assert group.may_fetch("a", 2) is ErrorCode.STALE_MEMBER_EPOCH
+    assert group.may_fetch("a", 2) is ErrorCode.NONE
+    assert group.may_fetch("a", 3) is ErrorCode.STALE_MEMBER_EPOCH
 
 
 class Members(RuleBasedStateMachine):

@@ -29,7 +29,7 @@ def test_heartbeats_keep_the_session_while_the_log_rejects_writes():
     harness.join_consumer("b")
     harness.log.refuse = ErrorCode.NOT_ENOUGH_REPLICAS
     for _ in range(12):
-        assert harness.beat(Beat("a", 1)).error is ErrorCode.COORDINATOR_NOT_AVAILABLE
+        assert harness.beat(Beat("a", 2)).error is ErrorCode.COORDINATOR_NOT_AVAILABLE
         harness.timers.advance(5)
     harness.log.refuse = None
     harness.timers.advance(2)
@@ -40,7 +40,7 @@ def test_joins_of_a_large_group_share_one_assignment():
     driver = Driver(partitions=1_000)
     for number in range(10):
         driver.join(f"m{number}")
-    assert (driver.group.data.epoch, driver.group.data.target_epoch) == (10, 1)
+    assert (driver.group.data.epoch, driver.group.data.target_epoch) == (11, 2)
     assert driver.group.state is GroupState.ASSIGNING
     driver.reload()
     driver.seconds += 1
@@ -58,7 +58,7 @@ def test_second_revocation_keeps_the_epoch_and_restarts_the_timeout():
     driver.join("c")
     driver.seconds += 9
     reply = driver.beat("a", owned=kept)
-    assert (reply.epoch, len(reply.assigned)) == (1, 2)
+    assert (reply.epoch, len(reply.assigned)) == (2, 2)
     driver.seconds += 9
     assert driver.group.on_time(driver.now) is None
 
@@ -96,13 +96,13 @@ def test_late_heartbeat_of_a_static_member_that_left_is_fenced():
     driver = Driver()
     driver.join("a", instance_id="i")
     driver.send(Beat("a", AWAY, "i"))
-    assert refused(driver, Beat("a", 1, "i", owned=NOTHING)) is ErrorCode.FENCED_MEMBER_EPOCH
+    assert refused(driver, Beat("a", 2, "i", owned=NOTHING)) is ErrorCode.FENCED_MEMBER_EPOCH
 
 
 def test_member_cannot_take_an_instance_id_without_rejoining():
     driver = Driver()
     driver.join("a")
-    assert refused(driver, Beat("a", 1, "i")) is ErrorCode.UNKNOWN_MEMBER_ID
+    assert refused(driver, Beat("a", 2, "i")) is ErrorCode.UNKNOWN_MEMBER_ID
 
 
 def test_classic_member_cannot_join_when_migration_is_disabled():
@@ -118,5 +118,5 @@ def test_growing_subscription_counts_against_the_member_budget(monkeypatch):
     harness = ConsumerHarness()
     harness.join_consumer("a")
     many = frozenset(f"topic-{number}" for number in range(1_000))
-    assert harness.beat(Beat("a", 1, topics=many)).error is ErrorCode.COORDINATOR_NOT_AVAILABLE
-    assert harness.beat(Beat("a", 1, topics=frozenset("t"))).error is ErrorCode.NONE
+    assert harness.beat(Beat("a", 2, topics=many)).error is ErrorCode.COORDINATOR_NOT_AVAILABLE
+    assert harness.beat(Beat("a", 2, topics=frozenset("t"))).error is ErrorCode.NONE

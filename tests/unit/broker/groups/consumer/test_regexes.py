@@ -75,16 +75,16 @@ def test_each_member_gets_only_topics_that_it_may_describe():
     topics.create("t2", 2)
     assert counts() == counts() == [2, 2, 2]
     assert {slot.topic_id for slot in harness.group.data.members["a"].assigned} == {topic_id("t2")}
-    assert harness.group.data.epoch == 4, "different permissions cause no further rebalance"
+    assert harness.group.data.epoch == 5, "different permissions cause no further rebalance"
     granted.add("t2")
     counts()
     assert harness.group.data.members["c"].topics == {"t1", "t2"}
-    assert harness.group.data.epoch == 5, "a new ACL applies to all members at once"
+    assert harness.group.data.epoch == 6, "a new ACL applies to all members at once"
 
 
 def test_full_heartbeat_with_only_a_regex_gets_the_assignment():
     """Clients send one after a lost response, which may have held their new partitions."""
     harness = ConsumerHarness()
     assigned = harness.join_consumer("a", topics=None, regex="t+").assigned
-    outcome = harness.beat(Beat("a", 1, rebalance_timeout_ms=10_000, regex="t+", owned=NOTHING))
+    outcome = harness.beat(Beat("a", 2, rebalance_timeout_ms=10_000, regex="t+", owned=NOTHING))
     assert outcome.reply.assigned == assigned
