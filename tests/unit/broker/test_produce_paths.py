@@ -25,6 +25,12 @@ from tests.wire import WireClient, produce_request
 
 SEEDS: Final = 12
 PARTITIONS: Final = 2
+TOPIC_SETTINGS: Final = (
+    {},
+    {"segment_bytes": "1500"},
+    {"segment_bytes": "6000"},
+    {"max_message_bytes": "1500"},
+)
 NOW: Final = 1_700_000_000_000
 LARGE_WRITE: Final = 3000  # bytes; more than any single batch of these tests
 
@@ -89,9 +95,7 @@ def play(seed: int, directory: Path) -> tuple[list[ProduceResponse], list[bytes]
     """Send bursts of pipelined requests, each under a fault or none; return responses and logs."""
     rng, disk = random.Random(seed), FaultyDisk()
     version, acks = rng.choice([5, 7, 8, 9, 11]), rng.choice([1, -1])
-    settings = rng.choice(
-        [{}, {"segment_bytes": "1500"}, {"segment_bytes": "6000"}, {"max_message_bytes": "1500"}]
-    )
+    settings = TOPIC_SETTINGS[seed % len(TOPIC_SETTINGS)]
     responses: list[ProduceResponse] = []
     sequences = [0] * PARTITIONS
     with running(directory, disk) as (_, client):
