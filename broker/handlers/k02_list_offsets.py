@@ -5,12 +5,16 @@ v0 segment base offsets (what clients up to 0.10.0 use) · v1 one offset and its
 OFFSET_NOT_AVAILABLE · v6 flexible · v7 -3 the record with the largest timestamp (KIP-734) · v8
 -4 the earliest local offset (KIP-405) · v9 -5 the latest offset in remote storage (KIP-1005;
 there is none here).
+
+A search by timestamp runs in steps, and may need a thread (``storage/log/time_search.py``).
 """
 
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 
-from kavka.broker.requests.turns import Turns
+from kavka.broker.requests.answer_later import answer_later
+from kavka.broker.requests.request import Pending
+from kavka.broker.requests.turns import Turns, finish
 from kavka.broker.security.authorization import Operation, Resource, denied_among
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k02_list_offsets import (
@@ -21,7 +25,15 @@ from kavka.protocol.messages.k02_list_offsets import (
     ListOffsetsTopicResponse,
 )
 from kavka.replication.partition import CONSUMER_REPLICA_ID, DEBUGGING_REPLICA_ID, Partition
-from kavka.storage.log import queries
+from kavka.storage.log.log import Log
+from kavka.storage.log.queries import legacy_offsets_before
+from kavka.storage.log.time_search import (
+    Job,
+    Search,
+    TimestampedOffset,
+    first_at_timestamp,
+    largest_timestamp,
+)
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -43,44 +55,78 @@ SINCE: Final = {LATEST: 0, EARLIEST: 0, MAX_TIMESTAMP: 7, EARLIEST_LOCAL: 8, LAT
 
 def handle(
     broker: "Broker", request: "Request", body: ListOffsetsRequest
-) -> Turns[ListOffsetsResponse]:
+) -> Turns[ListOffsetsResponse | Pending]:
     if body.replica_id >= 0:
         broker.follower_fetches.nudge(request)
+    response = ListOffsetsResponse()
+    work = _fill(broker, request, body, response)
+    job = yield from _until_job(work)
+    return response if job is None else answer_later(broker, _go_on(broker, work, job, response))
+
+
+def _until_job(work: Search[None]) -> Turns[Job | None]:
+    """Run ``work`` until it needs a thread, and return that job; None at its end."""
+    for job in work:
+        if job is not None:
+            return job
+        yield
+    return None
+
+
+async def _go_on(
+    broker: "Broker", work: Search[None], job: Job | None, response: ListOffsetsResponse
+) -> ListOffsetsResponse:
+    while job is not None:
+        await broker.conversions.run(job)
+        job = await finish(_until_job(work), broker.clock.monotonic)
+    return response
+
+
+def _fill(
+    broker: "Broker", request: "Request", body: ListOffsetsRequest, response: ListOffsetsResponse
+) -> Search[None]:
+    """Add the result of each requested partition to ``response``."""
+    version = request.version
     times = Counter((t.name, p.partition_index) for t in body.topics for p in t.partitions)
     denied = denied_among(
         broker, request, Operation.DESCRIBE, Resource.TOPIC, (topic.name for topic in body.topics)
     )
-    response = ListOffsetsResponse()
     for topic in body.topics:
         result = ListOffsetsTopicResponse(name=topic.name)
         for asked in topic.partitions:
-            index = asked.partition_index
+            index, timestamp = asked.partition_index, asked.timestamp
             try:
                 if topic.name in denied:
                     raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
-                if times[topic.name, index] > 1:
+                count = times.pop((topic.name, index), 0)
+                if not count:  # a duplicate gets one result
+                    continue
+                if count > 1:
                     raise KafkaError(ErrorCode.INVALID_REQUEST)
+                if timestamp < 0 and 0 < version < SINCE.get(timestamp, version + 1):
+                    raise KafkaError(ErrorCode.UNSUPPORTED_VERSION)
                 partition = broker.replicas.partition(topic.name, index)
-                if body.replica_id != DEBUGGING_REPLICA_ID:
+                if body.replica_id == DEBUGGING_REPLICA_ID:
+                    partition.require_epoch(asked.current_leader_epoch)
+                else:
                     partition.require_leader(asked.current_leader_epoch)
-                answer = (
-                    _segment_offsets(partition, body.replica_id, asked)
-                    if request.version == 0
-                    else _offset(partition, body, asked, request.version)
-                )
+                if version == 0:
+                    answer = _segment_offsets(partition, body.replica_id, asked)
+                else:
+                    answer = yield from _offset(partition, body, timestamp, version)
             except KafkaError as error:
                 answer = ListOffsetsPartitionResponse(error_code=error.code)
             answer.partition_index = index
             result.partitions.append(answer)
-            yield
-        response.topics.append(result)
-    return response
+            yield None
+        if result.partitions:
+            response.topics.append(result)
 
 
 def _segment_offsets(
     partition: Partition, replica_id: int, asked: ListOffsetsPartition
 ) -> ListOffsetsPartitionResponse:
-    offsets = queries.legacy_offsets_before(partition.log, asked.timestamp, asked.max_num_offsets)
+    offsets = legacy_offsets_before(partition.log, asked.timestamp, asked.max_num_offsets)
     if replica_id < 0 and offsets and offsets[0] > partition.high_watermark:
         # A consumer is shown the high watermark in the place of what is not replicated yet.
         high = partition.high_watermark
@@ -90,14 +136,13 @@ def _segment_offsets(
 
 
 def _offset(
-    partition: Partition, body: ListOffsetsRequest, asked: ListOffsetsPartition, version: int
-) -> ListOffsetsPartitionResponse:
+    partition: Partition, body: ListOffsetsRequest, timestamp: int, version: int
+) -> Search[ListOffsetsPartitionResponse]:
     log = partition.log
-    bound = partition.fetch_bound(body.replica_id, body.isolation_level)
-    timestamp = asked.timestamp
-    if timestamp < 0 and version < SINCE.get(timestamp, version + 1):
-        raise KafkaError(ErrorCode.UNSUPPORTED_VERSION)
-    settled = partition.is_settled or body.replica_id != CONSUMER_REPLICA_ID
+    bound, settled = log.log_end_offset, True
+    if body.replica_id == CONSUMER_REPLICA_ID:
+        bound = partition.fetch_bound(body.replica_id, body.isolation_level)
+        settled = partition.is_settled
     if timestamp == LATEST:
         if not settled:
             raise _not_available(version)
@@ -110,11 +155,7 @@ def _offset(
         return ListOffsetsPartitionResponse(offset=log.log_start_offset, leader_epoch=epoch)
     if timestamp == LATEST_TIERED:
         return ListOffsetsPartitionResponse()
-    found = (
-        queries.max_timestamp_offset(log)
-        if timestamp == MAX_TIMESTAMP
-        else queries.offset_for_timestamp(log, timestamp)
-    )
+    found = yield from _search(partition, timestamp)
     if found is None or found.offset >= bound:
         if not settled:
             raise _not_available(version)
@@ -122,6 +163,26 @@ def _offset(
     return ListOffsetsPartitionResponse(
         timestamp=found.timestamp, offset=found.offset, leader_epoch=found.leader_epoch
     )
+
+
+def _search(partition: Partition, timestamp: int) -> Search[TimestampedOffset | None]:
+    """Search the log; raise NOT_LEADER_OR_FOLLOWER if it may have been truncated meanwhile."""
+    log, epoch = partition.log, partition.leader_epoch
+    try:
+        if timestamp == MAX_TIMESTAMP:
+            found = yield from largest_timestamp(log)
+        else:
+            found = yield from first_at_timestamp(log, timestamp)
+    except KafkaError:
+        _require_unchanged(partition, log, epoch)
+        raise
+    _require_unchanged(partition, log, epoch)
+    return found
+
+
+def _require_unchanged(partition: Partition, log: Log, epoch: int) -> None:
+    if partition.deleted or partition.log is not log or partition.leader_epoch != epoch:
+        raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
 
 def _not_available(version: int) -> KafkaError:

@@ -43,20 +43,25 @@ def handle(
     )
     response = DeleteRecordsResponse()
     deletions: list[Deletion] = []
+    # Of a partition that is listed twice only the last offset counts, as in Kafka.
+    offsets: dict[str, dict[int, int]] = {}
     for topic in body.topics:
-        result = DeleteRecordsTopicResult(name=topic.name)
         for asked in topic.partitions:
+            offsets.setdefault(topic.name, {})[asked.partition_index] = asked.offset
+    for name, partitions in offsets.items():
+        result = DeleteRecordsTopicResult(name=name)
+        for index, offset in partitions.items():
             answer = DeleteRecordsPartitionResult(
-                partition_index=asked.partition_index, low_watermark=INVALID_LOW_WATERMARK
+                partition_index=index, low_watermark=INVALID_LOW_WATERMARK
             )
             try:
-                if topic.name in denied:
+                if name in denied:
                     raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
-                if topic.name in INTERNAL_TOPICS:
+                if name in INTERNAL_TOPICS and broker.metadata.has_partition(name, index):
                     raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION)
-                partition = broker.replicas.partition(topic.name, asked.partition_index)
+                partition = broker.replicas.partition(name, index)
                 partition.require_leader()
-                target = partition.delete_records_before(asked.offset)
+                target = partition.delete_records_before(offset)
                 broker.waiting.notify(partition)
                 deletion = Deletion(partition, target, answer)
                 if not deletion.is_done(broker.metadata):

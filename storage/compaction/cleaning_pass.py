@@ -54,7 +54,7 @@ def make_job(
         first_dirty=found.first_dirty,
         first_uncleanable=end,
         later_segments=tuple(each.base_offset for each in segments[:-1] if each.base_offset >= end),
-        active_aborted=tuple(segments.last.txn_index.entries()),
+        active_aborted=segments.last.txn_index.encoded(),
         producers=tuple(
             LastOfProducer(entry.producer_id, entry.epoch, entry.last_offset)
             for entry in cleaned.producers.entries()

@@ -10,7 +10,6 @@ from typing import Final
 from kavka.named import NamedTuple
 from kavka.storage.encryption.keys import Keyring
 from kavka.storage.fs import is_passing
-from kavka.storage.log.txn_index import AbortedTxn
 
 GO_ON: Final = "go on"
 """The answer to a :class:`CleanedGroup`: it is in its place."""
@@ -40,7 +39,7 @@ class CleaningJob(NamedTuple):
     first_dirty: int  # offset from which on nothing has been cleaned yet
     first_uncleanable: int  # offset at which a segment begins
     later_segments: tuple[int, ...]  # base offsets of closed segments from there on
-    active_aborted: tuple[AbortedTxn, ...]  # what only the active segment knows
+    active_aborted: bytes  # the active segment's transaction index, which is only in memory
     producers: tuple[LastOfProducer, ...]
     now_ms: int  # delete horizons are compared with it, and new ones count from it
     delete_retention_ms: int

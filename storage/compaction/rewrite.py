@@ -58,7 +58,7 @@ from kavka.storage.compaction.transactions import CleanedTransactions
 from kavka.storage.encryption.batches import FRONT_SIZE, decrypt, key_id_of, whole_batches
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.segment import MAX_RELATIVE_OFFSET
-from kavka.storage.log.txn_index import AbortedTxn, TransactionIndex
+from kavka.storage.log.txn_index import AbortedTxn, TransactionIndex, decode_entries
 from kavka.storage.names import (
     CLEANED_SUFFIX,
     INDEX_SUFFIX,
@@ -208,7 +208,7 @@ class Rewriter:
 
     def _aborted_transactions(self) -> list[AbortedTxn]:
         job = self._job
-        found = [*job.active_aborted]
+        found = [*decode_entries(job.active_aborted)]
         for base_offset in (*(each.base_offset for each in job.segments), *job.later_segments):
             path = self._path(base_offset, TXN_INDEX_SUFFIX)
             found += TransactionIndex(self._fs, path, base_offset).entries()

@@ -31,7 +31,7 @@ from kavka.storage.directories.capacity import (
 from kavka.storage.directories.log_directory import LogDirectory
 from kavka.storage.directories.logs import Logs
 from kavka.storage.fs import DiskSpace, FileSystem
-from kavka.storage.log.deletion import delete_oldest, prepare_deletion
+from kavka.storage.log.deletion import SEGMENTS_AT_ONCE, delete_oldest, prepare_deletion
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment_file import KEPT_FREE
@@ -345,14 +345,18 @@ class CapacityGuard(Capacity):
     async def _delete(self, each: Log, count: int) -> list[SegmentDeletion]:
         if each.offline is not None:  # deleted meanwhile, or its disk has failed
             return []
+        gone: list[SegmentDeletion] = []
         try:
             if prepare_deletion(each, count):
                 await self._logs.flush(each)
-            self._logs.call_off_cleaning(each)
-            gone = delete_oldest(each, count, "capacity.policy=time_base")
+            for left in range(count, 0, -SEGMENTS_AT_ONCE):
+                if gone:
+                    await asyncio.sleep(0)
+                self._logs.call_off_cleaning(each)
+                step = min(left, SEGMENTS_AT_ONCE)
+                gone += delete_oldest(each, step, "capacity.policy=time_base")
         except KafkaError as error:
             log.warning("Not deleted by capacity.policy: %s", error)
-            return []
         topic, partition = each.topic_partition
         for deletion in gone:
             log.warning(

@@ -221,8 +221,10 @@ class Mover:
         pieces: list[FetchSlice] = []
         left = CHUNK
         for segment in move.current.segments.reaching(offset):
+            if left <= 0:
+                break
             position = segment.find_position(offset)
-            if position < segment.size and left > 0:
+            if position < segment.size:
                 size = min(max(left, segment.batch_size_at(position)), segment.size - position)
                 pieces.append(segment.slice(position, size, offset))
                 left -= size

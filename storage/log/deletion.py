@@ -5,16 +5,24 @@ Which ones retention covers no longer is decided in ``retention.py``.
 
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
 
+from kavka.protocol.errors import KafkaError
+from kavka.protocol.records.batch import NO_TIMESTAMP
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.log import Log
 from kavka.storage.log.retention import LogBounds, RetentionRules, committed, deletable
+from kavka.storage.log.segment import MAX_RELATIVE_OFFSET, Segment
 
 logger = logging.getLogger("kavka.storage.log.log")
 
+SEGMENTS_AT_ONCE: Final = 4  # deleted before yielding to the event loop: 1 to 3 ms of renaming
+_SNAPSHOTS_AT_ONCE: Final = 32  # one deletion takes the snapshots of so many segments at most
 
-def old_segments(log: Log, now_ms: int) -> list[str]:
-    """Why each of the oldest segments may go; none where retention covers all.
+
+def old_segments(log: Log, now_ms: int, at_most: int | None = None) -> list[str]:
+    """Return why each of the oldest segments may go; nothing where retention covers all.
 
     Raises KAFKA_STORAGE_ERROR.
     """
@@ -24,7 +32,22 @@ def old_segments(log: Log, now_ms: int) -> list[str]:
         "delete" in config.cleanup_policy, config.retention_ms, config.retention_bytes
     )
     with log.trouble.during("read"):
-        return deletable(log.segments, rules, _bounds(log), now_ms)
+        return deletable(log.segments, rules, _bounds(log), now_ms, at_most, _unindexed_timestamp)
+
+
+def _unindexed_timestamp(segment: Segment) -> int:
+    """Return the time of the last batches of a segment, if their headers understate it; or -1.
+
+    Earlier releases stored the max timestamp as the producer sent it, and Sarama before 1.45.1
+    sends -1. The time index does not know such batches, however new they are.
+    """
+    newest = NO_TIMESTAMP
+    with suppress(KafkaError):  # a damaged segment must still expire
+        for batch in segment.batches_from(segment.base_offset + MAX_RELATIVE_OFFSET):
+            header = batch.header
+            if header and header.max_timestamp < 0 and header.delete_horizon is None:
+                newest = max(newest, header.first_timestamp)
+    return newest
 
 
 def prepare_deletion(log: Log, count: int) -> bool:
@@ -47,8 +70,8 @@ def delete_old_segments(log: Log, now_ms: int, at_most: int | None = None) -> li
     there are none. The caller runs the deletions in a thread after their delay. Raises
     KAFKA_STORAGE_ERROR.
     """
-    reasons = old_segments(log, now_ms)
-    return _delete(log, reasons[:at_most]) if reasons else []
+    reasons = old_segments(log, now_ms, at_most)
+    return _delete(log, reasons) if reasons else []
 
 
 def delete_oldest(log: Log, count: int, reason: str) -> list[SegmentDeletion]:
@@ -88,17 +111,21 @@ def _delete(log: Log, reasons: Sequence[str]) -> list[SegmentDeletion]:
     if first > log.log_start_offset:
         log.start_at(first)
     log.recovery_point = max(log.recovery_point, first)
-    deletions[-1].add(set_old_snapshots_aside(log))
+    reach = log.segments[min(_SNAPSHOTS_AT_ONCE, len(log.segments) - 1)].base_offset
+    deletions[-1].add(set_old_snapshots_aside(log, reach))
     return deletions
 
 
-def set_old_snapshots_aside(log: Log) -> list[str]:
-    """Rename the producer snapshots that neither recovery nor a truncation may want any more; their
-    paths, for a thread to remove. Raises KAFKA_STORAGE_ERROR."""
+def set_old_snapshots_aside(log: Log, below: int | None = None) -> list[str]:
+    """Rename the producer snapshots that neither recovery nor a truncation needs, only those
+    ``below`` an offset if it is given. Return their paths, for a thread to remove.
+
+    Raises KAFKA_STORAGE_ERROR.
+    """
     log.trouble.require_online()  # the directory of a deleted log may be a new one's by now
     keep = min(
         log.segments.before(log.segments.last).base_offset,
         log.segments.floor(max(log.recovery_point, log.log_start_offset)).base_offset,
     )
     with log.trouble.during("delete a snapshot of"):
-        return log.producers.set_snapshots_aside(keep)
+        return log.producers.set_snapshots_aside(keep if below is None else min(keep, below))

@@ -37,6 +37,14 @@ def read_marker(view: bytes | memoryview, header: BatchHeader) -> EndMarker | No
     return EndMarker(marker.type is ControlType.COMMIT, marker.coordinator_epoch)
 
 
+def marker_of(segment: Segment, batch: BatchPosition) -> EndMarker | None:
+    """Return the marker that a batch of ``segment`` holds, if any. Raises OSError, KafkaError."""
+    if batch.header is None or not batch.header.attributes & CONTROL_MASK:
+        return None
+    data = segment.read_batch(batch)
+    return read_marker(data, read_header(data))
+
+
 def check_producers(
     producers: ProducerStateManager,
     batches: Sequence[tuple[BatchHeader, memoryview]],
@@ -61,10 +69,7 @@ def replay_batch(
     header = batch.header
     if header is None or header.producer_id < 0:
         return None
-    marker = None
-    if header.attributes & CONTROL_MASK:
-        data = segment.read_batch(batch)
-        marker = read_marker(data, read_header(data))
+    marker = marker_of(segment, batch)
     return producers.update(header, header.base_offset, header.max_timestamp, marker)
 
 

@@ -1,8 +1,8 @@
 """Which segments have had their time: pure decisions, no disk, no clock."""
 
 from bisect import bisect_right
-from collections.abc import Sequence
-from typing import Protocol
+from collections.abc import Callable, Sequence
+from typing import Protocol, TypeVar
 
 from kavka.named import NamedTuple
 
@@ -16,6 +16,9 @@ class Expirable(Protocol):
     @property
     def largest_timestamp(self) -> int:
         """The largest record timestamp, or the file's mtime when no record has one (ms)."""
+
+
+_Segment = TypeVar("_Segment", bound=Expirable)
 
 
 class RetentionRules(NamedTuple):
@@ -44,23 +47,28 @@ def committed(segments: Sequence[Expirable], bounds: LogBounds) -> int:
 
 
 def deletable(
-    segments: Sequence[Expirable], rules: RetentionRules, bounds: LogBounds, now_ms: int
+    segments: Sequence[_Segment],
+    rules: RetentionRules,
+    bounds: LogBounds,
+    now_ms: int,
+    at_most: int | None = None,
+    unindexed_timestamp: Callable[[_Segment], int] = lambda _: -1,
 ) -> list[str]:
-    """The reason why each of the oldest segments may go; as many segments as reasons.
+    """Return the reason why each of the oldest segments may go, for ``at_most`` so many.
 
     Always a prefix: the first segment that must stay keeps all later ones (so a record from the
-    future holds everything behind it). Nothing at or past the high watermark goes, and the
-    active segment only when it has records. When every segment is deletable the caller rolls
-    first.
+    future holds everything after it). Nothing at or past the high watermark goes, and the active
+    segment only when it has records. When every segment is deletable the caller rolls first.
+    ``unindexed_timestamp`` is a last check of a segment that has expired by its largest timestamp.
     """
     reasons: list[str] = []
     limit = committed(segments, bounds)
-    if rules.deletes and rules.retention_ms >= 0:
-        while len(reasons) < limit:
-            age = now_ms - segments[len(reasons)].largest_timestamp
-            if age <= rules.retention_ms:
-                break
-            reasons.append(f"retention.ms={rules.retention_ms} age_ms={age}")
+    if at_most is not None:
+        limit = min(limit, at_most)
+    while len(reasons) < min(limit, len(segments) - 1):
+        if segments[len(reasons) + 1].base_offset > bounds.log_start_offset:
+            break
+        reasons.append(f"log_start_offset={bounds.log_start_offset}")
     if rules.deletes and rules.retention_bytes >= 0:
         size = sum(segment.size for segment in segments[len(reasons) :])
         while len(reasons) < limit:
@@ -68,8 +76,13 @@ def deletable(
             if size < rules.retention_bytes:
                 break
             reasons.append(f"retention.bytes={rules.retention_bytes} bytes_left={size}")
-    while len(reasons) < min(limit, len(segments) - 1):
-        if segments[len(reasons) + 1].base_offset > bounds.log_start_offset:
-            break
-        reasons.append(f"log_start_offset={bounds.log_start_offset}")
+    if rules.deletes and rules.retention_ms >= 0:
+        while len(reasons) < limit:
+            segment = segments[len(reasons)]
+            age = now_ms - segment.largest_timestamp
+            if age > rules.retention_ms:
+                age = min(age, now_ms - unindexed_timestamp(segment))
+            if age <= rules.retention_ms:
+                break
+            reasons.append(f"retention.ms={rules.retention_ms} age_ms={age}")
     return reasons

@@ -1,8 +1,71 @@
 """Cutting the end off a log: a follower drops what its leader does not have."""
 
+from collections import deque
+from contextlib import suppress
+from typing import Final
+
+from kavka.protocol.errors import KafkaError
+from kavka.protocol.records.batch import BatchHeader
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.log import Log
-from kavka.storage.log.replay import rebuild_producers
+from kavka.storage.log.replay import EndMarker, marker_of, rebuild_producers
+from kavka.storage.log.walk import walk
+from kavka.storage.producers.entry import ProducerEntry
+from kavka.storage.producers.snapshots import CorruptSnapshot, decode_snapshot, encode_snapshot
+from kavka.storage.producers.state import ProducerState
+from kavka.storage.turns import Turns
+
+_REPLAYED_AT_ONCE: Final = 2_000
+"""Batches that a prepared truncation still replays. A snapshot has only the last batch of each
+producer, and the retries of the four before it must be recognised too."""
+
+
+def prepare_truncation(log: Log, offset: int) -> Turns[None]:
+    """Write a producer snapshot shortly before ``offset``, so that :func:`truncate` is quick.
+
+    Without it that replays every batch since the last snapshot, usually those of a whole segment.
+    The caller must abandon this if the log is truncated between two steps.
+    """
+    if log.log_start_offset + _REPLAYED_AT_ONCE < offset < log.log_end_offset:
+        with suppress(KafkaError):  # the truncation meets the same error, or needs no snapshot
+            yield from _write_snapshot(log, offset)
+
+
+def _write_snapshot(log: Log, offset: int) -> Turns[None]:
+    log.trouble.require_online()
+    log_start = log.log_start_offset
+    producers = log.producers
+    with log.trouble.during("read a snapshot of"):
+        start, entries = _snapshot_before(log, offset)
+    state = ProducerState(producers.name, expiration_ms=producers.expiration_ms)
+    state.restore(entries, start)
+    last: deque[tuple[BatchHeader, EndMarker | None]] = deque()
+    for segment, batches in walk(log, start, offset):
+        with log.trouble.during("read"):
+            last += [(each.header, marker_of(segment, each)) for each in batches if each.header]
+        while len(last) > _REPLAYED_AT_ONCE:
+            header, marker = last.popleft()
+            if header.has_producer_id:
+                state.update(header, header.base_offset, header.max_timestamp, marker)
+            state.end_offset = header.next_offset
+        state.on_high_watermark(state.end_offset)  # or it would keep every ended transaction
+        yield
+        if log.log_start_offset != log_start:  # the walk may skip batches now
+            return
+    if state.end_offset > start:
+        log.trouble.require_online()
+        with log.trouble.during("write a snapshot of"):
+            producers.snapshots.write(state.end_offset, encode_snapshot(state.entries()))
+
+
+def _snapshot_before(log: Log, offset: int) -> tuple[int, list[ProducerEntry]]:
+    """Return the offset and producers of the newest snapshot that is not past ``offset``."""
+    snapshots = log.producers.snapshots
+    for found in reversed(snapshots.offsets()):
+        if log.log_start_offset <= found <= offset:
+            with suppress(CorruptSnapshot):
+                return found, decode_snapshot(log.fs.read_bytes(snapshots.path(found)))
+    return log.log_start_offset, []
 
 
 def truncate(log: Log, offset: int) -> bool:

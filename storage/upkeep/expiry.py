@@ -6,17 +6,20 @@ What may go is decided in :mod:`kavka.storage.log.retention`.
 import asyncio
 import logging
 from collections.abc import Callable
-from typing import Final, Protocol
+from typing import Protocol
 
 from kavka.protocol.errors import KafkaError
 from kavka.storage.clock import Clock
-from kavka.storage.log.deletion import delete_old_segments, old_segments, prepare_deletion
+from kavka.storage.log.deletion import (
+    SEGMENTS_AT_ONCE,
+    delete_old_segments,
+    old_segments,
+    prepare_deletion,
+)
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.log import Log
 
 log = logging.getLogger("kavka.storage.upkeep.expiry")
-
-_AT_ONCE: Final = 4  # segments deleted before the loop gets its turn: 1 to 3 ms of renaming
 
 
 class Owner(Protocol):
@@ -35,19 +38,17 @@ async def expire(owner: Owner, each: Log, clock: Clock, may_go_on: Callable[[Log
     What gets old meanwhile is left to the next check: a busy log would keep this one for ever. What
     goes wrong is logged; the next check tries again.
     """
-    if not may_go_on(each):
-        return
-    now_ms = clock.wall_ms()
+    now_ms, end = clock.wall_ms(), each.log_end_offset
     try:
-        left = len(old_segments(each, now_ms))
-        if left and prepare_deletion(each, left):
-            await owner.flush(each)
-        while left and may_go_on(each):
-            gone = delete_old_segments(each, now_ms, min(left, _AT_ONCE))
+        while may_go_on(each) and (count := len(old_segments(each, now_ms, SEGMENTS_AT_ONCE))):
+            if prepare_deletion(each, count):
+                await owner.flush(each)
+            gone = delete_old_segments(each, now_ms, count) if may_go_on(each) else []
             if not gone:
                 return
             owner.remove_segments(gone)
-            left -= len(gone)
             await asyncio.sleep(0)
+            if gone[-1].next_offset >= end:
+                return
     except KafkaError as error:
         log.warning("Retention check failed: %s partition=%s", error, each.topic_partition)

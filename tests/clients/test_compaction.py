@@ -7,9 +7,12 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
 
+from kavka.protocol.records import legacy
+from kavka.protocol.records.batch import iter_batches, read_header
 from tests.broker_process import BrokerProcess, running_broker, wait_for
 from tests.clients.messages import CODECS
 from tests.clients.test_confluent import create
+from tests.wire import WireClient
 
 KEYS = 60
 COMPACTED = {
@@ -158,6 +161,35 @@ def test_a_compacted_topic_comes_to_the_latest_of_each_key(
     assert len(below) == len(set(below)) <= KEYS
     assert len(late) < len(writer.written) / 3
     assert "ERROR" not in broker.log()
+
+
+def test_records_keep_their_timestamps_when_their_batch_gets_a_delete_horizon(
+    broker: BrokerProcess, topic: str
+) -> None:
+    create(broker, topic, **COMPACTED, **{"segment.ms": "1000"})
+    written = [(b"a", None, 5_000), (b"b", b"1", 4_000), (b"c", None, 5_500)]
+    producer = Producer({"bootstrap.servers": broker.bootstrap, "linger.ms": 1_000})
+    for batch in (written, [(b"next segment", b"1", 9_000)]):
+        for key, value, timestamp in batch:
+            producer.produce(topic, key=key, value=value, timestamp=timestamp, partition=0)
+        assert producer.flush(30) == 0
+    wait_for("the cleaner", lambda: cleaned_to(broker, topic) >= 3)
+
+    with WireClient(broker.port) as client:
+        stored, converted = (
+            bytes(client.fetch(topic, 0, version=version).responses[0].partitions[0].records)
+            for version in (11, 3)
+        )
+    assert read_header(stored).delete_horizon is not None
+    assert [
+        (record.key, record.value, record.timestamp)
+        for position, size, magic in iter_batches(converted)
+        for record in legacy.read_records(converted, position, size, magic, 1 << 20)
+    ][:3] == written
+    consumer = Reader(broker, topic).consumer
+    messages = consumer.consume(3, 30)
+    assert [(each.key(), each.value(), each.timestamp()[1]) for each in messages] == written
+    consumer.close()
 
 
 def test_the_offsets_topic_shrinks_and_keeps_the_offsets(broker: BrokerProcess, topic: str) -> None:

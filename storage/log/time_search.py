@@ -1,0 +1,185 @@
+"""Searches of a log by timestamp, for ListOffsets.
+
+A time index knows only the timestamps that were the largest so far, so a search may have to read
+every batch header of a segment. It is therefore a generator of short steps. It decodes only the
+batches that can hold its result, and leaves large or compressed ones to a thread. A search raises
+KafkaError when the log is offline or a batch is damaged.
+"""
+
+from collections.abc import Callable, Generator, Iterable
+from concurrent.futures import Future
+from typing import Final, TypeAlias, TypeVar
+
+from kavka.named import NamedTuple
+from kavka.protocol.records.batch import MAGIC_OFFSET, iter_records, read_header
+from kavka.protocol.records.record import Record
+from kavka.storage.log.batch_scan import BatchPosition
+from kavka.storage.log.fetch_slice import FetchSlice
+from kavka.storage.log.log import Log
+from kavka.storage.log.walk import walk
+
+_MAX_DECOMPRESSED: Final = 1 << 30  # bytes of one batch
+_INLINE_BYTES: Final = 16_384  # of an uncompressed batch that is decoded on the event loop
+
+T = TypeVar("T")
+
+Job: TypeAlias = Callable[[], None]
+"""Blocking work that touches nothing of the log's state, and raises nothing."""
+
+Search: TypeAlias = Generator[Job | None, None, T]
+"""Work that yields None between its steps, or a job that must be run before the next step."""
+
+_Pick: TypeAlias = Callable[[Iterable[Record]], Record | None]
+
+
+class TimestampedOffset(NamedTuple):
+    """A record found by time."""
+
+    timestamp: int
+    offset: int
+    leader_epoch: int
+
+
+def first_at_timestamp(log: Log, timestamp: int) -> Search[TimestampedOffset | None]:
+    """Find the first record from the log start offset on that is not older than ``timestamp``."""
+    log.trouble.require_online()
+    return _first_between(log, log.log_start_offset, log.log_end_offset, timestamp)
+
+
+def largest_timestamp(log: Log) -> Search[TimestampedOffset | None]:
+    """Find the record with the largest timestamp, the first of several (KIP-734).
+
+    Records below the log start offset do not count, although Kafka may return one of them.
+    """
+    log.trouble.require_online()
+    ranges: list[tuple[int, int, int]] = []  # a segment's max timestamp, start and end
+    start, log_end = log.log_start_offset, log.log_end_offset
+    while start < log_end:
+        segment = log.segments.floor(start)
+        following = log.segments.after(segment)
+        end = log_end if following is None else following.base_offset
+        with log.trouble.during("read"):
+            if segment.max_timestamp >= 0:
+                ranges.append((segment.max_timestamp, start, end))
+        yield None
+        log.trouble.require_online()
+        start = max(end, log.log_start_offset)
+    best: TimestampedOffset | None = None
+    for bound, start, end in sorted(ranges, key=lambda each: -each[0]):
+        if best is not None and (bound, -start) < _rank(best):
+            break
+        found = yield from _largest_between(log, start, end, bound)
+        best = _better(best, found)
+    return best
+
+
+def _rank(found: TimestampedOffset) -> tuple[int, int]:
+    return found.timestamp, -found.offset
+
+
+def _better(
+    one: TimestampedOffset | None, other: TimestampedOffset | None
+) -> TimestampedOffset | None:
+    return max(filter(None, (one, other)), key=_rank, default=None)
+
+
+def _largest_between(
+    log: Log, start: int, end: int, bound: int
+) -> Search[TimestampedOffset | None]:
+    """Find the largest timestamp in a segment's offsets; ``bound`` is what the segment claims."""
+    log.trouble.require_online()
+    with log.trouble.during("read"):
+        may_be_left = log.segments.floor(start).max_timestamp_offset >= start
+    if may_be_left and (found := (yield from _first_between(log, start, end, bound))):
+        return found
+    # That record was deleted or compacted. The headers show which batch has the next largest,
+    # except for the first batch, whose largest may be deleted too.
+    first: BatchPosition | None = None
+    top: BatchPosition | None = None
+    for _, batches in walk(log, start, end):
+        for batch in batches:
+            if not _has_records_from(batch, 0):
+                continue
+            if first is None:
+                first = batch
+            elif top is None or batch.max_timestamp > top.max_timestamp:
+                top = batch
+        yield None
+
+    def newest(records: Iterable[Record]) -> Record | None:
+        timed = (record for record in records if record.timestamp >= 0)
+        return max(timed, key=lambda record: record.timestamp, default=None)
+
+    best = None
+    for batch in filter(None, (first, top)):
+        if located := (yield from _next_batch(log, batch.last_offset, end, 0)):
+            best = _better(best, (yield from _pick_record(log, *located, newest)))
+    return best
+
+
+def _first_between(
+    log: Log, start: int, end: int, timestamp: int
+) -> Search[TimestampedOffset | None]:
+    def first(records: Iterable[Record]) -> Record | None:
+        return next((record for record in records if record.timestamp >= timestamp), None)
+
+    while located := (yield from _next_batch(log, start, end, timestamp)):
+        if found := (yield from _pick_record(log, *located, first)):
+            return found
+        start = located[0].last_offset + 1
+        yield None
+    return None
+
+
+def _has_records_from(batch: BatchPosition, timestamp: int) -> bool:
+    """Return whether the header promises a record that is not older than ``timestamp``."""
+    header = batch.header
+    return batch.max_timestamp >= timestamp and (header is None or header.records_count > 0)
+
+
+def _next_batch(
+    log: Log, start: int, end: int, timestamp: int
+) -> Search[tuple[BatchPosition, FetchSlice] | None]:
+    """Find the first batch that reaches ``timestamp``. Its slice stays readable after deletion."""
+    for segment, batches in walk(log, start, end, timestamp):
+        for batch in batches:
+            if _has_records_from(batch, timestamp):
+                with log.trouble.during("read"):
+                    return batch, segment.slice(batch.position, batch.size, batch.base_offset)
+        yield None
+    return None
+
+
+def _pick_record(
+    log: Log, batch: BatchPosition, stored: FetchSlice, pick: _Pick
+) -> Search[TimestampedOffset | None]:
+    """Return the record that ``pick`` chooses among those of a batch that are not deleted."""
+    log_start = log.log_start_offset
+    picked: Future[Record | None] = Future()
+
+    def job() -> None:
+        try:
+            records = _decode(batch, stored.view())
+            picked.set_result(pick(record for record in records if record.offset >= log_start))
+        except Exception as error:
+            picked.set_exception(error)
+
+    if batch.header is None or batch.header.codec or batch.size > _INLINE_BYTES:
+        yield job
+    else:
+        job()
+    with log.trouble.during("read"):
+        record = picked.result(timeout=0)
+    if record is None:
+        return None
+    return TimestampedOffset(record.timestamp, record.offset, batch.leader_epoch)
+
+
+def _decode(batch: BatchPosition, data: memoryview) -> Iterable[Record]:
+    if len(data) <= MAGIC_OFFSET:  # the log was truncated meanwhile
+        return ()
+    if batch.header is None:
+        from kavka.protocol.records.legacy import read_records
+
+        return read_records(data, 0, batch.size, data[MAGIC_OFFSET], _MAX_DECOMPRESSED)
+    return iter_records(data, 0, read_header(data), _MAX_DECOMPRESSED)

@@ -1,0 +1,48 @@
+"""A walk over the batch headers of a log, in steps that are short enough for the event loop."""
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import Final
+
+from kavka.storage.log.batch_scan import BatchPosition
+from kavka.storage.log.log import Log
+from kavka.storage.log.segment import Segment
+
+_BATCHES_PER_STEP: Final = 128  # about 0.3 ms
+
+
+def walk(
+    log: Log, start: int, end: int, timestamp: int | None = None
+) -> Iterator[tuple[Segment, list[BatchPosition]]]:
+    """Yield the batches with offsets in ``[start, end)``, a few at a time, with their segment.
+
+    A step may have none. With ``timestamp``, what the time indexes show to be older is skipped.
+    Between steps segments may be deleted or compacted, so a step's segment and positions are valid
+    only until the caller yields to the event loop. Raises KafkaError.
+    """
+    offset, position = start, 0
+    segment: Segment | None = None
+    while (offset := max(offset, log.log_start_offset)) < end:
+        log.trouble.require_online()
+        with log.trouble.during("read"):
+            current = log.segments.floor(offset)
+            if current is not segment:
+                segment, position = current, _first_position(current, offset, timestamp)
+            batches = [*islice(current.batches(position), _BATCHES_PER_STEP)]
+        if batches:
+            position = batches[-1].position + batches[-1].size
+            offset = max(offset, batches[-1].last_offset + 1)
+        else:
+            following = log.segments.after(current)
+            offset = end if following is None else following.base_offset
+        yield current, [batch for batch in batches if batch.base_offset < end]
+
+
+def _first_position(segment: Segment, offset: int, timestamp: int | None) -> int:
+    if not segment.size:
+        return 0
+    if timestamp is not None:
+        if segment.max_timestamp < timestamp:
+            return segment.size
+        offset = max(offset, segment.time_index.lookup(timestamp).offset)
+    return segment.find_position(offset)

@@ -1,0 +1,233 @@
+"""Work on the event loop comes in steps whose length does not depend on the size of a log."""
+
+import asyncio
+import random
+
+import pytest
+
+from kavka.storage.fs import FileSystem
+from kavka.storage.log import time_search, truncation
+from kavka.storage.log.deletion import delete_old_segments, delete_oldest
+from kavka.storage.log.queries import (
+    aborted_transactions,
+    max_timestamp_offset,
+    offset_for_timestamp,
+)
+from kavka.storage.log.segment import Segment
+from kavka.storage.upkeep.expiry import expire
+from tests.unit.storage.cleaner_support import Cleaning, OneLog, end_transaction, put
+from tests.unit.storage.log_support import Place
+
+PAIR = (b"key", b"value")
+
+
+class CountingFileSystem(FileSystem):
+    """Counts the bytes that are read of ``.log`` files."""
+
+    read = 0
+
+    def pread(self, file, size, offset):
+        data = super().pread(file, size, offset)
+        if file.path.endswith(".log"):
+            self.read += len(data)
+        return data
+
+
+@pytest.fixture
+def place(tmp_path):
+    return lambda **settings: Place(str(tmp_path / "orders-0"), CountingFileSystem(), **settings)
+
+
+def run(work, after_step):
+    """Run a search or other work in steps, and return its result."""
+    try:
+        while True:
+            if job := next(work):
+                job()
+            after_step()
+    except StopIteration as finished:
+        return finished.value
+
+
+def run_bounded(work, fs):
+    """Run ``work``, and assert that no step reads more than a few buffers."""
+
+    def check():
+        assert fs.read < 40_000
+        fs.read = 0
+
+    fs.read = 0
+    result = run(work, check)
+    check()
+    return result
+
+
+def transactional(log, producer_id, *pairs):
+    entry = log.producers.get(producer_id)
+    sequence = entry.last_sequence + 1 if entry else 0
+    fields = {"producer_id": producer_id, "producer_epoch": 0, "base_sequence": sequence}
+    put(
+        log,
+        *pairs,
+        transactional=True,
+        timestamp=log.clock.wall_ms() + log.log_end_offset,
+        **fields,
+    )
+
+
+# -- searches by time -----------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_searches_find_what_a_scan_of_all_records_finds(place, seed):
+    chance = random.Random(seed)
+    log = place(segment_bytes=chance.choice((400, 100_000)), index_interval_bytes=100).open()
+    times = []
+    for _ in range(30):
+        added = [chance.randint(-1, 60) for _ in range(chance.randint(1, 4))]
+        put(log, *[PAIR] * len(added), timestamp=added, codec=chance.choice((0, 1)))
+        times += added
+    for start in range(len(times) + 1):
+        log.increment_log_start_offset(start)
+        left = [(time, offset, 0) for offset, time in enumerate(times) if time >= 0]
+        left = [each for each in left if each[1] >= start]
+        assert max_timestamp_offset(log) == max(left, key=lambda each: each[0], default=None)
+        wanted = chance.randint(0, 61)
+        first = next((each for each in left if each[0] >= wanted), None)
+        assert offset_for_timestamp(log, wanted) == first
+
+
+def test_searches_that_the_time_index_cannot_help_run_in_short_steps(place):
+    here = place()
+    log = here.open()
+    put(log, PAIR, timestamp=9_000)
+    for _ in range(3_000):
+        put(log, PAIR, timestamp=1_000)
+    put(log, PAIR, timestamp=2_000)
+    log.increment_log_start_offset(1)
+    assert run_bounded(time_search.largest_timestamp(log), here.fs) == (2_000, 3_001, 0)
+    assert run_bounded(time_search.first_at_timestamp(log, 1_500), here.fs) == (2_000, 3_001, 0)
+
+
+@pytest.mark.parametrize("change", ["compaction", "deletion"])
+@pytest.mark.parametrize("at", range(1, 6))
+def test_a_search_goes_on_when_its_segment_is_taken_away(place, change, at):
+    here = Cleaning(place(cleanup_policy=("compact",)))
+    log = here.log
+    put(log, PAIR, timestamp=9_000)
+    for _ in range(400):
+        put(log, PAIR, timestamp=1_000)
+    log.roll()
+    put(log, (b"other", b"x"), timestamp=2_000, codec=1)
+    log.increment_log_start_offset(1)
+    steps = []
+
+    def disturb():
+        steps.append(None)
+        if len(steps) == at and change == "compaction":
+            assert here.clean()
+        elif len(steps) == at:
+            here.logs.remove_segments(delete_oldest(log, 1, "test"))
+
+    assert run(time_search.largest_timestamp(log), disturb) == (2_000, 401, 0)
+    assert len(steps) >= at
+    assert log.offline is None
+
+
+def test_the_timestamp_of_an_emptied_batch_is_not_the_largest(place):
+    here = Cleaning(place(cleanup_policy=("compact",)))
+    put(here.log, PAIR, timestamp=9_000, producer_id=7, producer_epoch=0, base_sequence=0)
+    put(here.log, (b"other", b"x"), timestamp=1_000)
+    put(here.log, PAIR, timestamp=2_000)
+    here.log.roll()
+    assert here.clean()
+    assert max_timestamp_offset(here.log) == (2_000, 2, 0)
+
+
+# -- aborted transactions -------------------------------------------------------------------
+
+
+def test_a_read_from_a_compacted_gap_lists_only_the_aborts_near_it(place):
+    here = Cleaning(place(cleanup_policy=("compact",), segment_bytes=100))
+    log = here.log
+    put(log, PAIR)
+    put(log, PAIR)
+    log.roll()
+    assert here.clean()
+    assert not log.segments.first.size
+    for _ in range(20):
+        transactional(log, 7, PAIR)
+        end_transaction(log, 7, commit=False)
+    read = log.read(0, 1, log.last_stable_offset)
+    assert aborted_transactions(log, 0, read) == []
+
+
+# -- truncation -----------------------------------------------------------------------------
+
+
+def test_a_prepared_truncation_replays_little_and_leaves_the_same_producers(tmp_path, monkeypatch):
+    monkeypatch.setattr(truncation, "_REPLAYED_AT_ONCE", 100)
+    results = []
+    for prepared in (False, True):
+        here = Place(str(tmp_path / f"orders-{prepared:d}"), CountingFileSystem())
+        log, now = here.open(), here.clock.wall_ms()
+        transactional(log, 1, PAIR)  # stays open
+        transactional(log, 2, PAIR)
+        end_transaction(log, 2, commit=False, timestamp=now)
+        for number in range(2_000):
+            transactional(log, 3 + number % 3, PAIR)
+            if number % 7 == 0:
+                end_transaction(log, 3 + number % 3, commit=True, timestamp=now)
+        offset = log.log_end_offset - 10
+        if prepared:
+            run_bounded(truncation.prepare_truncation(log, offset), here.fs)
+        here.fs.read = 0
+        assert truncation.truncate(log, offset)
+        assert (here.fs.read < 40_000) is prepared
+        producers = {
+            each.producer_id: (each.epoch, [one[:4] for one in each.batches], each.txn_first_offset)
+            for each in log.producers.entries()
+        }
+        results.append((producers, log.last_stable_offset))
+    assert results[0] == results[1]
+    assert len(results[1][0]) == 5
+
+
+# -- retention ------------------------------------------------------------------------------
+
+
+def test_retention_looks_at_few_segments_in_each_step(place, monkeypatch):
+    here = place(segment_bytes=100, retention_ms=1)
+    log = here.open()
+    for _ in range(60):
+        put(log, PAIR)
+    looked_at, original = [], Segment.largest_timestamp.fget
+    counting = property(lambda segment: looked_at.append(segment) or original(segment))
+    monkeypatch.setattr(Segment, "largest_timestamp", counting)
+
+    class Owner(OneLog):
+        def remove_segments(self, deletions):
+            assert 0 < len(looked_at) <= 8
+            looked_at.clear()
+
+    asyncio.run(expire(Owner(log, here.fs), log, here.clock, lambda _: True))
+    assert log.log_start_offset == 60
+
+
+def test_a_deleted_future_timestamp_does_not_hold_back_expired_segments(place):
+    here = place(segment_bytes=100, retention_ms=1_000)
+    log, now = here.open(), here.clock.wall_ms()
+    for timestamp in (now + 10**9, 1_000, 1_000, now):
+        put(log, PAIR, timestamp=timestamp)
+    log.increment_log_start_offset(1)
+    assert len(delete_old_segments(log, now)) == 3
+
+
+def test_stored_batches_without_a_max_timestamp_expire_by_their_first(place):
+    """Earlier releases stored the header of Sarama before 1.45.1 unchanged."""
+    here = place(retention_ms=10_000)
+    log, now = here.open(), here.clock.wall_ms()
+    put(log, PAIR, timestamp=now - 60_000)
+    put(log, PAIR, timestamp=now, max_timestamp=-1)
+    assert delete_old_segments(log, now + 10_000) == []
+    assert len(delete_old_segments(log, now + 10_001)) == 1
