@@ -3,13 +3,19 @@
 The long tests print their measurements: run them with ``pytest --long -s``.
 """
 
+import contextlib
+import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from confluent_kafka import Consumer, TopicPartition
 
 from kavka.broker.coordination.ownership import partition_for
+from kavka.broker.embed import EmbeddedBroker
+from kavka.broker.groups.loading import Replay
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k08_offset_commit import (
     OffsetCommitRequest,
@@ -28,7 +34,7 @@ from kavka.protocol.messages.k22_init_producer_id import (
 )
 from kavka.protocol.records.batch import build_batch
 from kavka.protocol.records.record import Record
-from tests.broker_process import BrokerProcess, running_broker, wait_for
+from tests.broker_process import BrokerProcess, free_port, running_broker, wait_for
 from tests.wire import WireClient
 
 GROUP = "orders-service"
@@ -93,6 +99,11 @@ def commit_history(
     return dict.fromkeys(range(partitions), rounds - 1)
 
 
+def produce_one(client: WireClient) -> None:
+    response = client.produce(TOPIC, build_batch([Record(0, 1, None, b"v")], base_offset=0))
+    assert not response.responses[0].partition_responses[0].error_code
+
+
 def log_bytes(directory: Path) -> int:
     """Return the size of a partition's records, without the space reserved behind them."""
     while True:
@@ -153,6 +164,48 @@ def test_the_transaction_log_is_compacted_early(tmp_path: Path) -> None:
             assert next_epoch(client) == epochs[-1] + 1
 
 
+def test_producers_are_served_while_groups_load(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    port = free_port()
+    settings = {"listeners": f"PLAINTEXT://127.0.0.1:{port}"}
+    with EmbeddedBroker(settings, data_dir=str(tmp_path)), WireClient(port) as client:
+        client.create_topics(TOPIC)
+        find_coordinator(client)
+        last = commit_history(client, 3, 1, 1)
+
+    may_load = threading.Event()
+    feed = Replay.feed
+    monkeypatch.setattr(Replay, "feed", lambda *args: may_load.wait() and feed(*args))
+
+    def connect() -> WireClient | None:
+        with contextlib.suppress(ConnectionRefusedError):
+            return WireClient(port)
+        return None
+
+    broker = EmbeddedBroker(settings, data_dir=str(tmp_path))
+    consumer = Consumer(
+        {"bootstrap.servers": f"127.0.0.1:{port}", "group.id": GROUP, "log_level": 0}
+    )
+    with ThreadPoolExecutor() as threads:
+        started = threads.submit(broker.start)
+        try:
+            with wait_for("the port to open", connect, 5) as client:
+                produce_one(client)
+                asked = threads.submit(consumer.committed, [TopicPartition(TOPIC, 0)], 120)
+                assert committed(client) is None
+                assert not started.done()  # a fixture's start() promises that all is there
+                may_load.set()
+                started.result()
+                assert committed(client) == last
+                assert asked.result()[0].offset == last[0]
+        finally:
+            may_load.set()
+            started.result()
+            consumer.close()
+            broker.stop()
+
+
 # -- at real size -----------------------------------------------------------------------------
 
 
@@ -160,8 +213,7 @@ def restart_and_report(broker: BrokerProcess, last: dict[int, int], after: str) 
     size = log_bytes(broker.data_dir / OFFSETS_LOG)
     began = time.monotonic()
     with WireClient(broker.start().port) as client:
-        response = client.produce(TOPIC, build_batch([Record(0, 1, None, b"v")], base_offset=0))
-        assert not response.responses[0].partition_responses[0].error_code
+        produce_one(client)
         produced = time.monotonic() - began
         assert wait_for("the offsets", lambda: committed(client)) == last
     loaded = time.monotonic() - began

@@ -10,13 +10,14 @@ from kavka.broker.groups.consumer.messages import Beat
 from kavka.broker.groups.loading import Replay
 from kavka.broker.groups.offsets import CommittedOffset, GroupOffsets
 from kavka.protocol.errors import ErrorCode
-from kavka.protocol.records.batch import iter_records, read_header
+from kavka.protocol.records.batch import build_batch, iter_records, read_header
 from kavka.protocol.records.control import (
     ControlType,
     EndTxnMarker,
     build_end_txn_marker,
     read_end_txn_marker,
 )
+from kavka.protocol.records.record import Record
 from kavka.protocol.topics import TopicPartition
 from tests.unit.broker.groups.consumer.test_coordinator import ConsumerHarness
 from tests.unit.broker.groups.harness import T0, Harness, MemoryLog
@@ -52,7 +53,11 @@ def random_history(rng: random.Random) -> list[bytes]:
             for _ in range(70 if rng.random() < 0.02 else rng.randint(1, 3))
         ]
         kind = rng.choice(("plain", "transactional", "transactional", "marker", "tombstone"))
-        if kind == "plain":
+        if kind == "plain" and rng.random() < 0.2:
+            # As the cleaner leaves a batch: gaps, and long negative timestamp deltas.
+            thinned = [Record(2 * n + 1, 5, *each) for n, each in enumerate(written)]
+            log.append(0, bytearray(build_batch(thinned, base_offset=0, delete_horizon=10**12)))
+        elif kind == "plain":
             log.append_records(0, written, codec=rng.choice((0, 0, 1)))
         elif kind == "transactional":
             log.append_records(0, written, producer_id=rng.choice(PRODUCERS))
