@@ -19,6 +19,7 @@ def main():
     seeds = range(arguments.first, arguments.first + arguments.count)
     try:
         with tempfile.TemporaryDirectory() as directory, running_brokers(Path(directory)) as ports:
+            runner.prepare(ports)
             findings, requests = runner.run(ports, seeds)
     finally:
         java.close_tools()

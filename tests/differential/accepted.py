@@ -11,6 +11,7 @@ MISSING = "<missing>"
 INTERNAL_ERROR = ErrorCode.UNKNOWN_SERVER_ERROR
 REJECTED_BATCH = (
     ErrorCode.CORRUPT_MESSAGE,
+    ErrorCode.INVALID_PRODUCER_EPOCH,
     ErrorCode.INVALID_RECORD,
     ErrorCode.UNSUPPORTED_COMPRESSION_TYPE,
 )
@@ -37,7 +38,7 @@ ACCEPTED = (
     Accepted(
         "Produce.responses[*].partition_responses[*].error_code",
         lambda case: case.kafka == INTERNAL_ERROR and case.kavka in REJECTED_BATCH,
-        "For some unreadable batches Kafka reports an internal error; Kavka names the fault.",
+        "For some invalid batches Kafka reports an internal error; Kavka names the fault.",
     ),
     Accepted(
         "OffsetFetch.groups[*].error_code",

@@ -59,7 +59,6 @@ def run_sequence(ports, seed, scenario=None, prefix="s"):
 
 def run(ports, seeds):
     """Run the sequences of these seeds; return the findings and the number of requests."""
-    prepare(ports)
     findings, requests = [], 0
     for seed in seeds:
         pair = run_sequence(ports, seed)
