@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable
+from enum import Enum, auto
 from typing import NamedTuple
 
 from kavka.protocol.errors import ErrorCode
@@ -24,25 +25,42 @@ EXTRA_CONFIGS = {
 OWN_DEFAULTS = {"log.retention.hours", "message.max.bytes"}
 
 
+class Situation(Enum):
+    """A situation that a scenario reports, because an accepted difference arises only in it."""
+
+    ABOVE_STABLE_OFFSET = auto()
+    AFTER_REJECTED_BATCH_OF_LATER_EPOCH = auto()
+    AFTER_REJECTED_GROUP_REQUEST = auto()
+    CREATION_BY_METADATA = auto()
+    INIT_WITH_WRONG_EPOCH = auto()
+    STATIC_MEMBER_REJOINS = auto()
+    WRONG_OFFSET_DELTA = auto()
+
+
 class Accepted(NamedTuple):
     path: str
     """The API's name and the path to a field; ``*`` stands for any text without ``[``."""
     applies: Callable[..., bool]
     """A condition on the :class:`~tests.differential.findings.Difference`."""
     reason: str
+    only: Situation | None = None
     diverges: bool = False
     """Whether the brokers' states differ afterwards, so that the sequence must end."""
+
+
+def _values(kafka, *kavka):
+    return lambda case: case.kafka == kafka and case.kavka in kavka
 
 
 ACCEPTED = (
     Accepted(
         "Produce.responses[*].partition_responses[*].error_code",
-        lambda case: case.kafka == INTERNAL_ERROR and case.kavka in REJECTED_BATCH,
+        _values(INTERNAL_ERROR, *REJECTED_BATCH),
         "For some invalid batches Kafka reports an internal error; Kavka names the fault.",
     ),
     Accepted(
         "OffsetFetch.groups[*].error_code",
-        lambda case: (case.kafka, case.kavka) == (INTERNAL_ERROR, ErrorCode.UNKNOWN_MEMBER_ID),
+        _values(INTERNAL_ERROR, ErrorCode.UNKNOWN_MEMBER_ID),
         "The same for a member epoch without a member id.",
     ),
     Accepted(
@@ -57,8 +75,9 @@ ACCEPTED = (
     ),
     Accepted(
         "Fetch.waited",
-        lambda case: case.kavka and case.beside["beyond_end"],
+        lambda case: case.kavka,
         "Kafka responds at once to a fetch above the last stable offset, so that the client spins.",
+        Situation.ABOVE_STABLE_OFFSET,
     ),
     Accepted(
         "ListOffsets.topics[*].partitions[*].*",
@@ -93,13 +112,64 @@ ACCEPTED = (
         ),
         "Kavka has other defaults for these settings; the test sets them alike.",
     ),
+    Accepted(
+        "Fetch.responses[*].partitions[*].records[*].payload",
+        lambda case: len(case.kafka) == len(case.kavka),
+        "Kafka stores wrong offset deltas in an uncompressed batch; Kavka renumbers the records.",
+        Situation.WRONG_OFFSET_DELTA,
+    ),
+    Accepted(
+        "Produce.responses[*].partition_responses[*].error_code",
+        _values(INTERNAL_ERROR, ErrorCode.NONE),
+        "In a compressed batch Kafka fails to renumber them.",
+        Situation.WRONG_OFFSET_DELTA,
+        diverges=True,
+    ),
+    Accepted(
+        "Produce.responses[*].partition_responses[*].error_code",
+        lambda case: case.kafka == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+        "Kafka keeps the rejected batch's sequence number, and rejects valid batches above it.",
+        Situation.AFTER_REJECTED_BATCH_OF_LATER_EPOCH,
+        diverges=True,
+    ),
+    Accepted(
+        "InitProducerId.error_code",
+        _values(
+            ErrorCode.CONCURRENT_TRANSACTIONS,
+            ErrorCode.PRODUCER_FENCED,
+            ErrorCode.INVALID_PRODUCER_EPOCH,
+        ),
+        "In Kafka a fenced producer aborts its successor's transaction before it is rejected.",
+        Situation.INIT_WITH_WRONG_EPOCH,
+        diverges=True,
+    ),
+    Accepted(
+        "DescribeGroups.groups[*].group_state",
+        _values("Empty", "Dead"),
+        "A rejected request leaves an empty group behind in Kafka, and nothing in Kavka.",
+        Situation.AFTER_REJECTED_GROUP_REQUEST,
+    ),
+    Accepted(
+        "ConsumerGroupHeartbeat.error_code",
+        _values(ErrorCode.UNRELEASED_INSTANCE_ID, ErrorCode.NONE),
+        "Kavka lets a static member repeat its join; Kafka's error is fatal to the client.",
+        Situation.STATIC_MEMBER_REJOINS,
+        diverges=True,
+    ),
+    Accepted(
+        "Metadata.topics[*].error_code",
+        _values(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.LEADER_NOT_AVAILABLE),
+        "Kavka responds as Kafka 3 does, because some old clients give up on Kafka 4's error.",
+        Situation.CREATION_BY_METADATA,
+    ),
 )
 _PATTERNS = [re.compile(re.escape(row.path).replace(r"\*", r"[^\[]*")) for row in ACCEPTED]
 
 
-def find_accepted(difference):
-    """Return the row that covers a difference, or None."""
+def find_accepted(difference, situations):
+    """Return the row that covers a difference in these situations, or None."""
     for pattern, row in zip(_PATTERNS, ACCEPTED, strict=True):
-        if pattern.fullmatch(difference.path) and row.applies(difference):
+        applicable = row.only in (None, *situations) and pattern.fullmatch(difference.path)
+        if applicable and row.applies(difference):
             return row
     return None

@@ -94,7 +94,6 @@ def draw_odd(pair, records, codec):
         lambda: changed(producer_epoch=3, base_sequence=5),
         lambda: changed(payload=pair.pick(b"", b"\xff" * 20)),
         lambda: with_plain(pair.pick(plain[:-1], plain + b"\0", b"\x01" + plain[1:])),
-        lambda: with_last(offset=pair.pick(0, count, -1)),
         lambda: with_last(timestamp=pair.pick(-2, FUTURE_MS)),
         lambda: with_last(key=None),
     )()

@@ -243,7 +243,7 @@ class ClassicGroup:
         setattr(request, *pair.pick(*faults))
         if request.member_id:
             request.group_instance_id = pair.pick(None, "i0", "i1")
-        pair.call(request, member.version)
+        self.offsets.check_rejection(request.group_id, pair.call(request, member.version))
 
     def sync_wrongly(self):
         pair = self.pair

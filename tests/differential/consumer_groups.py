@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 
 from kavka.protocol.messages import k37_create_partitions as k37
 from kavka.protocol.messages import k68_consumer_group_heartbeat as k68
+from tests.differential.accepted import Situation
 from tests.differential.classic_groups import ClassicGroup
 from tests.differential.offsets import Identity, Offsets
 from tests.differential.partitions import Partition, await_metadata, create_topics
@@ -68,7 +69,9 @@ class ConsumerGroup:
         )
 
     def _call(self, member, request):
-        response = self.pair.call(request, member.version)
+        rejoins = request.member_epoch == JOIN and member in self.members
+        with self.pair.during(Situation.STATIC_MEMBER_REJOINS, rejoins):
+            response = self.pair.call(request, member.version)
         if response["error_code"]:
             return
         member.epoch = response["member_epoch"]
@@ -87,7 +90,7 @@ class ConsumerGroup:
     def join(self):
         """Join as a new member, as a restarted static member, or again after losing all."""
         pair = self.pair
-        if self.members and pair.chance(0.2):
+        if self.members and pair.chance(0.1):
             member = pair.pick(*self.members)
         else:
             slot = pair.random.randrange(3)

@@ -28,20 +28,26 @@ class Difference(NamedTuple):
         return f"{self.path}: Kafka {kafka:.300}, Kavka {kavka:.300}"
 
 
-def differences(path, kafka, kavka, beside=None):
-    """Yield the fields that differ. A differing error code stands for the fields beside it."""
+def differences(path, kafka, kavka, situations, beside=None):
+    """Yield each difference, with the row that accepts it or None.
+
+    A differing error code stands for the fields beside it.
+    """
     if kafka == kavka:
         return
     whole = Difference(path, kafka, kavka, beside)
-    if not (isinstance(kafka, dict) and isinstance(kavka, dict)) or find_accepted(whole):
-        yield whole
+    accepted = find_accepted(whole, situations)
+    if accepted or not (isinstance(kafka, dict) and isinstance(kavka, dict)):
+        yield whole, accepted
         return
     keys = kafka | kavka
     if kafka.get("error_code") != kavka.get("error_code"):
         keys = ["error_code"]
     for key in keys:
         step = f"[{key!s:.40}]" if isinstance(kafka, Keyed) else f".{key}"
-        yield from differences(path + step, kafka.get(key, MISSING), kavka.get(key, MISSING), kafka)
+        yield from differences(
+            path + step, kafka.get(key, MISSING), kavka.get(key, MISSING), situations, kafka
+        )
 
 
 @dataclass

@@ -3,6 +3,7 @@
 from kavka.protocol.messages import k01_fetch as k01
 from kavka.protocol.records.batch import MAX_SEQUENCE, advance_sequence
 from tests.differential import batches, writes
+from tests.differential.accepted import Situation
 from tests.differential.normalise import OWN_PRODUCER_IDS
 from tests.differential.pair import leaves
 from tests.differential.partitions import create_topics, draw_partitions
@@ -78,6 +79,14 @@ class Writer:
         odd = batches.draw_odd(self.pair, self._draw_records(partition), self._draw_codec())
         writes.produce(self.pair, {partition: odd})
 
+    def produce_wrong_offset_delta(self):
+        """Produce a batch after which the logs differ. Only a reading of whole logs may follow."""
+        pair, partition = self.pair, self.pair.pick(*self.partitions)
+        *records, last = self._draw_records(partition)
+        records.append(last._replace(offset=last.offset + pair.pick(-1, 1)))
+        pair.situations.append(Situation.WRONG_OFFSET_DELTA)
+        writes.produce(pair, {partition: batches.build(records, self._draw_codec())})
+
     def produce_idempotent(self):
         pair = self.pair
         partition = pair.pick(*self.partitions[:2])
@@ -141,6 +150,9 @@ def _run(pair, weigh_writes):
         pair.run_steps(pair.pick(0, 4, 8), {writer.produce: 1})
         pair.run_steps(40, reader.steps() | weigh_writes(writer))
         reader.fetch_everything()
+        if pair.chance(0.1):
+            writer.produce_wrong_offset_delta()
+            reader.fetch_everything()
     finally:
         reader.close_session()
 

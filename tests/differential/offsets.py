@@ -11,6 +11,8 @@ from kavka.protocol.messages.k16_list_groups import ListGroupsRequest
 from kavka.protocol.messages.k20_delete_topics import DeleteTopicsRequest
 from kavka.protocol.messages.k42_delete_groups import DeleteGroupsRequest
 from kavka.protocol.messages.k69_consumer_group_describe import ConsumerGroupDescribeRequest
+from tests.differential.accepted import Situation
+from tests.differential.pair import succeeded
 from tests.differential.partitions import await_metadata, by_topic, draw_partitions
 
 METADATA_MAX_BYTES = 4096
@@ -98,7 +100,18 @@ class Offsets:
             group_instance_id=identity.instance_id,
             topics=topics,
         )
-        pair.call(request)
+        self.check_rejection(request.group_id, pair.call(request))
+
+    def check_rejection(self, group, response):
+        """Delete the group from Kafka if a rejected request has created it only there."""
+        if succeeded(response) or not group:
+            return
+        pair, request = self.pair, DescribeGroupsRequest(groups=[group])
+        responses = [side.call(request, 5) for side in pair.sides]
+        with pair.during(Situation.AFTER_REJECTED_GROUP_REQUEST):
+            pair.compare(request, 5, *responses)
+        if responses[0] != responses[1]:
+            pair.kafka.call(DeleteGroupsRequest(groups_names=[group]), 2)
 
     def fetch(self):
         pair = self.pair

@@ -1,5 +1,6 @@
 """One sequence's connections to both brokers: each request goes to both, and is compared."""
 
+import contextlib
 import functools
 import random
 import select
@@ -8,7 +9,6 @@ import time
 
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
 from tests.broker_process import PATIENCE
-from tests.differential.accepted import find_accepted
 from tests.differential.findings import Finding, differences
 from tests.differential.normalise import Normaliser
 from tests.wire import WireClient
@@ -96,6 +96,7 @@ class Pair:
         self.sides = (self.kafka, self.kavka)
         self.topics = set()
         """The topics to delete at the end."""
+        self.situations = []
         self.findings = []
         self.steps = []
         self._versions = shared_versions(ports)
@@ -128,6 +129,13 @@ class Pair:
         offered = [v for v in self._versions[request_type.API_KEY] if lowest <= v <= highest]
         return offered[-1] if self.chance(0.3) else self.pick(*offered)
 
+    @contextlib.contextmanager
+    def during(self, situation, condition=True):
+        """Report a situation for the steps within, if the condition holds."""
+        self.situations.append(situation if condition else None)
+        yield
+        self.situations.pop()
+
     def call(self, request, version=None, *, client="main", reads=False):
         """Send a request to both brokers, compare the responses, and return Kafka's.
 
@@ -153,7 +161,7 @@ class Pair:
         """Record a step, and a finding if the responses differ; return Kafka's response."""
         self.steps.append((version, request, kafka))
         api = type(request).__name__.removesuffix("Request")
-        differing = [(each, find_accepted(each)) for each in differences(api, kafka, kavka)]
+        differing = list(differences(api, kafka, kavka, self.situations))
         if found := [each for each, accepted in differing if not accepted]:
             self.findings.append(Finding(self.seed, list(self.steps), kavka, found))
         if any(accepted.diverges if accepted else not reads for _, accepted in differing):

@@ -8,6 +8,7 @@ from kavka.protocol.messages import k01_fetch as k01
 from kavka.protocol.messages import k02_list_offsets as k02
 from kavka.protocol.messages import k23_offset_for_leader_epoch as k23
 from kavka.protocol.messages import k61_describe_producers as k61
+from tests.differential.accepted import Situation
 from tests.differential.batches import EPOCH_MS, FUTURE_MS
 from tests.differential.pair import leaves
 from tests.differential.partitions import by_topic, draw_partitions
@@ -157,9 +158,10 @@ class Reader:
             responses = self._timed_fetch(request, version)
             if responses[0]["waited"] == responses[1]["waited"]:
                 break
-        for response in responses:
-            response["beyond_end"] = _is_beyond_end(request, version, responses[0])
-        pair.compare(request, version, *responses, reads=True)
+        with pair.during(
+            Situation.ABOVE_STABLE_OFFSET, _is_beyond_end(request, version, responses[0])
+        ):
+            pair.compare(request, version, *responses, reads=True)
 
     def _timed_fetch(self, request, version):
         sides = self.pair.sides
@@ -240,11 +242,10 @@ class Reader:
 
 def _is_beyond_end(request, version, response):
     """Return whether a read_committed fetch starts above a partition's last stable offset."""
-    return request.isolation_level == 1 and any(
-        entry.fetch_offset
-        > response["responses"][topic.topic if version < 13 else topic.topic_id]["partitions"][
-            entry.partition
-        ]["last_stable_offset"]
-        for topic in request.topics
-        for entry in topic.partitions
-    )
+    for topic in request.topics:
+        results = response["responses"][topic.topic if version < 13 else topic.topic_id]
+        for entry in topic.partitions:
+            stable_offset = results["partitions"][entry.partition]["last_stable_offset"]
+            if request.isolation_level == 1 and entry.fetch_offset > stable_offset >= 0:
+                return True
+    return False

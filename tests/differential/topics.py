@@ -9,6 +9,7 @@ from kavka.protocol.messages import k33_alter_configs as k33
 from kavka.protocol.messages import k37_create_partitions as k37
 from kavka.protocol.messages import k44_incremental_alter_configs as k44
 from kavka.protocol.messages import k75_describe_topic_partitions as k75
+from tests.differential.accepted import Situation
 from tests.differential.pair import succeeded
 from tests.differential.partitions import TOPIC, UNKNOWN_TOPIC_ID, await_metadata
 
@@ -196,7 +197,8 @@ class Admin:
             return  # if the other of the two exists, the creation fails later and without a sign
         pair.topics.add(name)
         request = k03.MetadataRequest(topics=[k03.MetadataRequestTopic(name=name)])
-        error = pair.call(request)["topics"][name]["error_code"]
+        with pair.during(Situation.CREATION_BY_METADATA):
+            error = pair.call(request)["topics"][name]["error_code"]
         if error == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             request.allow_auto_topic_creation = False
             pair.until(request, 12, succeeded)

@@ -11,6 +11,7 @@ from kavka.protocol.messages.k65_describe_transactions import DescribeTransactio
 from kavka.protocol.messages.k66_list_transactions import ListTransactionsRequest
 from kavka.protocol.records.batch import TRANSACTIONAL_MASK
 from tests.differential import batches, writes
+from tests.differential.accepted import Situation
 from tests.differential.logs import MAX_EPOCH, Writer
 from tests.differential.normalise import OWN_PRODUCER_IDS
 from tests.differential.offsets import Offsets, draw_commit, draw_identity
@@ -38,6 +39,7 @@ class TransactionalProducer:
         self._sequences = {}
         self._last_request = None
         self._times_out = False
+        self._epoch = -1  # the coordinator's
 
     def steps(self):
         """Return the steps with their weights."""
@@ -75,11 +77,16 @@ class TransactionalProducer:
         """Send a request to the coordinator, and wait for the markers that it causes."""
         version = self.pair.version(type(request)) if version is None else version
         self._last_request = (request, version)
-        response = self.pair.call(request, version)
+        wrong_epoch = getattr(request, "producer_epoch", -1) not in (-1, self._epoch)
+        with self.pair.during(Situation.INIT_WITH_WRONG_EPOCH, wrong_epoch):
+            response = self.pair.call(request, version)
+        if isinstance(request, k28.TxnOffsetCommitRequest):
+            self.offsets.check_rejection(request.group_id, response)
         if not response.get("error_code") and response.get("producer_id", -1) >= 0:
             self.identities.append((response["producer_id"], response["producer_epoch"]))
         described = self.pair.until(self._describe_request(), 0, self._is_settled)
         self._times_out = SHORT_TIMEOUT_MS in leaves(described, "transaction_timeout_ms")
+        self._epoch = next(leaves(described, "producer_epoch"))
         return response
 
     def _describe_request(self):
@@ -151,6 +158,8 @@ class TransactionalProducer:
         self._last_request = (writes.produce_request(data, -1, transactional_id), version)
         for partition in writes.produce(pair, data, version, transactional_id=transactional_id):
             self._sequences[identity, partition] = next_sequences[partition]
+        if epoch > self._epoch:
+            pair.situations.append(Situation.AFTER_REJECTED_BATCH_OF_LATER_EPOCH)
 
     def commit_offsets(self):
         pair, group = self.pair, self.offsets.group
