@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("kavka.groups")
 
 _TOMBSTONES_PER_BATCH: Final = 1_000
-_RETRY_SECONDS: Final = 0.1
+_RETRY_SECONDS: Final = 1.0
 
 
 class _Removal(NamedTuple):
@@ -137,12 +137,21 @@ class Cleanup:
         """Delete all groups' offsets for the partitions of a deleted topic."""
         gone = frozenset(partitions)
         for owned in self._registry.partitions():
-            self._forget_partitions_in(owned, gone)
+            if owned.loading:
+                owned.deleted_while_loading |= gone
+            else:
+                self._forget_partitions_in(owned, gone)
+
+    def on_loaded(self, owned: GroupPartition) -> None:
+        """Delete the offsets for topics that were deleted while ``owned`` was loading."""
+        if owned.deleted_while_loading:
+            self._forget_partitions_in(owned, frozenset(owned.deleted_while_loading))
+            owned.deleted_while_loading.clear()
 
     def _forget_partitions_in(
         self, owned: GroupPartition, gone: frozenset[TopicPartition], deleted_ms: int | None = None
     ) -> None:
-        """Delete the offsets now, or as soon as ``owned`` is loaded and can be written.
+        """Delete the offsets, and retry until that is written.
 
         A new topic of the same name would start from them. A retry has the time of the deletion
         in ``deleted_ms``, and keeps later commits: those belong to such a topic.
@@ -150,10 +159,6 @@ class Cleanup:
         if self._registry.partition(owned.index) is not owned:
             return
         first_ms = self._clock.wall_ms() if deleted_ms is None else deleted_ms
-        retry = partial(self._forget_partitions_in, owned, gone, first_ms)
-        if owned.loading:
-            self._call_later(_RETRY_SECONDS, retry)
-            return
         removals = []
         for group in owned.groups.values():
             stale = group.offsets.partitions() & gone
@@ -164,7 +169,8 @@ class Cleanup:
 
         def written(code: ErrorCode) -> None:
             if code is not ErrorCode.NONE:
-                self._call_later(_RETRY_SECONDS * 10, retry)
+                retry = partial(self._forget_partitions_in, owned, gone, first_ms)
+                self._call_later(_RETRY_SECONDS, retry)
 
         self._remove(owned.index, removals, written)
 

@@ -59,6 +59,13 @@ class ConsumerGroups:
 
     def heartbeat(self, group_id: str, beat: Beat, done: Callable[[Outcome], None]) -> None:
         """Handle ConsumerGroupHeartbeat; call ``done`` now or when its records are replicated."""
+        if beat.assignor is not None and beat.assignor not in self.settings.assignors:
+            message = (
+                f"ServerAssignor {beat.assignor} is not supported. Supported assignors: "
+                f"{', '.join(self.settings.assignors)}."
+            )
+            done(Outcome(ErrorCode.UNSUPPORTED_ASSIGNOR, message=message))
+            return
         error = self._registry.status(group_id)
         if error is not ErrorCode.NONE:
             done(Outcome(error))

@@ -65,8 +65,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("kavka.groups")
 
-CLASSIC: Final = "Classic"  # types of groups, as ListGroups calls them (KIP-848)
-CONSUMER: Final = "Consumer"
+CLASSIC: Final = "classic"  # types of groups, as ListGroups calls them (KIP-848)
+CONSUMER: Final = "consumer"
 
 
 def _can_be_stored(join: Join) -> bool:
@@ -210,6 +210,7 @@ class GroupCoordinator:
             for producer_id in group.offsets.open_producers:
                 owned.note_transaction(producer_id, group_id)
             self.registry.watch(group)
+        self.cleanup.on_loaded(owned)
         if replay.unknown_records:
             log.warning(
                 "Records of no known kind were passed over partition=%d records=%d",
@@ -369,7 +370,7 @@ class GroupCoordinator:
             listing
             for listing in map(_listing, [*self.registry])
             if (not wanted_states or listing.state.lower() in wanted_states)
-            and (not wanted_types or listing.type.lower() in wanted_types)
+            and (not wanted_types or listing.type in wanted_types)
         )
 
     # -- running groups ---------------------------------------------------------------------

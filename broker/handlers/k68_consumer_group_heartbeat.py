@@ -132,11 +132,9 @@ def _response(broker: "Broker", outcome: Outcome) -> ConsumerGroupHeartbeatRespo
         return ConsumerGroupHeartbeatResponse(
             error_code=outcome.error, error_message=outcome.message
         )
-    response = ConsumerGroupHeartbeatResponse(
-        member_id=reply.member_id,
-        member_epoch=reply.epoch,
-        heartbeat_interval_ms=broker.groups.consumers.settings.heartbeat_interval_ms,
-    )
+    response = ConsumerGroupHeartbeatResponse(member_id=reply.member_id, member_epoch=reply.epoch)
+    if reply.epoch not in (LEFT, AWAY):
+        response.heartbeat_interval_ms = broker.groups.consumers.settings.heartbeat_interval_ms
     if reply.assigned is not None:
         response.assignment = Assignment(
             topic_partitions=[

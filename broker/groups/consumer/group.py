@@ -101,15 +101,8 @@ class ConsumerGroup:
         """Compute the records and the response for a member's heartbeat.
 
         Raises KafkaError: UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH, FENCED_INSTANCE_ID,
-        UNRELEASED_INSTANCE_ID, GROUP_MAX_SIZE_REACHED, UNSUPPORTED_ASSIGNOR,
-        INVALID_REGULAR_EXPRESSION.
+        UNRELEASED_INSTANCE_ID, GROUP_MAX_SIZE_REACHED, INVALID_REGULAR_EXPRESSION.
         """
-        if beat.assignor is not None and beat.assignor not in self._settings.assignors:
-            raise KafkaError(
-                ErrorCode.UNSUPPORTED_ASSIGNOR,
-                f"ServerAssignor {beat.assignor} is not supported. Supported assignors: "
-                f"{', '.join(self._settings.assignors)}.",
-            )
         step = Step(self.data)
         if beat.epoch in (LEFT, AWAY):
             return self._leave(step, beat, now)

@@ -218,8 +218,8 @@ def test_groups_and_offsets_are_there_after_a_restart() -> None:
     assert again.groups.heartbeat("g", member_id, None, 1) is ErrorCode.NONE
     assert again.groups.describe("g")[1] == harness.groups.describe("g")[1]
     assert [*again.groups.list_groups()[1]] == [
-        ("g", "consumer", "Stable", "Classic"),
-        ("simple", "", "Empty", "Classic"),
+        ("g", "consumer", "Stable", "classic"),
+        ("simple", "", "Empty", "classic"),
     ]
     again.timers.advance(11)
     assert again.groups.describe("g")[1].state == "Empty"
@@ -372,7 +372,7 @@ def test_groups_are_listed_by_state_and_type() -> None:
     harness = Harness()
     harness.stable("s")
     harness.commit(1, group="e")
-    every = [("s", "consumer", "Stable", "Classic"), ("e", "", "Empty", "Classic")]
+    every = [("s", "consumer", "Stable", "classic"), ("e", "", "Empty", "classic")]
 
     def listed(*filters: list[str]) -> list:
         return [*harness.groups.list_groups(*filters)[1]]

@@ -554,7 +554,7 @@ def test_list(tmp_path: Path, version: int) -> None:
         answer = await client.ask(version, request, k16.ListGroupsResponse)
         assert answer.error_code == 0
         listed = [(g.group_id, g.protocol_type, g.group_state, g.group_type) for g in answer.groups]
-        state, kind = ("Empty" if version >= 4 else ""), ("Classic" if version >= 5 else "")
+        state, kind = ("Empty" if version >= 4 else ""), ("classic" if version >= 5 else "")
         assert listed[-1] == ("e", "", state, kind)
         assert len(listed) == (1 if version >= 4 else 2)
 

@@ -88,10 +88,8 @@ def test_offsets_of_a_topic_deleted_during_loading_are_removed():
     harness.in_thread = True
     harness.reload()
     harness.groups.cleanup.forget_partitions([T0])
-    harness.timers.advance(1)
     while harness.threads:
         harness.run_threads()
-    harness.timers.advance(1)
     assert (harness.fetch(), harness.fetch(partition=T1)) == (-1, 1)
 
 

@@ -149,7 +149,7 @@ def test_the_first_new_member_takes_the_group_along() -> None:
     again = ConsumerHarness(harness.log)
     assert again.group.data.members == harness.group.data.members
     assert again.fetch() == 8
-    assert [*harness.groups.list_groups()[1]] == [("g", "consumer", "Stable", "Consumer")]
+    assert [*harness.groups.list_groups()[1]] == [("g", "consumer", "Stable", "consumer")]
 
 
 def test_members_that_wait_rejoin_in_the_new_group() -> None:

@@ -289,8 +289,6 @@ def test_the_assignor_that_most_ask_for() -> None:
     assert driver.group.assignor() == "uniform", "the first of the settings"
     driver.join("c", assignor="range")
     assert driver.group.assignor() == "range"
-    beat = Beat("d", JOINING, topics=READS, owned=NOTHING, assignor="mine")
-    assert refused(driver, beat) is ErrorCode.UNSUPPORTED_ASSIGNOR
 
 
 def test_a_full_group() -> None:

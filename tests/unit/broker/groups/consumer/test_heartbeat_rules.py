@@ -120,3 +120,8 @@ def test_growing_subscription_counts_against_the_member_budget(monkeypatch):
     many = frozenset(f"topic-{number}" for number in range(1_000))
     assert harness.beat(Beat("a", 2, topics=many)).error is ErrorCode.COORDINATOR_NOT_AVAILABLE
     assert harness.beat(Beat("a", 2, topics=frozenset("t"))).error is ErrorCode.NONE
+
+
+def test_unknown_assignor_is_rejected_before_the_group_is_looked_up():
+    outcome = ConsumerHarness().beat(Beat("a", 2, assignor="mine"))
+    assert outcome.error is ErrorCode.UNSUPPORTED_ASSIGNOR
