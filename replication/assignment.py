@@ -4,10 +4,15 @@ First replicas are dealt round robin from one broker on. Kafka draws it; here it
 fewest replicas, so that a broker that has just come gets new topics first. The others follow at a
 shift that grows with every round, so that the partitions led by one broker have their followers
 spread over all others. With racks, brokers are first put in an order that alternates racks, and the
-replicas of a partition take a new rack (then a new broker) as long as there is one.
+replicas of a partition take a new rack (then a new broker) as long as there is one. Brokers without
+a rack count as one rack.
+
+As in Kafka 4, a broker that is down gets a replica where the live ones are too few or lack a rack,
+and never the first one.
 """
 
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
 
 from kavka.config.limits import PARTITIONS_PER_TOPIC_MAX
 from kavka.named import NamedTuple
@@ -19,6 +24,7 @@ class Candidate(NamedTuple):
 
     broker_id: int
     rack: str | None = None
+    alive: bool = True
 
 
 def assign_replicas(
@@ -29,7 +35,6 @@ def assign_replicas(
     start_index: int,
     shift: int,
     start_partition: int = 0,
-    ignore_racks: bool = False,
     loads: Mapping[int, int] | None = None,
 ) -> dict[int, list[int]]:
     """Assign ``partitions`` new partitions, numbered from ``start_partition``.
@@ -39,9 +44,12 @@ def assign_replicas(
     ``loads`` are the replicas that each has already: of those with the fewest the next one after
     ``start_index`` is the first.
 
-    Raises KafkaError: INVALID_PARTITIONS, INVALID_REPLICATION_FACTOR, or (only some brokers
-    have a rack) INVALID_REPLICA_ASSIGNMENT.
+    Raises KafkaError: INVALID_PARTITIONS, INVALID_REPLICATION_FACTOR.
     """
+    if replication_factor <= 0:
+        raise KafkaError(
+            ErrorCode.INVALID_REPLICATION_FACTOR, "Replication factor must be larger than 0."
+        )
     if partitions <= 0:
         raise KafkaError(
             ErrorCode.INVALID_PARTITIONS, "Number of partitions must be larger than 0."
@@ -52,28 +60,24 @@ def assign_replicas(
             f"Number of partitions: {partitions} larger than {PARTITIONS_PER_TOPIC_MAX}, the most "
             "that one request may ask for.",
         )
-    if replication_factor <= 0:
-        raise KafkaError(
-            ErrorCode.INVALID_REPLICATION_FACTOR, "Replication factor must be larger than 0."
-        )
     if replication_factor > len(brokers):
         raise KafkaError(
             ErrorCode.INVALID_REPLICATION_FACTOR,
             f"Replication factor: {replication_factor} larger than available brokers: "
             f"{len(brokers)}.",
         )
-    with_rack = sum(broker.rack is not None for broker in brokers)
-    racks: Mapping[int, str] = {}
-    if with_rack and not ignore_racks:
-        if with_rack < len(brokers):
-            raise KafkaError(
-                ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-                "Not all brokers have rack information for replica rack aware assignment.",
-            )
-        racks = {broker.broker_id: broker.rack for broker in brokers if broker.rack is not None}
-        ordered = rack_alternated(racks)
-    else:
-        ordered = [broker.broker_id for broker in brokers]
+    live = [broker for broker in brokers if broker.alive]
+    down = [broker.broker_id for broker in brokers if not broker.alive]
+    if not live:
+        raise KafkaError(
+            ErrorCode.INVALID_REPLICATION_FACTOR, "All brokers are down or shutting down."
+        )
+    racks = {broker.broker_id: broker.rack or "" for broker in brokers}
+    rack_aware = any(racks.values())
+    ordered = [broker.broker_id for broker in live]
+    if rack_aware:
+        ordered = rack_alternated({broker: racks[broker] for broker in ordered})
+    start_index %= len(ordered)
     if loads is not None:
         after = ordered[start_index:] + ordered[:start_index]
         start_index = ordered.index(min(after, key=lambda broker: loads.get(broker, 0)))
@@ -83,7 +87,15 @@ def assign_replicas(
             shift += 1
         first = (partition + start_index) % len(ordered)
         followers = replication_factor - 1
-        if racks:
+        if down:
+            others = [
+                ordered[_follower_index(first, shift, j, len(ordered))]
+                for j in range(len(ordered) - 1)
+            ]
+            turn = (partition + start_index) % len(down)
+            others += down[turn:] + down[:turn]
+            replicas = _by_least_used_rack(ordered[first], others, racks, followers)
+        elif rack_aware:
             replicas = _over_racks(ordered, racks, first, shift, followers)
         else:
             replicas = [ordered[first]] + [
@@ -124,6 +136,51 @@ def _over_racks(
             replicas.append(broker)
             used_racks.add(rack)
     return replicas
+
+
+def _by_least_used_rack(
+    leader: int, others: Sequence[int], racks: Mapping[int, str], followers: int
+) -> list[int]:
+    """Return the leader and its followers: each time the first broker in a least used rack."""
+    replicas, left = [leader], list(others)
+    used = Counter((racks[leader],))
+    for _ in range(followers):
+        broker = min(left, key=lambda each: used[racks[each]])
+        left.remove(broker)
+        replicas.append(broker)
+        used[racks[broker]] += 1
+    return replicas
+
+
+def check_replicas(replicas: Sequence[int], known: Collection[int]) -> None:
+    """Raise INVALID_REPLICA_ASSIGNMENT unless the replicas are distinct, known brokers."""
+    if not replicas:
+        problem = "is empty"
+    elif unknown := sorted(set(replicas).difference(known)):
+        problem = f"includes broker {unknown[0]}, but no such broker is registered"
+    elif len(set(replicas)) < len(replicas):
+        problem = "includes a broker more than once"
+    else:
+        return
+    raise KafkaError(ErrorCode.INVALID_REPLICA_ASSIGNMENT, f"The replica assignment {problem}.")
+
+
+def check_assignment(
+    assignment: Mapping[int, Sequence[int]], brokers: Sequence[Candidate], factor: int
+) -> None:
+    """Raise INVALID_REPLICA_ASSIGNMENT unless each new partition has ``factor`` valid replicas,
+    of which one can lead now."""
+    known = {broker.broker_id for broker in brokers}
+    live = {broker.broker_id for broker in brokers if broker.alive}
+    for index, replicas in assignment.items():
+        check_replicas(replicas, known)
+        if len(replicas) != factor:
+            problem = f"Partition {index} has {len(replicas)} replicas, the others have {factor}."
+        elif live.isdisjoint(replicas):
+            problem = f"All brokers assigned to partition {index} are down or shutting down."
+        else:
+            continue
+        raise KafkaError(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)
 
 
 def extension_start(brokers: Sequence[Candidate], first_replicas: Sequence[int]) -> int:

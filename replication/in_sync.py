@@ -65,7 +65,10 @@ class InSyncSets:
         """A follower has fetched that is not in sync, and perhaps is, now; or that is in sync, and
         asks for less than it had."""
         if partition.wants_in_sync(broker_id):
-            if self._metadata.is_alive(broker_id):
+            state = self._metadata.partition(partition.topic, partition.index)
+            # An offline replica that fetches has the log of a deleted topic of the same name.
+            offline = state is not None and broker_id in state.offline_replicas
+            if self._metadata.is_alive(broker_id) and not offline:
                 self._write(partition, partition.expand(broker_id))
         elif partition.has_lost(broker_id):
             change = partition.put_out(broker_id)

@@ -52,6 +52,7 @@ class StoreIsrWriter:
 
     def __init__(self, store: MetadataStore, clock: Clock, loop: asyncio.AbstractEventLoop) -> None:
         self._store = store
+        self._first_session = store.session_id
         self._clock = clock
         self._loop = loop
         self._changed: set[TopicPartition] = set()
@@ -80,6 +81,8 @@ class StoreIsrWriter:
         data = znodes.encode_state(state)
         while True:
             try:
+                if await self._is_stale(topic_partition, leader):
+                    return IsrOutcome(None)
                 try:
                     stat = await self._store.set(path, data, change.partition_epoch)
                 except BadVersion:
@@ -101,6 +104,20 @@ class StoreIsrWriter:
             if outcome.partition_epoch is not None:
                 self._note(topic_partition)
             return outcome
+
+    async def _is_stale(self, topic_partition: TopicPartition, broker_id: int) -> bool:
+        """Return whether this replica was deleted while the broker had no session.
+
+        The state node may then be that of a new topic, and have the expected version by chance.
+        """
+        if self._store.session_id == self._first_session:
+            return False
+        path = znodes.stale_replicas_path(broker_id, topic_partition.topic)
+        try:
+            data, _ = await self._store.get(path)
+        except NoNode:
+            return False
+        return topic_partition.partition in znodes.decode_stale_replicas(path, data)[2]
 
     async def _look(self, path: str, wanted: StateNode, before: int) -> IsrOutcome:
         """The version is another one: because of an attempt of ours that nobody told us the end

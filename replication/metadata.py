@@ -1,7 +1,7 @@
 """What this broker knows of the cluster: brokers, topics, leaders, as the controller tells it.
 
 The cache is what Metadata answers come from and what every other decision about "who leads
-what" reads. It changes only by UpdateMetadata. Its parts are replaced, never changed in place:
+what" reads. It changes by UpdateMetadata. Its parts are replaced, never changed in place:
 whoever keeps a ``TopicMetadata`` can tell by identity whether the topic has changed.
 """
 
@@ -191,6 +191,21 @@ class MetadataCache:
                     topics.pop(state.topic_name, None)
                     self._names.pop(topic_id, None)
             self.topics = topics
+        self._announce(deleted)
+
+    def remove(self, missed: Iterable[TopicMetadata]) -> None:
+        """Drop topics whose deletion this broker has missed, unless they are new ones by now."""
+        topics = dict(self.topics)
+        deleted: list[TopicPartition] = []
+        for topic in missed:
+            if self.topic_id(topic.name) == topic.topic_id:
+                partitions = topics.pop(topic.name).partitions
+                deleted.extend(TopicPartition(topic.name, index) for index in partitions)
+                self._names.pop(topic.topic_id, None)
+        self.topics = topics
+        self._announce(deleted)
+
+    def _announce(self, deleted: Sequence[TopicPartition]) -> None:
         self.version += 1
         self._changed.fire()
         if deleted:

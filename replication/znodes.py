@@ -31,6 +31,8 @@ LOG_DIR_EVENTS: Final = "/log_dir_event_notification"
 CONFIG: Final = "/config"
 CONFIG_CHANGES: Final = "/config/changes"
 PRODUCER_ID_BLOCK: Final = "/latest_producer_id_block"
+KNOWN_BROKERS: Final = "/kavka/brokers"  # Kafka has neither this nor the next
+STALE_REPLICAS: Final = "/kavka/stale_replicas"
 
 PERSISTENT_PATHS: Final = (
     "/consumers",
@@ -47,6 +49,8 @@ PERSISTENT_PATHS: Final = (
     "/config/users",
     "/config/brokers",
     "/config/ips",
+    KNOWN_BROKERS,
+    STALE_REPLICAS,
 )
 """What the first broker of a cluster creates."""
 
@@ -59,6 +63,14 @@ _ESCAPED: Final = rb"%([0-9A-Fa-f]{2})"
 
 def broker_path(broker_id: int) -> str:
     return f"{BROKER_IDS}/{broker_id}"
+
+
+def known_broker_path(broker_id: int) -> str:
+    return f"{KNOWN_BROKERS}/{broker_id}"
+
+
+def stale_replicas_path(broker_id: int, topic: str) -> str:
+    return f"{STALE_REPLICAS}/{broker_id}-{topic}"
 
 
 def topic_path(topic: str) -> str:
@@ -350,6 +362,21 @@ def encode_partitions(partitions: Iterable[TopicPartition]) -> bytes:
     return dump_body(
         {"version": 1, "partitions": [partition._asdict() for partition in partitions]}
     )
+
+
+def encode_stale_replicas(broker_id: int, topic: str, partitions: Iterable[int]) -> bytes:
+    return dump_body(
+        {"version": 1, "broker": broker_id, "topic": topic, "partitions": sorted(partitions)}
+    )
+
+
+def decode_stale_replicas(path: str, data: bytes) -> tuple[int, str, frozenset[int]]:
+    """Return the broker, the topic and the partitions that it must delete. Raises BadNode."""
+    body = load_body(path, data)
+    try:
+        return int(body["broker"]), str(body["topic"]), frozenset(map(int, body["partitions"]))
+    except (KeyError, TypeError, ValueError) as error:
+        raise BadNode(f"{path} does not list replicas: {error!r}") from None
 
 
 def encode_log_dir_event(broker_id: int) -> bytes:

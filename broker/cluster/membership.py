@@ -147,6 +147,7 @@ class Membership:
             try:
                 await self._register()
                 await self._override_store.resume()
+                await self._drop_deleted_topics()
             except RegistrationError as error:
                 # Its old session may not have ended for every server yet.
                 log.error("This broker cannot register again yet: %s", error)
@@ -157,6 +158,12 @@ class Membership:
             await asyncio.sleep(RETRY_SECONDS)
         self._controller.stand_again()
         log.info("This broker is a member again broker=%d", self._node_id)
+
+    async def _drop_deleted_topics(self) -> None:
+        """Drop topics that were deleted between two sessions: no controller reports those."""
+        cached = self._metadata.topics
+        existing = set(await self._store.children(znodes.TOPICS))
+        self._metadata.remove(topic for name, topic in cached.items() if name not in existing)
 
     def directory_failed(self) -> None:
         """Let the controller ask this broker what it still has: a log directory has failed."""

@@ -7,7 +7,7 @@ operations (KIP-430) · v9 flexible · v10 topic ids in the answer (KIP-516) · 
 operations · v12 questions by topic id.
 
 A topic that is not there is created on the way if the broker's settings allow it. The answer is
-LEADER_NOT_AVAILABLE then, as in Kafka, and the client asks again. A topic that the client may not
+LEADER_NOT_AVAILABLE then, as in Kafka 3, and the client asks again. A topic that the client may not
 describe is left out where all were asked for, and refused where it was named, whether it exists or
 not. An id is no secret: who may not describe its topic is told so, but not the topic's name.
 """
@@ -117,6 +117,12 @@ def _encode(
             of_topics = authorized_operations(broker, request, Resource.TOPIC, "")
         else:
             operations_of = partial(authorized_operations, broker, request, Resource.TOPIC)
+        for topic in failed:
+            if topic.name is not None and topic.error_code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+                topic.topic_authorized_operations = authorized_operations(
+                    broker, request, Resource.TOPIC, topic.name
+                )
+                yield
     if body.include_cluster_authorized_operations:
         of_cluster = cluster_operations(broker, request)
     return (
@@ -176,7 +182,7 @@ def _unknown(name: str) -> MetadataResponseTopic:
 def _may_create(broker: "Broker", body: MetadataRequest, name: str) -> bool:
     if not body.allow_auto_topic_creation or topic_name_problem(name) is not None:
         return False
-    return name in INTERNAL_TOPICS or broker.config.get_bool("auto.create.topics.enable")
+    return broker.config.get_bool("auto.create.topics.enable")
 
 
 def _create_first(
@@ -217,11 +223,10 @@ async def _create(
                     how.partitions,
                     how.replication_factor,
                     configs=dict(how.configs),
-                    ignore_racks=True,
                 )
             )
         else:
-            topics.append(NewTopic(name, ignore_racks=True))
+            topics.append(NewTopic(name))
     answers: list[MetadataResponseTopic] = []
     permit = None
     if broker.quotas is not None:
@@ -233,7 +238,7 @@ async def _create(
             ErrorCode.REQUEST_TIMED_OUT,  # it was not waited for
             ErrorCode.TOPIC_ALREADY_EXISTS,  # somebody else was faster
         ):
-            if code is ErrorCode.REQUEST_TIMED_OUT:
+            if code is ErrorCode.REQUEST_TIMED_OUT and created.partitions > 0:
                 log.info(
                     "Topic is created because a client asked for it topic=%s partitions=%d",
                     *(created.name, created.partitions),

@@ -23,7 +23,7 @@ from kavka.broker.security.authorization import (
     denied_among,
     would_allow,
 )
-from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k19_create_topics import (
     CreatableTopic,
     CreatableTopicConfigs,
@@ -50,29 +50,24 @@ async def handle(
         return error_response(ErrorCode.NOT_CONTROLLER, body)
     times = Counter(topic.name for topic in body.topics)
     denied = _denied(broker, request, times)
-    results: dict[int, CreatableTopicResult] = {}
-    wanted: dict[int, NewTopic] = {}
-    for place, topic in enumerate(body.topics):
+    results: dict[str, CreatableTopicResult] = {}
+    wanted: dict[str, NewTopic] = {}
+    for topic in body.topics:
         if times[topic.name] > 1:
-            results[place] = CreatableTopicResult(
+            results[topic.name] = CreatableTopicResult(
                 name=topic.name,
                 error_code=ErrorCode.INVALID_REQUEST,
-                error_message="Found multiple entries for this topic.",
+                error_message="Duplicate topic name.",
             )
             continue
         if topic.name in denied:
-            results[place] = CreatableTopicResult(
+            results[topic.name] = CreatableTopicResult(
                 name=topic.name,
                 error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED,
                 error_message="Authorization failed.",
             )
             continue
-        try:
-            wanted[place] = _new_topic(topic)
-        except KafkaError as error:
-            results[place] = CreatableTopicResult(
-                name=topic.name, error_code=error.code, error_message=error.message
-            )
+        wanted[topic.name] = _new_topic(topic)
     permit = None
     if broker.quotas is not None:
         strict = request.version >= _THROTTLING_ERROR_SINCE
@@ -83,9 +78,9 @@ async def handle(
         validate_only=body.validate_only,
         permit=permit,
     )
-    async for place, outcome in in_turns(zip(wanted, created, strict=True), 1):
-        results[place] = _result(broker, request, outcome)
-    topics = [results[place] for place in range(len(body.topics))]
+    async for outcome in in_turns(created, 1):
+        results[outcome.name] = _result(broker, request, outcome)
+    topics = [results[name] for name in times]
     if not body.validate_only:
         outcomes = ((f"Topic:{topic.name}", topic.error_code) for topic in topics)
         told = audit_in_turns(request, "CreateTopics", outcomes)
@@ -104,14 +99,12 @@ def _denied(broker: "Broker", request: "Request", names: Iterable[str]) -> froze
 def _new_topic(topic: CreatableTopic) -> NewTopic:
     assignment = {each.partition_index: each.broker_ids for each in topic.assignments}
     if len(assignment) < len(topic.assignments):
-        raise KafkaError(
-            ErrorCode.INVALID_REPLICA_ASSIGNMENT, "A partition is assigned more than once."
-        )
+        assignment = {}  # a partition is given twice: rejected like a gap, after the other checks
     return NewTopic(
         topic.name,
         topic.num_partitions,
         topic.replication_factor,
-        assignment or None,
+        assignment if topic.assignments else None,
         {config.name: config.value for config in topic.configs},
     )
 

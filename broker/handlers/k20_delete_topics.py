@@ -3,16 +3,23 @@
 v1 throttle · v2 throttle after the response · v3 TOPIC_DELETION_DISABLED · v4 flexible · v5
 messages (KIP-599) · v6 by topic id (KIP-516).
 
-The answer comes when nothing of the topics is left (but for replicas on dead brokers), or
+The answer comes when nothing of the topics is left (brokers that are down delete later), or
 REQUEST_TIMED_OUT after ``timeout_ms``: then they will go nevertheless.
 """
 
+from collections import Counter
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.logging.audit import audit_in_turns
 from kavka.broker.requests.turns import finish
-from kavka.broker.security.authorization import Operation, Resource, is_allowed, would_allow
+from kavka.broker.security.authorization import (
+    CLUSTER_NAME,
+    Operation,
+    Resource,
+    is_allowed,
+    would_allow,
+)
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k20_delete_topics import (
     DeletableTopicResult,
@@ -42,29 +49,32 @@ async def handle(
         return error_response(code, body)
     results: list[DeletableTopicResult] = []
     by_name: dict[str, DeletableTopicResult] = {}
+    may_delete_all = would_allow(broker, request, Operation.DELETE, Resource.CLUSTER, CLUSTER_NAME)
     twice: set[str] = set()
-    for topic in _topics(body):
-        result = DeletableTopicResult(name=topic.name, topic_id=topic.topic_id)
+    times = Counter((topic.name, topic.topic_id) for topic in _topics(body))
+    for (given_name, topic_id), count in times.items():
+        result = DeletableTopicResult(name=given_name, topic_id=topic_id)
         try:
-            name = _name(broker, topic)
+            name = _name(broker, given_name, topic_id, count)
         except KafkaError as error:
             result.error_code, result.error_message = error.code, error.message
         else:
             if name in by_name:
                 twice.add(name)
                 continue
-            if not is_allowed(broker, request, Operation.DELETE, Resource.TOPIC, name):
+            if may_delete_all or is_allowed(
+                broker, request, Operation.DELETE, Resource.TOPIC, name
+            ):
+                by_name[name] = result
+                result.name = name
+                result.topic_id = broker.metadata.topic_id(name) or ZERO_UUID
+            else:
                 _hide(broker, request, result, name)
-                results.append(result)
-                continue
-            by_name[name] = result
-            result.name = name
-            result.topic_id = broker.metadata.topic_id(name) or ZERO_UUID
         results.append(result)
     for name in twice:
         refused = by_name.pop(name)
         refused.error_code = ErrorCode.INVALID_REQUEST
-        refused.error_message = "Duplicate topic name."
+        refused.error_message = "The topic is given both by name and by id."
     permitted = list(by_name)
     if broker.quotas is not None:
         permitted = _permitted(broker, request, by_name)
@@ -120,16 +130,19 @@ def _topics(body: DeleteTopicsRequest) -> list[DeleteTopicState]:
     return body.topics or [DeleteTopicState(name=name) for name in body.topic_names]
 
 
-def _name(broker: "Broker", topic: DeleteTopicState) -> str:
-    if topic.topic_id == ZERO_UUID:
-        if topic.name is None:
-            raise KafkaError(ErrorCode.INVALID_REQUEST, "Neither topic name nor id were specified.")
-        return topic.name
-    if topic.name is not None:
+def _name(broker: "Broker", name: str | None, topic_id: bytes, count: int) -> str:
+    """Return the name of a topic that the request lists ``count`` times. Raises KafkaError."""
+    if name is None and topic_id == ZERO_UUID:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, "Neither topic name nor id were specified.")
+    if name is not None and topic_id != ZERO_UUID:
         raise KafkaError(
             ErrorCode.INVALID_REQUEST, "Topic name and topic ID can not both be specified."
         )
-    name = broker.metadata.topic_name(topic.topic_id)
+    if count > 1:
+        what = "id" if name is None else "name"
+        raise KafkaError(ErrorCode.INVALID_REQUEST, f"Duplicate topic {what}.")
+    if name is None:
+        name = broker.metadata.topic_name(topic_id)
     if name is None:
         raise KafkaError(ErrorCode.UNKNOWN_TOPIC_ID, "This server does not host this topic ID.")
     return name

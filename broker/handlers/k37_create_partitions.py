@@ -58,7 +58,7 @@ async def handle(
         result = CreatePartitionsTopicResult(name=name)
         if count > 1:
             result.error_code = ErrorCode.INVALID_REQUEST
-            result.error_message = "Duplicate topic in request."
+            result.error_message = "Duplicate topic name."
         elif name in denied:
             result.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
             result.error_message = "The topic authorization is failed."

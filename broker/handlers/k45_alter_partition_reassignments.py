@@ -1,6 +1,8 @@
 """AlterPartitionReassignments (45), on the controller: move partitions, or cancel it (KIP-455).
 
-v0 flexible from the start. The answer says what has been begun; it does not wait for the end.
+v0 flexible from the start · v1 may forbid a change of the replication factor (KIP-860).
+
+The response reports what has been started; it does not wait for the end.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -32,7 +34,9 @@ async def handle(
         for topic in body.topics
         for partition in topic.partitions
     }
-    outcomes = await broker.controller.alter_reassignments(targets, timeout_ms=body.timeout_ms)
+    outcomes = await broker.controller.alter_reassignments(
+        targets, timeout_ms=body.timeout_ms, keep_factor=not body.allow_replication_factor_change
+    )
     told = (
         (f"Topic:{tp.topic}-{tp.partition}", ErrorCode.NONE if error is None else error.code)
         for tp, error in outcomes.items()
@@ -47,7 +51,10 @@ async def handle(
         if error is not None:
             result.error_code, result.error_message = error.code, error.message
         topic.partitions.append(result)
-    return AlterPartitionReassignmentsResponse(responses=list(topics.values()))
+    return AlterPartitionReassignmentsResponse(
+        allow_replication_factor_change=body.allow_replication_factor_change,
+        responses=list(topics.values()),
+    )
 
 
 def error_response(

@@ -1,8 +1,9 @@
 """DescribeCluster (60): brokers, controller and id of the cluster (KIP-700).
 
 v0 flexible from the start · v1 endpoint type (KIP-919): this is an endpoint of brokers, there
-are none of controllers. Needs no permission; who may not describe the cluster is told of no
-operation that it may do.
+are none of controllers · v2 brokers that are down, as fenced (KIP-1073).
+
+Needs no permission; a client that may not describe the cluster gets no authorized operations.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -24,13 +25,14 @@ _BROKERS: Final = 1
 _CONTROLLERS: Final = 2
 
 
-def handle(
+async def handle(
     broker: "Broker", request: "Request", body: DescribeClusterRequest
 ) -> DescribeClusterResponse:
     if body.endpoint_type == _CONTROLLERS:
         raise KafkaError(ErrorCode.MISMATCHED_ENDPOINT_TYPE)
     if body.endpoint_type != _BROKERS:
         raise KafkaError(ErrorCode.UNSUPPORTED_ENDPOINT_TYPE)
+    known = await broker.controller.known_brokers() if body.include_fenced_brokers else {}
     metadata = broker.metadata
     brokers = []
     for info in metadata.brokers.values():
@@ -42,6 +44,14 @@ def handle(
                 )
             )
     listed = any(each.broker_id == metadata.controller_id for each in brokers)
+    brokers += (
+        DescribeClusterBroker(
+            broker_id=broker_id, host=each.host, port=each.port, rack=last.rack, is_fenced=True
+        )
+        for broker_id, last in known.items()
+        for each in last.endpoints
+        if each.name == request.listener and broker_id not in metadata.brokers
+    )
     operations = NOT_ASKED
     if body.include_cluster_authorized_operations:
         operations = cluster_operations(broker, request)

@@ -6,6 +6,7 @@ topic is told so if it was named, and not of it where all were asked for.
 
 from typing import TYPE_CHECKING, Final
 
+from kavka.broker.handlers.metadata_answers import offline_replicas, reachable_brokers
 from kavka.broker.requests.turns import Turns
 from kavka.broker.security.authorization import (
     Operation,
@@ -57,6 +58,7 @@ def handle(
             if would_allow(broker, request, Operation.DESCRIBE, Resource.TOPIC, name)
         ]
     response = DescribeTopicPartitionsResponse()
+    reachable = reachable_brokers(broker.metadata, request.listener)
     room = max(min(PARTITIONS_MAX, body.response_partition_limit), 1)
     for name in names:
         if not room:
@@ -83,7 +85,7 @@ def handle(
         response.topics.append(answer)
         indexes = sorted(index for index in topic.partitions if index >= first)
         for index in indexes[:room]:
-            answer.partitions.append(_partition(broker, request, index, topic.partitions[index]))
+            answer.partitions.append(_partition(index, topic.partitions[index], reachable))
             yield
         if len(indexes) > room:
             response.next_cursor = Cursor(topic_name=name, partition_index=indexes[room])
@@ -96,24 +98,18 @@ def handle(
 
 
 def _partition(
-    broker: "Broker", request: "Request", index: int, state: "PartitionState"
+    index: int, state: "PartitionState", reachable: set[int]
 ) -> DescribeTopicPartitionsResponsePartition:
-    leader = broker.metadata.brokers.get(state.leader)
-    code = ErrorCode.NONE
-    if leader is None:
-        code = ErrorCode.LEADER_NOT_AVAILABLE
-    elif leader.endpoint(request.listener) is None:
-        code = ErrorCode.LISTENER_NOT_FOUND
+    """Describe a partition. Unlike in Metadata, a missing leader is no error."""
     return DescribeTopicPartitionsResponsePartition(
-        error_code=code,
         partition_index=index,
-        leader_id=NO_LEADER if code else state.leader,
+        leader_id=state.leader if state.leader in reachable else NO_LEADER,
         leader_epoch=state.leader_epoch,
         replica_nodes=list(state.replicas),
         isr_nodes=list(state.isr),
         eligible_leader_replicas=list(state.eligible),
         last_known_elr=[],  # the last one in sync stays in the in-sync set, also when it is away
-        offline_replicas=list(state.offline_replicas),
+        offline_replicas=offline_replicas(state, reachable),
     )
 
 

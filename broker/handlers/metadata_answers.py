@@ -196,9 +196,7 @@ def topic_response(
     operations: int = NOT_ASKED,
 ) -> Turns[MetadataResponseTopic]:
     """A topic as clients of a listener are to see it."""
-    reachable = {
-        broker.id for broker in metadata.brokers.values() if broker.endpoint(listener) is not None
-    }
+    reachable = reachable_brokers(metadata, listener)
     alive = metadata.brokers
     partitions = []
     for index, state in topic.partitions.items():
@@ -211,6 +209,18 @@ def topic_response(
         partitions=partitions,
         topic_authorized_operations=operations,
     )
+
+
+def reachable_brokers(metadata: MetadataCache, listener: str) -> set[int]:
+    """Return the live brokers that have the listener."""
+    return {each.id for each in metadata.brokers.values() if each.endpoint(listener) is not None}
+
+
+def offline_replicas(state: PartitionState, reachable: set[int]) -> list[int]:
+    """Return the replicas that have failed, or that the client cannot reach."""
+    if not state.offline_replicas and reachable.issuperset(state.replicas):
+        return []
+    return [r for r in state.replicas if r in state.offline_replicas or r not in reachable]
 
 
 def _partition(
@@ -230,15 +240,15 @@ def _partition(
         leader_epoch=state.leader_epoch,
         replica_nodes=replicas,
         isr_nodes=isr,
-        offline_replicas=list(state.offline_replicas),
+        offline_replicas=offline_replicas(state, reachable),
     )
     if state.leader not in reachable:
         partition.error_code = ErrorCode.LEADER_NOT_AVAILABLE
         if state.leader in alive and version >= _LISTENER_NOT_FOUND_SINCE:
             partition.error_code = ErrorCode.LISTENER_NOT_FOUND
         partition.leader_id = NO_LEADER
-        partition.leader_epoch = -1
-        partition.isr_nodes = []
+        if state.leader not in alive:  # the last member stays in the stored ISR while it is down
+            partition.isr_nodes = []
     elif version < _DEAD_REPLICAS_SINCE and (
         len(replicas) < len(state.replicas) or len(isr) < len(state.isr)
     ):

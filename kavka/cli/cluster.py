@@ -1,11 +1,13 @@
-"""``kavka cluster up``: a whole cluster on this machine, for trying out and for tests.
+"""``kavka cluster``: a whole cluster on this machine (``up``), and removing a broker from one.
 
-Its brokers have the settings of an instance's, and run only as long as the command.
+The brokers of ``up`` have the settings of an instance's, and run only as long as the command.
 """
 
 from pathlib import Path
 
 import click
+
+from kavka.cli.asking import Access, connected
 
 
 @click.group()
@@ -83,6 +85,28 @@ def up(
         return run.brokers(files)
     finally:
         run.stop()
+
+
+@cluster.command()
+@click.option(
+    "--id",
+    "broker_id",
+    type=click.IntRange(0, 2**31 - 1),
+    required=True,
+    help="The id of the broker to unregister.",
+)
+@connected
+def unregister(access: Access, broker_id: int) -> int:
+    """Stop assigning replicas to a broker that is gone for good.
+
+    Like kafka-cluster.sh unregister. The broker must be stopped. Its replicas stay assigned to it
+    until you move them with kavka reassign.
+    """
+    from kavka.management.cluster.brokers import unregister_broker
+
+    access.run(lambda cluster: unregister_broker(cluster, broker_id))
+    click.echo(f"Broker {broker_id} is no longer registered.")
+    return 0
 
 
 def write_properties(

@@ -15,6 +15,10 @@ from kavka.protocol.messages.k35_describe_log_dirs import (
     DescribeLogDirsResponse,
     DescribeLogDirsResult,
 )
+from kavka.protocol.messages.k64_unregister_broker import (
+    UnregisterBrokerRequest,
+    UnregisterBrokerResponse,
+)
 from kavka.replication.client import BrokerUnavailable
 
 
@@ -117,6 +121,15 @@ def _description(answer: MetadataResponse) -> ClusterDescription:
         without_leader=sum(each.leader_id < 0 for each in partitions),
         under_replicated=sum(len(each.isr_nodes) < len(each.replica_nodes) for each in partitions),
     )
+
+
+async def unregister_broker(cluster: Cluster, broker_id: int) -> None:
+    """Make the cluster forget a broker that is gone for good. Raises KafkaError."""
+    request = UnregisterBrokerRequest(broker_id=broker_id)
+    response = await cluster.persist(
+        lambda: cluster.ask(request, UnregisterBrokerResponse), repeatable=False
+    )
+    check(response.error_code, response.error_message)
 
 
 async def log_directories(

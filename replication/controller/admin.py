@@ -1,13 +1,12 @@
 """Creates and extends topics and marks them for deletion, by writing the store.
 
 Any broker may do this, not only the controller, which learns of it from the store. The rules
-and their order are those of Kafka 2.3's AdminManager; what later versions added (defaults of
-KIP-464, ids of KIP-516) is here as well.
+and their order are those of Kafka 4's ReplicationControlManager.
 """
 
 import asyncio
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from itertools import chain
 from random import Random
 
@@ -18,8 +17,13 @@ from kavka.config.topic import asks_for_encryption, validate
 from kavka.named import NamedTuple
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import collision_name, require_topic_name
-from kavka.replication import znodes
-from kavka.replication.assignment import Candidate, assign_replicas, extension_start
+from kavka.replication import known_brokers, znodes
+from kavka.replication.assignment import (
+    Candidate,
+    assign_replicas,
+    check_assignment,
+    extension_start,
+)
 from kavka.replication.controller.operations import (
     DEFAULT_COUNT,
     CreatedTopic,
@@ -117,6 +121,14 @@ class TopicAdmin:
         self._collisions: tuple[int, Mapping[str, str]] | None = None
         self._loads: tuple[int, Counter[int]] | None = None
 
+    async def candidates(self, shutting_down: Collection[int]) -> list[Candidate]:
+        """Return the brokers that may get replicas, live or down, by id. Raises StoreError."""
+        known = await known_brokers.read(self._store)
+        found = {id_: Candidate(id_, each.rack, alive=False) for id_, each in known.items()}
+        for id_, live in self._metadata.brokers.items():
+            found[id_] = Candidate(id_, live.rack, alive=id_ not in shutting_down)
+        return [found[id_] for id_ in sorted(found)]
+
     # -- creation -----------------------------------------------------------------------------
 
     async def missing_keys(self, topics: Sequence[NewTopic]) -> str | None:
@@ -128,21 +140,23 @@ class TopicAdmin:
         except StoreError:
             return None  # writing them will tell
 
-    def plan(self, topic: NewTopic, missing_keys: str | None = None) -> PlannedTopic:
+    def plan(
+        self, topic: NewTopic, brokers: Sequence[Candidate], missing_keys: str | None = None
+    ) -> PlannedTopic:
         """Check a new topic and place its replicas.
 
         The plan must be created, or given up. Raises KafkaError.
         """
         if topic.name in self._metadata.topics:
             raise _exists(topic.name)
+        self._check_name(topic.name)
         try:
             validate(topic.configs)
         except ConfigError as error:
             raise KafkaError(ErrorCode.INVALID_CONFIG, error.message) from None
         if missing_keys is not None and asks_for_encryption(topic.configs, {}):
             raise KafkaError(ErrorCode.INVALID_CONFIG, missing_keys)
-        assignment = self._assignment(topic)
-        self._check_name(topic.name)
+        assignment = self._assignment(topic, brokers)
         configs = {name: value for name, value in topic.configs.items() if value is not None}
         return PlannedTopic(
             topic.name,
@@ -151,7 +165,9 @@ class TopicAdmin:
             self.partition_cap.reserve(topic.name, len(assignment)),
         )
 
-    def _assignment(self, topic: NewTopic) -> Mapping[int, Sequence[int]]:
+    def _assignment(
+        self, topic: NewTopic, brokers: Sequence[Candidate]
+    ) -> Mapping[int, Sequence[int]]:
         by_counts = (topic.partitions, topic.replication_factor) != (DEFAULT_COUNT, DEFAULT_COUNT)
         if topic.assignment is not None:
             if by_counts:
@@ -160,13 +176,19 @@ class TopicAdmin:
                     "Both numPartitions or replicationFactor and replicasAssignments were set. "
                     "Both cannot be used at the same time.",
                 )
-            return _checked(topic.assignment)
+            count = len(topic.assignment)
+            if not count or sorted(topic.assignment) != list(range(count)):
+                raise KafkaError(
+                    ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+                    "partitions should be a consecutive 0-based integer sequence",
+                )
+            check_assignment(topic.assignment, brokers, len(topic.assignment[0]))
+            return topic.assignment
         partitions, factor = topic.partitions, topic.replication_factor
         if partitions == DEFAULT_COUNT:
             partitions = self._config.get_int("num.partitions")
         if factor == DEFAULT_COUNT:
             factor = self._config.get_int("default.replication.factor")
-        brokers = self._candidates()
         loads = self._known_loads() if len(brokers) > 1 else Counter()
         assignment = assign_replicas(
             brokers,
@@ -174,7 +196,6 @@ class TopicAdmin:
             factor,
             start_index=self._draw(brokers),
             shift=self._draw(brokers),
-            ignore_racks=topic.ignore_racks,
             loads=loads,
         )
         loads.update(chain.from_iterable(assignment.values()))
@@ -189,11 +210,8 @@ class TopicAdmin:
             self._loads = version, Counter(chain.from_iterable(p.replicas for p in partitions))
         return self._loads[1]
 
-    def _candidates(self) -> list[Candidate]:
-        return [Candidate(broker.id, broker.rack) for broker in self._metadata.brokers.values()]
-
     def _draw(self, brokers: Sequence[Candidate]) -> int:
-        return self._random.randrange(len(brokers)) if brokers else 0
+        return self._random.randrange(sum(broker.alive for broker in brokers) or 1)
 
     def _check_name(self, name: str) -> None:
         require_topic_name(name)
@@ -265,6 +283,7 @@ class TopicAdmin:
         self,
         topics: Sequence[NewPartitions],
         *,
+        shutting_down: Collection[int],
         validate_only: bool,
         permit: Permit | None = None,
     ) -> dict[str, Outcome]:
@@ -282,32 +301,32 @@ class TopicAdmin:
                 outcomes[topic.topic] = too_many_partitions()
             else:
                 known.append(topic)
+        brokers = await self.candidates(shutting_down) if known else []
         results = await asyncio.gather(
-            *(self._extend_one(topic, validate_only, permit) for topic in known),
+            *(self._extend_one(topic, brokers, validate_only, permit) for topic in known),
             return_exceptions=True,
         )
         return {**outcomes, **_outcomes([topic.topic for topic in known], results)}
 
     async def _extend_one(
-        self, wanted: NewPartitions, validate_only: bool, permit: Permit | None
+        self,
+        wanted: NewPartitions,
+        brokers: Sequence[Candidate],
+        validate_only: bool,
+        permit: Permit | None,
     ) -> None:
         path = znodes.topic_path(wanted.topic)
         marked = self._store.exists(znodes.delete_topic_path(wanted.topic))
         node = self._store.get(path)
         if await marked is not None:
             await asyncio.gather(node, return_exceptions=True)
-            raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION, "The topic is queued for deletion.")
+            raise _unknown(wanted.topic)
         try:
             data, stat = await node
         except NoNode:
             raise _unknown(wanted.topic) from None
         topic = znodes.decode_topic(path, data)
-        if topic.adding or topic.removing:
-            raise KafkaError(
-                ErrorCode.REASSIGNMENT_IN_PROGRESS,
-                f"A partition reassignment is in progress for the topic '{wanted.topic}'.",
-            )
-        added = self._added(wanted, topic)
+        added = self._added(wanted, topic, brokers)
         room = self.partition_cap.reserve(wanted.topic, wanted.total)
         try:
             if validate_only:
@@ -330,7 +349,9 @@ class TopicAdmin:
             if room is not None:
                 room.give_back()
 
-    def _added(self, wanted: NewPartitions, topic: TopicNode) -> Mapping[int, Sequence[int]]:
+    def _added(
+        self, wanted: NewPartitions, topic: TopicNode, brokers: Sequence[Candidate]
+    ) -> Mapping[int, Sequence[int]]:
         have = len(topic.partitions)
         if wanted.total < have:
             raise KafkaError(
@@ -340,10 +361,10 @@ class TopicAdmin:
             )
         if wanted.total == have:
             raise KafkaError(ErrorCode.INVALID_PARTITIONS, f"Topic already has {have} partitions.")
-        first_replicas = topic.partitions.get(0, ())
-        brokers = sorted(self._candidates())
+        leaving = topic.removing.get(0, ())  # during a reassignment, its target counts
+        first_replicas = [each for each in topic.partitions.get(0, ()) if each not in leaving]
         if wanted.assignments is None:
-            start = extension_start(brokers, first_replicas)
+            start = extension_start([each for each in brokers if each.alive], first_replicas)
             return assign_replicas(
                 brokers,
                 wanted.total - have,
@@ -358,21 +379,9 @@ class TopicAdmin:
                 f"Increasing the number of partitions by {wanted.total - have} but "
                 f"{len(wanted.assignments)} assignments provided.",
             )
-        known = {broker.broker_id for broker in brokers}
-        unknown = sorted({b for replicas in wanted.assignments for b in replicas} - known)
-        if unknown:
-            raise KafkaError(
-                ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-                f"Unknown broker(s) in replica assignment: {', '.join(map(str, unknown))}.",
-            )
-        if any(len(replicas) != len(first_replicas) for replicas in wanted.assignments):
-            raise KafkaError(
-                ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-                f"Inconsistent replication factor: the topic has {len(first_replicas)} replicas "
-                "of each partition.",
-            )
         assignment = dict(enumerate(wanted.assignments, start=have))
-        return _checked(assignment, first=have)
+        check_assignment(assignment, brokers, len(first_replicas))
+        return assignment
 
     # -- deletion -----------------------------------------------------------------------------
 
@@ -390,25 +399,6 @@ class TopicAdmin:
             await self._store.create(znodes.delete_topic_path(name))
         except NodeExists:
             return  # somebody has asked before
-
-
-def _checked(
-    assignment: Mapping[int, Sequence[int]], first: int = 0
-) -> Mapping[int, Sequence[int]]:
-    """Replicas chosen by hand. As in 2.3, the brokers need not exist."""
-    problem = None
-    if sorted(assignment) != list(range(first, first + len(assignment))) or not assignment:
-        problem = "partitions should be a consecutive 0-based integer sequence"
-    elif len({len(replicas) for replicas in assignment.values()}) > 1:
-        problem = "All partitions should have the same number of replicas."
-    for index, replicas in assignment.items():
-        if len(set(replicas)) < len(replicas):
-            problem = f"Duplicate replica assignment found: {index} -> {list(replicas)}"
-        elif not replicas or min(replicas) < 0:
-            problem = f"Partition {index} cannot have the replicas {list(replicas)}."
-    if problem is not None:
-        raise KafkaError(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)
-    return assignment
 
 
 def _exists(topic: str) -> KafkaError:

@@ -127,6 +127,8 @@ class RequestBatch:
             partition = self._cluster.find(tp)
             if partition is None or partition.state is None:
                 continue
+            if self._cluster.is_stale(broker.id, tp):
+                continue
             topic = topics.get(tp.topic)
             if topic is None:
                 topic = topics[tp.topic] = LeaderAndIsrTopicState(
@@ -179,8 +181,6 @@ class RequestBatch:
             if partition is None:
                 continue
             deleting = tp.topic in self._cluster.deleting
-            if partition.state is None and not deleting:
-                continue
             topic = topics.get(tp.topic)
             if topic is None:
                 topic = topics[tp.topic] = UpdateMetadataTopicState(
@@ -192,6 +192,7 @@ class RequestBatch:
                 partition_index=tp.partition,
                 controller_epoch=self._controller_epoch,
                 leader=NO_LEADER,
+                leader_epoch=-1,  # a partition that has never had a leader is listed too
                 replicas=list(partition.replicas),
                 offline_replicas=self._cluster.offline_replicas(tp),
                 zk_version=partition.zk_version,
@@ -235,7 +236,8 @@ class RequestBatch:
                 )
             partition = self._cluster.find(tp)
             epoch = EPOCH_DURING_DELETE
-            if tp.topic not in self._cluster.deleting and partition is not None:
+            gone = tp.topic in self._cluster.deleting or self._cluster.is_stale(broker.id, tp)
+            if not gone and partition is not None:
                 epoch = partition.state.leader_epoch if partition.state is not None else -1
             topic.partition_states.append(
                 StopReplicaPartitionState(

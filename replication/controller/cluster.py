@@ -9,6 +9,8 @@ from kavka.replication.znodes import Registration, StateNode, TopicNode
 
 NO_STATE: Final = -1  # version of a state node that does not exist
 
+Replica = tuple[int, TopicPartition]  # its broker and its partition
+
 
 class LiveBroker:
     """A broker with a registration. ``epoch`` is the transaction that created it."""
@@ -97,7 +99,8 @@ class Cluster:
     """All brokers and partitions.
 
     ``shutting_down`` brokers are alive but may not become leaders; ``deleting`` are topics
-    marked for deletion; ``failed`` are replicas whose live broker cannot use their disk.
+    marked for deletion; ``failed`` are replicas whose live broker cannot use their disk;
+    ``stale`` are partitions, by broker and topic, whose old log is still to be deleted.
     """
 
     def __init__(self) -> None:
@@ -105,16 +108,29 @@ class Cluster:
         self.shutting_down: set[int] = set()
         self.topics: dict[str, Topic] = {}
         self.deleting: set[str] = set()
-        self.failed: set[tuple[int, TopicPartition]] = set()
+        self.failed: set[Replica] = set()
+        self.stale: dict[int, dict[str, frozenset[int]]] = {}
+
+    def is_stale(self, broker: int, partition: TopicPartition) -> bool:
+        topics = self.stale.get(broker)
+        return topics is not None and partition.partition in topics.get(partition.topic, ())
+
+    def is_offline(self, broker: int, partition: TopicPartition) -> bool:
+        """Return whether a replica's broker is down, or its log cannot be used."""
+        return (
+            broker not in self.brokers
+            or (broker, partition) in self.failed
+            or self.is_stale(broker, partition)
+        )
 
     def usable(self, partition: TopicPartition) -> Collection[int]:
         """Brokers that may lead a partition."""
-        if not self.shutting_down and not self.failed:
+        if not self.shutting_down and not self.failed and not self.stale:
             return self.brokers
         return [
             broker
             for broker in self.brokers
-            if broker not in self.shutting_down and (broker, partition) not in self.failed
+            if broker not in self.shutting_down and not self.is_offline(broker, partition)
         ]
 
     def find(self, partition: TopicPartition) -> Partition | None:
@@ -136,11 +152,8 @@ class Cluster:
         return [tp for tp, partition in self.partitions() if broker_id in partition.replicas]
 
     def offline_replicas(self, partition: TopicPartition) -> list[int]:
-        return [
-            replica
-            for replica in self.get(partition).replicas
-            if replica not in self.brokers or (replica, partition) in self.failed
-        ]
+        replicas = self.get(partition).replicas
+        return [replica for replica in replicas if self.is_offline(replica, partition)]
 
     def forget(self, topic: str) -> None:
         """Remove a topic with all that is noted about it."""

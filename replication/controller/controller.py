@@ -10,7 +10,7 @@ Beside that, any broker may create, extend and mark topics by writing the store.
 import asyncio
 import contextlib
 import logging
-from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping, Sequence
 from random import Random
 from typing import Any, Final, TypeVar
 
@@ -19,7 +19,7 @@ from kavka.config.limits import PARTITIONS_PER_TOPIC_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
-from kavka.replication import znodes
+from kavka.replication import known_brokers, znodes
 from kavka.replication.controller.admin import PlannedTopic, TopicAdmin, too_many_partitions
 from kavka.replication.controller.duties import Duties
 from kavka.replication.controller.operations import (
@@ -49,6 +49,8 @@ from kavka.replication.store.base import (
     StoreError,
     WatchEvent,
 )
+from kavka.replication.store.outlasting import OutlastingStore
+from kavka.replication.znodes import Registration
 from kavka.storage.clock import Clock
 from kavka.storage.turns import in_turns
 
@@ -290,6 +292,19 @@ class Controller:
         except StoreError as error:
             raise store_failure(error) from None
 
+    # -- brokers ------------------------------------------------------------------------------
+
+    async def known_brokers(self) -> dict[int, Registration]:
+        """Return the last registration of each broker, live or down. Raises KafkaError."""
+        return await _from_store(known_brokers.read(OutlastingStore(self._store)))
+
+    async def unregister_broker(self, broker_id: int) -> None:
+        """Forget a broker that is down; any broker may do this. Raises KafkaError."""
+        await _from_store(known_brokers.unregister(OutlastingStore(self._store), broker_id))
+
+    def _shutting_down(self) -> Collection[int]:
+        return () if self._term is None else self._term.cluster.shutting_down
+
     # -- topics -------------------------------------------------------------------------------
 
     async def create_topics(
@@ -309,10 +324,15 @@ class Controller:
         results: dict[str, CreatedTopic] = {}
         planned: list[PlannedTopic] = []
         room = PARTITIONS_PER_TOPIC_MAX
+        began = self._clock.monotonic()
+        try:
+            brokers = await _from_store(self._admin.candidates(self._shutting_down()), timeout_ms)
+        except KafkaError as error:
+            return [CreatedTopic(topic.name, error) for topic in topics]
         missing_keys = await self._admin.missing_keys(topics)
         async for topic in in_turns(topics):
             try:
-                plan = self._admin.plan(topic, missing_keys)
+                plan = self._admin.plan(topic, brokers, missing_keys)
                 room -= len(plan.node.partitions)
                 if room < 0:
                     plan.give_up()
@@ -329,7 +349,6 @@ class Controller:
                 plan.give_up()
         else:
             names = [plan.name for plan in planned]
-            began = self._clock.monotonic()
             outcomes = await _written(self._admin.create(planned), names, timeout_ms)
             made = {plan.name: plan for plan in planned if outcomes[plan.name] is None}
             await self._until_led(
@@ -351,7 +370,9 @@ class Controller:
     ) -> dict[str, Outcome]:
         """Add partitions and wait until each has a leader in the metadata cache."""
         began = self._clock.monotonic()
-        extending = self._admin.extend(topics, validate_only=validate_only, permit=permit)
+        extending = self._admin.extend(
+            topics, shutting_down=self._shutting_down(), validate_only=validate_only, permit=permit
+        )
         outcomes = await _written(extending, [topic.topic for topic in topics], timeout_ms)
         if validate_only:
             return outcomes
@@ -412,11 +433,7 @@ class Controller:
 
         Raises KafkaError when the store fails.
         """
-        try:
-            async with in_time():
-                await self._override_store.alter(entity_type, name, overrides)
-        except StoreError as error:
-            raise store_failure(error) from None
+        await _from_store(self._override_store.alter(entity_type, name, overrides))
 
     # -- partitions ---------------------------------------------------------------------------
 
@@ -457,14 +474,21 @@ class Controller:
         return outcomes
 
     async def alter_reassignments(
-        self, targets: Mapping[TopicPartition, Sequence[int] | None], *, timeout_ms: int = 0
+        self,
+        targets: Mapping[TopicPartition, Sequence[int] | None],
+        *,
+        timeout_ms: int = 0,
+        keep_factor: bool = False,
     ) -> dict[TopicPartition, Outcome]:
-        """Start moving partitions to other replicas; None cancels a move.
+        """Start moving partitions to other replicas; None cancels a move. ``keep_factor`` rejects
+        targets that would change the replication factor.
 
         Raises KafkaError: NOT_CONTROLLER, REQUEST_TIMED_OUT when the store was out of reach.
         """
         async with in_time(timeout_ms):
-            return await self._as_controller(lambda duties: duties.alter_reassignments(targets))
+            return await self._as_controller(
+                lambda duties: duties.alter_reassignments(targets, keep_factor=keep_factor)
+            )
 
     async def list_reassignments(
         self, partitions: Sequence[TopicPartition] | None, *, timeout_ms: int = 0
@@ -490,13 +514,21 @@ class Controller:
         )
 
 
+async def _from_store(operation: Awaitable[T], timeout_ms: int = 0) -> T:
+    """Await a store operation. Raises KafkaError if the store fails or is out of reach."""
+    try:
+        async with in_time(timeout_ms):
+            return await operation
+    except StoreError as error:
+        raise store_failure(error) from None
+
+
 async def _written(
     writing: Coroutine[Any, Any, dict[str, Outcome]], names: Sequence[str], timeout_ms: int
 ) -> dict[str, Outcome]:
     """What becomes of writes for these names; of all of them, if that is not known in time."""
     try:
-        async with in_time(timeout_ms):
-            return await writing
+        return await _from_store(writing, timeout_ms)
     except KafkaError as error:
         return dict.fromkeys(names, error)
 

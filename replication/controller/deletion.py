@@ -1,8 +1,8 @@
 """Deletes topics: first from everybody's metadata, then from the disks, last from the store.
 
 A topic is marked by ``/admin/delete_topics/<topic>``, which goes last of all its nodes, so that
-a new controller goes on where the old one stopped. A replica on a dead broker cannot be
-deleted; the topic then stays marked until that broker comes back.
+a new controller goes on where the old one stopped. Replicas on brokers that are down are left
+to ``stale_replicas``, so that the name is free at once.
 
 Unlike Kafka's, a deletion does not wait for the end of a reassignment: all that it would bring
 is one more replica to be deleted.
@@ -19,29 +19,33 @@ from kavka.protocol.messages.k05_stop_replica import StopReplicaRequest, StopRep
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
 from kavka.replication.controller.batch import RequestBatch
+from kavka.replication.controller.cluster import Replica
+from kavka.replication.controller.stale_replicas import StaleReplicas
 from kavka.replication.controller.term import Term
 
 logger = logging.getLogger("kavka.controller")
 
 _FINISHED_TOGETHER: Final = 20  # topics
 
-Replica = tuple[int, TopicPartition]
-
 
 class TopicDeletion:
     """The deletions of one term."""
 
-    def __init__(self, term: Term, send: Callable[[RequestBatch], Awaitable[None]]) -> None:
+    def __init__(
+        self, term: Term, stale: StaleReplicas, send: Callable[[RequestBatch], Awaitable[None]]
+    ) -> None:
+        self._stale = stale
         self._term = term
         self._send = send
         self._cluster = term.cluster
         self._left: dict[str, set[Replica]] = {}  # replicas not known to be deleted, by topic
-        self._asked: set[Replica] = set()  # those of them whose broker owes an answer
+        self._asked: set[Replica] = set()  # those, and stale ones, with a StopReplica in flight
 
     def blocked(self, topic: str) -> bool:
-        """Whether a deletion waits for a dead broker or disk, which may take for ever."""
+        """Return whether a deletion waits for a dead broker or disk, which may take for ever."""
         return any(
-            broker not in self._cluster.brokers or (broker, tp) in self._cluster.failed
+            (broker, tp) in self._cluster.failed
+            or (broker not in self._cluster.brokers and not self._stale.can_defer(broker))
             for broker, tp in self._left.get(topic, ())
         )
 
@@ -55,7 +59,7 @@ class TopicDeletion:
     async def resume(self) -> None:
         """Go on with every deletion as far as live brokers allow."""
         batch = self._term.batch()
-        now: list[Replica] = []
+        due = set(self._stale.on_live_brokers())
         for topic in sorted(self._cluster.deleting):
             partitions = self._cluster.topics[topic].partitions
             if topic not in self._left:
@@ -63,15 +67,14 @@ class TopicDeletion:
                     (replica, TopicPartition(topic, index))
                     for index, partition in partitions.items()
                     for replica in partition.replicas
+                    # A partition that has never had a leader has no logs to wait for.
+                    if partition.state is not None or replica in self._cluster.brokers
                 }
                 batch.add_metadata(TopicPartition(topic, index) for index in partitions)
-            if not self._left[topic]:  # a topic without replicas
+            if self._is_done(topic):
                 self._term.enqueue(partial(self._finish, topic))
-            now += sorted(
-                replica
-                for replica in self._left[topic]
-                if replica[0] in self._cluster.brokers and replica not in self._asked
-            )
+            due.update(each for each in self._left[topic] if each[0] in self._cluster.brokers)
+        now = sorted(due - self._asked)
         # All replicas stop before the first is deleted, so that no follower meets a leader
         # without a log.
         for broker, tp in now:
@@ -88,8 +91,8 @@ class TopicDeletion:
 
     async def replicas_stopped(
         self, broker_id: int, request: StopReplicaRequest, response: StopReplicaResponse
-    ) -> None:
-        """A broker has answered; finish the topics whose last replica is gone."""
+    ) -> list[Replica]:
+        """Finish the topics whose last replica is gone; return replicas that are stale no more."""
         deleted = {
             TopicPartition(topic.topic_name, state.partition_index)
             for topic in request.topic_states
@@ -102,7 +105,7 @@ class TopicDeletion:
                 "A broker refused to stop replicas broker=%d error=%s",
                 *(broker_id, error_name(response.error_code)),
             )
-            return
+            return []
         for failed in response.partition_errors:
             tp = TopicPartition(failed.topic_name, failed.partition_index)
             if failed.error_code != ErrorCode.NONE and tp in deleted:
@@ -111,6 +114,7 @@ class TopicDeletion:
                     "A replica could not be deleted partition=%s broker=%d error=%s",
                     *(tp, broker_id, error_name(failed.error_code)),
                 )
+        cleared = await self._stale.remove((broker_id, tp) for tp in deleted)
         for tp in deleted:
             left = self._left.get(tp.topic)
             if left is not None:
@@ -118,19 +122,22 @@ class TopicDeletion:
         done = [topic for topic in sorted({tp.topic for tp in deleted}) if self._is_done(topic)]
         for start in range(0, len(done), _FINISHED_TOGETHER):
             await asyncio.gather(*map(self._finish, done[start : start + _FINISHED_TOGETHER]))
+        return cleared
 
     def _is_done(self, topic: str) -> bool:
-        return topic in self._left and not self._left[topic]
+        left = self._left.get(topic)
+        return left is not None and all(self._stale.can_defer(broker) for broker, _ in left)
 
     async def _finish(self, topic: str) -> None:
-        """Forget a topic of which no replica is left."""
+        """Remove a topic of which no replica is left on a live broker."""
         if not self._is_done(topic):
             return  # finished by an earlier event
-        await self._term.delete_subtree(
+        deletion = await self._term.subtree_deletion(
             znodes.topic_path(topic),
             znodes.config_path("topics", topic),
             znodes.delete_topic_path(topic),
         )
+        await self._stale.add(self._left[topic], along=deletion)
         self._term.override_store.forget_topic(topic)
         self._left.pop(topic, None)
         self._cluster.forget(topic)

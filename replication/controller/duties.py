@@ -15,7 +15,7 @@ from kavka.protocol.messages.k04_leader_and_isr import LeaderAndIsrRequest, Lead
 from kavka.protocol.messages.k05_stop_replica import StopReplicaRequest, StopReplicaResponse
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
-from kavka.replication import znodes
+from kavka.replication import known_brokers, znodes
 from kavka.replication.controller.admin import new_topic_id
 from kavka.replication.controller.batch import RequestBatch
 from kavka.replication.controller.channels import ControlRequest, ControlResponse
@@ -27,8 +27,17 @@ from kavka.replication.controller.notices import Notices
 from kavka.replication.controller.operations import ElectionType, Outcome
 from kavka.replication.controller.partition_cap import report_excess
 from kavka.replication.controller.rebalance import Rebalance
+from kavka.replication.controller.stale_replicas import StaleReplicas
 from kavka.replication.controller.term import TOGETHER, Term
-from kavka.replication.store.base import BadVersion, Delete, NoNode, WatchEvent
+from kavka.replication.store.base import (
+    BadVersion,
+    Create,
+    Delete,
+    NodeExists,
+    NoNode,
+    SetData,
+    WatchEvent,
+)
 from kavka.replication.znodes import BadNode
 from kavka.storage.turns import in_turns
 
@@ -43,8 +52,9 @@ class Duties:
         self._store = term.store
         self.cluster = term.cluster
         self.leadership = Leadership(term)
-        self.deletion = TopicDeletion(term, self._send)
-        self.moves = Moves(term, self.leadership)
+        self._stale = StaleReplicas(term)
+        self.deletion = TopicDeletion(term, self._stale, self._send)
+        self.moves = Moves(term, self.leadership, self._stale)
         self.rebalance = Rebalance(term, self.leadership, self._send)
         self.notices = Notices(term, self.leadership, self.moves, self._send)
 
@@ -61,6 +71,7 @@ class Duties:
         names = await self._store.children(znodes.TOPICS, self._on_topics)
         await self._add_topics(names)
         await self._term.read_states([tp for tp, _ in cluster.partitions()])
+        await self._stale.load()
         await self._mark_deletions()
         batch = self._term.batch()
         # Brokers must know each other before they follow one another, and one that has just
@@ -84,6 +95,7 @@ class Duties:
         for move in self.moves.under_way(None):
             await self.moves.finish_if_in_sync(move.partition, batch)
         await self._send(batch)
+        await self._record_brokers(cluster.brokers.values())
         await self.deletion.resume()
         await self.notices.look()
         self.rebalance.start()
@@ -125,6 +137,20 @@ class Duties:
         self.cluster.brokers = dict(sorted(self.cluster.brokers.items()))
         self._term.open_channel(broker.id, broker.registration)
 
+    async def _record_brokers(self, brokers: Iterable[LiveBroker]) -> None:
+        """Keep a persistent copy of each registration; see ``known_brokers``."""
+        if self._term.config.embedded and self.cluster.brokers.keys() == {self._term.node_id}:
+            return  # a standalone broker starts without this write
+        known = await known_brokers.read(self._store)
+        for broker in brokers:
+            if known.get(broker.id) != broker.registration:
+                path = znodes.known_broker_path(broker.id)
+                body = znodes.encode_registration(broker.registration, 0)
+                try:
+                    await self._term.write([Create(path, body)])
+                except NodeExists:
+                    await self._term.write([SetData(path, body)])
+
     def _remove_broker(self, broker_id: int) -> None:
         del self.cluster.brokers[broker_id]
         self.cluster.shutting_down.discard(broker_id)
@@ -145,6 +171,8 @@ class Duties:
         ]
         for id_ in moved:
             known[id_].registration = now[id_].registration
+        if moved:
+            await self._record_brokers(known[id_] for id_ in moved)
         if moved and not gone and not come:
             batch = self._term.batch()
             batch.add_metadata()
@@ -174,6 +202,7 @@ class Duties:
             await self.leadership.withdraw(dict.fromkeys(left, broker_id), batch)
             batch.add_metadata(touched)
         await self._send(batch)
+        await self.deletion.resume()
 
     async def _brokers_come(self, brokers: Sequence[LiveBroker]) -> None:
         logger.info("Brokers have come brokers=%s", [broker.id for broker in brokers])
@@ -181,15 +210,16 @@ class Duties:
         others = list(self.cluster.brokers)
         for broker in brokers:
             self._add_broker(broker)
+        await self._record_brokers(self.cluster.brokers.values())
         batch.add_metadata((), others)
         await self._send(batch)
-        everything = self._in_use(tp for tp, _ in self.cluster.partitions())
+        everything = [tp for tp, _ in self.cluster.partitions()]
         batch.add_metadata(everything, [broker.id for broker in brokers])
         await self._send(batch)  # before they are told whom to follow
         for broker in brokers:
             for tp in self._in_use(self.cluster.on_broker(broker.id)):
                 batch.add_leader_and_isr([broker.id], tp)
-        await self.leadership.restore(everything, batch)
+        await self.leadership.restore(self._in_use(everything), batch)
         await self._send(batch)
         await self.deletion.resume()
 
@@ -230,6 +260,7 @@ class Duties:
         report_excess(self._term.config, {topic.name: len(topic.partitions) for topic in topics})
         batch = self._term.batch()
         await self.leadership.restore(partitions, batch)
+        batch.add_metadata(partitions)  # also those whose replicas are all down
         await self._send(batch)
 
     async def _add_topics(self, names: Sequence[str]) -> list[TopicPartition]:
@@ -333,9 +364,25 @@ class Duties:
             case LeaderAndIsrRequest(), LeaderAndIsrResponse():
                 self._term.enqueue(lambda: self.leaders_applied(broker_id, request, response))
             case StopReplicaRequest(), StopReplicaResponse():
-                self._term.enqueue(
-                    lambda: self.deletion.replicas_stopped(broker_id, request, response)
-                )
+                self._term.enqueue(lambda: self.replicas_stopped(broker_id, request, response))
+
+    async def replicas_stopped(
+        self, broker_id: int, request: StopReplicaRequest, response: StopReplicaResponse
+    ) -> None:
+        """Go on with deletions, and start the replicas that waited for a stale log to go."""
+        cleared = await self.deletion.replicas_stopped(broker_id, request, response)
+        waiting = self._in_use(
+            tp
+            for _, tp in cleared
+            if (partition := self.cluster.find(tp)) is not None and broker_id in partition.replicas
+        )
+        if not waiting:
+            return
+        batch = self._term.batch()
+        for tp in waiting:
+            batch.add_leader_and_isr([broker_id], tp)
+        await self.leadership.restore(waiting, batch)
+        await self._send(batch)
 
     async def leaders_applied(
         self, broker_id: int, request: LeaderAndIsrRequest, response: LeaderAndIsrResponse
@@ -384,11 +431,11 @@ class Duties:
         return outcomes
 
     async def alter_reassignments(
-        self, targets: Mapping[TopicPartition, Sequence[int] | None]
+        self, targets: Mapping[TopicPartition, Sequence[int] | None], *, keep_factor: bool
     ) -> dict[TopicPartition, Outcome]:
         """Begin moves of partitions, or cancel them."""
         batch = self._term.batch()
-        outcomes = await self.moves.alter(targets, batch)
+        outcomes = await self.moves.alter(targets, batch, keep_factor=keep_factor)
         await self._send(batch)
         return outcomes
 

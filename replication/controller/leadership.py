@@ -212,13 +212,9 @@ class Leadership:
         outcomes: dict[TopicPartition, Outcome] = {}
         known: list[TopicPartition] = []
         for tp in partitions:
-            if self._cluster.find(tp) is None:
+            if self._cluster.find(tp) is None or tp.topic in self._cluster.deleting:
                 outcomes[tp] = KafkaError(
                     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "The partition does not exist."
-                )
-            elif tp.topic in self._cluster.deleting:
-                outcomes[tp] = KafkaError(
-                    ErrorCode.INVALID_TOPIC_EXCEPTION, "The topic is being deleted"
                 )
             else:
                 known.append(tp)

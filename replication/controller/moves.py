@@ -6,46 +6,29 @@ new controller goes on where the old one stopped.
 """
 
 import logging
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
-from kavka.replication import znodes
+from kavka.replication import known_brokers, znodes
+from kavka.replication.assignment import check_replicas
 from kavka.replication.controller.batch import RequestBatch
 from kavka.replication.controller.cluster import Cluster, Partition
 from kavka.replication.controller.leadership import Leadership
 from kavka.replication.controller.operations import Outcome, Reassignment
+from kavka.replication.controller.stale_replicas import StaleReplicas
 from kavka.replication.controller.term import Term
 from kavka.replication.store.base import WatchEvent
 
 logger = logging.getLogger("kavka.controller")
 
 
-def target_problem(
-    target: Sequence[int], present: Sequence[int], live: Iterable[int]
-) -> KafkaError | None:
-    """Why a partition cannot be moved to these replicas; None if it can.
-
-    Those that are ``present`` may be away: a new controller is asked again for moves under way.
-    """
-    if not target:
-        problem = "Empty replica list specified in partition reassignment."
-    elif min(target) < 0:
-        problem = f"Replica assignment has negative broker ids: {list(target)}."
-    elif len(set(target)) < len(target):
-        problem = f"Replica assignment has duplicate broker ids: {list(target)}."
-    elif dead := sorted(set(target) - set(present) - set(live)):
-        problem = f"Replica assignment has brokers that are not alive: {dead}."
-    else:
-        return None
-    return KafkaError(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)
-
-
 class Moves:
     """The reassignments of one term."""
 
-    def __init__(self, term: Term, leadership: Leadership) -> None:
+    def __init__(self, term: Term, leadership: Leadership, stale: StaleReplicas) -> None:
         self._term = term
+        self._stale = stale
         self._cluster: Cluster = term.cluster
         self._leadership = leadership
         self.on_progress: Callable[[TopicPartition], None] = lambda tp: None
@@ -67,36 +50,51 @@ class Moves:
         return moves
 
     async def alter(
-        self, targets: Mapping[TopicPartition, Sequence[int] | None], batch: RequestBatch
+        self,
+        targets: Mapping[TopicPartition, Sequence[int] | None],
+        batch: RequestBatch,
+        *,
+        keep_factor: bool = False,
     ) -> dict[TopicPartition, Outcome]:
         """Begin moves; None instead of replicas cancels one."""
         outcomes: dict[TopicPartition, Outcome] = {}
+        known = {*self._cluster.brokers, *await known_brokers.read(self._term.store)}
         for tp, target in targets.items():
             try:
-                await self._alter_one(tp, target, batch)
+                await self._move(tp, self._checked(tp, target, known, keep_factor), batch)
             except KafkaError as error:
                 outcomes[tp] = error
             else:
                 outcomes[tp] = None
         return outcomes
 
-    async def _alter_one(
-        self, tp: TopicPartition, target: Sequence[int] | None, batch: RequestBatch
-    ) -> None:
+    def _checked(
+        self, tp: TopicPartition, target: Sequence[int] | None, known: set[int], keep_factor: bool
+    ) -> Sequence[int]:
+        """Return the replicas to move to: for None, the original ones. Raises KafkaError."""
         partition = self._cluster.find(tp)
         if partition is None or tp.topic in self._cluster.deleting:
             raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "The partition does not exist.")
-        origin = partition.origin
         if target is None:
             if not partition.being_reassigned:
                 raise KafkaError(
                     ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
                     ErrorCode.NO_REASSIGNMENT_IN_PROGRESS.name,
                 )
-            target = origin
-        problem = target_problem(target, partition.replicas, self._cluster.brokers)
-        if problem is not None:
-            raise problem
+            return partition.origin
+        # Present replicas need not be known: a new controller resumes moves with them.
+        check_replicas(target, known.union(partition.replicas))
+        if keep_factor and len(target) != len(partition.target):
+            raise KafkaError(
+                ErrorCode.INVALID_REPLICATION_FACTOR,
+                f"The replication factor would change from {len(partition.target)} to "
+                f"{len(target)}.",
+            )
+        return target
+
+    async def _move(self, tp: TopicPartition, target: Sequence[int], batch: RequestBatch) -> None:
+        partition = self._cluster.get(tp)
+        origin = partition.origin
         if not partition.being_reassigned and tuple(target) == partition.replicas:
             return
         dropped = set(partition.adding) - set(target)  # of an earlier move that this replaces
@@ -114,10 +112,11 @@ class Moves:
         )
         for broker in dropped:
             await self._leadership.withdraw({tp: broker}, batch)  # it may be in sync again by now
-            batch.add_stop_replica([broker], tp, delete=True)
+        await self._delete_replicas(tp, dropped, batch)
         if partition.state is None:  # nothing is written anywhere: there is nothing to copy
             await self._set_replicas(tp, tuple(target), (), ())
             await self._leadership.restore([tp], batch)
+            batch.add_metadata([tp])
         elif not await self.finish_if_in_sync(tp, batch):
             await self._leadership.renew([tp], batch)
             await self._leadership.restore([tp], batch)  # if a dropped one has led
@@ -130,13 +129,19 @@ class Moves:
         if not await self._leadership.settle(tp, batch):
             await self._watch(tp)
             return False
-        for broker in removing:
-            batch.add_stop_replica([broker], tp, delete=True)
         if partition.being_reassigned:
             await self._set_replicas(tp, target, (), ())
+        await self._delete_replicas(tp, removing, batch)
         batch.add_metadata([tp])
         logger.info("Partition has been moved partition=%s replicas=%s", tp, list(target))
         return True
+
+    async def _delete_replicas(
+        self, tp: TopicPartition, brokers: Collection[int], batch: RequestBatch
+    ) -> None:
+        """Have the logs of former replicas deleted: now, or when their broker is back."""
+        batch.add_stop_replica(brokers, tp, delete=True)
+        await self._stale.add((broker, tp) for broker in brokers if self._stale.can_defer(broker))
 
     async def _watch(self, tp: TopicPartition) -> None:
         if tp in self._watched:

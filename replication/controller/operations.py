@@ -17,18 +17,13 @@ not be (KIP-599)."""
 
 
 class NewTopic(NamedTuple):
-    """A topic to be created: by counts, or by ``assignment`` (partition → brokers).
-
-    ``ignore_racks``: where only some brokers have a rack, place replicas as if none had; for
-    topics that nobody has asked for by hand.
-    """
+    """A topic to be created: by counts, or by ``assignment`` (partition → brokers)."""
 
     name: str
     partitions: int = DEFAULT_COUNT
     replication_factor: int = DEFAULT_COUNT
     assignment: Mapping[int, Sequence[int]] | None = None
     configs: Mapping[str, str | None] = {}
-    ignore_racks: bool = False
 
 
 class CreatedTopic(NamedTuple):

@@ -329,8 +329,8 @@ class Term:
         await self.write([SetData(znodes.topic_path(name), body, topic.node_version)])
         topic.node_version += 1
 
-    async def delete_subtree(self, path: str, *also: str) -> None:
-        """Delete a node with everything below it, and then other nodes, where they exist."""
+    async def subtree_deletion(self, path: str, *also: str) -> list[Operation]:
+        """Return the operations that delete a subtree, and then other nodes where they exist."""
         level, found = [path], [path]
         while level:
             children = await ask_all(self.store.children, level)
@@ -346,9 +346,7 @@ class Term:
         for stat in stats:
             if isinstance(stat, BaseException):
                 raise stat
-        await self.write(
-            [Delete(each) for each, stat in zip(paths, stats, strict=True) if stat is not None]
-        )
+        return [Delete(each) for each, stat in zip(paths, stats, strict=True) if stat is not None]
 
     async def _min_isrs(self, topics: Iterable[str]) -> dict[str, int]:
         """``min.insync.replicas`` of topics; 0 where Kafka's brokers may be among the members:

@@ -11,6 +11,7 @@ from confluent_kafka.admin import AdminClient
 
 from tests.broker_process import free_port, wait_for
 from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper
+from tests.management.running import kavka
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
 
@@ -86,3 +87,15 @@ def test_a_broker_that_does_not_come_up_is_named(zookeeper: ZooKeeper, tmp_path:
     _, complaints = process.communicate(timeout=60)
     assert process.returncode == 1
     assert "broker-1 does not come up" in complaints and "broker-1.log" in complaints
+
+
+def test_a_stopped_broker_gets_replicas_until_it_is_unregistered(cluster) -> None:
+    create = ("topics --create --replication-factor 3", "--topic")
+    cluster[3].stop()
+    cluster.wait_for_brokers({1, 2})
+    assert kavka(cluster[1], *create, "before").stdout == "Created topic before.\n"
+    done = kavka(cluster[1], "cluster unregister --id 3")
+    assert done.stdout == "Broker 3 is no longer registered.\n"
+    assert "larger than available brokers: 2" in kavka(cluster[1], *create, "after").stderr
+    again = kavka(cluster[1], "cluster unregister --id 3")
+    assert (again.returncode, again.stderr) == (1, "kavka: Broker 3 is not registered.\n")

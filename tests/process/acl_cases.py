@@ -447,6 +447,9 @@ CASES: list[Case] = [
         names_topic=True,
     ),
     Case(
+        64, "", lambda *_: {"broker_id": 99}, [_cluster(_O.ALTER)], CLUSTER_DENIED, CLUSTER_DENIED
+    ),
+    Case(
         *(65, "", lambda *_: {"transactional_ids": [TRANSACTION]}),
         *([_transaction(_O.DESCRIBE)], TRANSACTION_DENIED, OK),
     ),

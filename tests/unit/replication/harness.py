@@ -171,6 +171,12 @@ class Harness:
     async def broker_goes(self, broker_id: int) -> None:
         await self.store.delete(znodes.broker_path(broker_id))
 
+    async def write_topic(self, name: str, *replicas: list[int]) -> None:
+        """Write a topic straight into the store, without the checks of CreateTopics."""
+        node = znodes.TopicNode(self.random.randbytes(16), dict(enumerate(replicas)))
+        await self.store.create(znodes.topic_path(name), znodes.encode_topic(node))
+        await self.settle()
+
     async def settle(self) -> None:
         """Let the controller see and do all there is to do."""
         for _ in range(5):

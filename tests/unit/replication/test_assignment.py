@@ -92,12 +92,29 @@ def test_counts_that_cannot_be(partitions: int, factor: int, code: ErrorCode) ->
     assert caught.value.code is code
 
 
-def test_racks_on_some_brokers_only() -> None:
-    brokers = [Candidate(1, "a"), Candidate(2)]
-    with pytest.raises(KafkaError) as caught:
-        assign_replicas(brokers, 1, 1, start_index=0, shift=0)
-    assert caught.value.code is ErrorCode.INVALID_REPLICA_ASSIGNMENT
-    assert assign_replicas(brokers, 1, 2, start_index=0, shift=0, ignore_racks=True)
+def test_brokers_without_a_rack_count_as_one_rack() -> None:
+    brokers = [Candidate(1, "a"), Candidate(2), Candidate(3)]
+    assignment = assign_replicas(brokers, 6, 2, start_index=0, shift=0)
+    assert all(1 in replicas for replicas in assignment.values())
+
+
+@given(
+    layout=st.lists(st.tuples(st.sampled_from(["a", "b", None]), st.booleans()), max_size=7),
+    data=st.data(),
+)
+@settings(deadline=None)
+def test_brokers_that_are_down_only_make_up_for_missing_brokers_or_racks(layout, data) -> None:
+    brokers = [Candidate(id_, *each) for id_, each in enumerate([(None, True), *layout])]
+    factor = data.draw(st.integers(1, len(brokers)))
+    start = data.draw(st.integers(0, len(brokers) - 1))
+    assignment = assign_replicas(brokers, 8, factor, start_index=start, shift=start)
+    for replicas in assignment.values():
+        chosen = [brokers[id_] for id_ in replicas]
+        assert len(set(replicas)) == factor
+        assert chosen[0].alive
+        assert len({each.rack for each in chosen}) == min(factor, len({b.rack for b in brokers}))
+        racks_with_down = {each.rack for each in chosen if not each.alive}
+        assert all(b in chosen for b in brokers if b.alive and b.rack in racks_with_down)
 
 
 @given(

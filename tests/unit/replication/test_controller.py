@@ -111,10 +111,12 @@ def test_creation_is_refused_for_every_reason_kafka_has(tmp_path: Path) -> None:
         (
             NewTopic("a", assignment={0: [1], 1: [1, 2]}),
             ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-            "same number of replicas",
+            "includes broker 2, but no such broker is registered",
         ),
-        (NewTopic("a", assignment={0: [1, 1]}), ErrorCode.INVALID_REPLICA_ASSIGNMENT, "Duplic"),
-        (NewTopic("a", assignment={0: []}), ErrorCode.INVALID_REPLICA_ASSIGNMENT, "cannot have"),
+        (NewTopic("a b", configs={"no.such": "1"}), ErrorCode.INVALID_TOPIC_EXCEPTION, "name"),
+        (NewTopic("a", 0, 0), ErrorCode.INVALID_REPLICATION_FACTOR, "than 0"),
+        (NewTopic("a", assignment={0: [1, 1]}), ErrorCode.INVALID_REPLICA_ASSIGNMENT, "once"),
+        (NewTopic("a", assignment={0: []}), ErrorCode.INVALID_REPLICA_ASSIGNMENT, "is empty"),
         (NewTopic("a", assignment={}), ErrorCode.INVALID_REPLICA_ASSIGNMENT, "consecutive"),
     ]
 
@@ -162,10 +164,8 @@ def test_a_topic_on_unknown_brokers_only_has_no_leader(tmp_path: Path) -> None:
     harness = Harness(tmp_path)
 
     async def scenario() -> None:
-        topic = NewTopic("t", assignment={0: [7]})
-        (late,) = await harness.controller.create_topics([topic], timeout_ms=1)
-        assert code(late.error) is ErrorCode.REQUEST_TIMED_OUT
-        assert "t" not in harness.metadata.topics
+        await harness.write_topic("t", [7])
+        assert harness.metadata.partition("t", 0).leader == -1
         await harness.broker_comes(7)
         await harness.settle()
         assert harness.replicas[7].leaders == {T0: (7, 0)}
@@ -363,8 +363,8 @@ def test_a_disabled_deletion_is_unmarked(tmp_path: Path) -> None:
     run(harness, scenario)
 
 
-def test_deletion_with_a_dead_replica_waits_for_its_broker(tmp_path: Path) -> None:
-    harness = Harness(tmp_path)
+def test_deletion_with_a_dead_replica_waits_in_a_cluster_shared_with_kafka(tmp_path: Path) -> None:
+    harness = Harness(tmp_path, {"inter.broker.protocol.version": "2.3"})
 
     async def scenario() -> None:
         await create(harness, "t", [1, 2])
@@ -429,7 +429,7 @@ def test_partitions_are_added(tmp_path: Path) -> None:
         (NewPartitions("t", 3, [[1], [1]]), ErrorCode.INVALID_REPLICA_ASSIGNMENT),
         (NewPartitions("t", 3, [[9]]), ErrorCode.INVALID_REPLICA_ASSIGNMENT),
         (NewPartitions("t", 3, [[]]), ErrorCode.INVALID_REPLICA_ASSIGNMENT),
-        (NewPartitions("doomed", 3), ErrorCode.INVALID_TOPIC_EXCEPTION),
+        (NewPartitions("doomed", 3), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
     ],
 )
 def test_partitions_that_cannot_be_added(

@@ -10,6 +10,7 @@ import pytest
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication import znodes
+from kavka.replication.assignment import Candidate
 from kavka.replication.controller.operations import ElectionType, NewPartitions, NewTopic
 from kavka.replication.store.base import SessionEvent, SessionExpired, StoreClosed
 from kavka.replication.store.local import LocalStore
@@ -140,7 +141,7 @@ def test_somebody_elses_topic_of_that_name_is_told_from_ones_own(tmp_path: Path)
     async def scenario() -> None:
         store = harness.store
         node = znodes.TopicNode(b"\1" * 16, {0: (NODE,)})
-        plan = harness.controller._admin.plan(NewTopic("t", assignment={0: [NODE]}))
+        plan = harness.controller._admin.plan(NewTopic("t"), [Candidate(NODE)])
         await store.create(znodes.topic_path("t"), znodes.encode_topic(node))
         outcomes = await harness.controller._admin.create([plan])
         assert code(outcomes["t"]) is ErrorCode.TOPIC_ALREADY_EXISTS

@@ -164,9 +164,7 @@ def test_a_partition_that_never_had_a_leader_moves_at_once(tmp_path: Path) -> No
     harness = Harness(tmp_path)
 
     async def scenario() -> None:
-        topic = NewTopic("t", assignment={0: [7]})
-        await harness.controller.create_topics([topic], timeout_ms=0)
-        await harness.settle()
+        await harness.write_topic("t", [7])
         assert await alter(harness, [1]) is ErrorCode.NONE
         assert harness.metadata.has_leaders("t", [0])
         assert harness.replicas[1].leaders[T0] == (1, 0)
@@ -174,7 +172,7 @@ def test_a_partition_that_never_had_a_leader_moves_at_once(tmp_path: Path) -> No
     run(harness, scenario)
 
 
-def test_no_partitions_are_added_during_a_move(tmp_path: Path) -> None:
+def test_partitions_are_added_during_a_move(tmp_path: Path) -> None:
     harness = Harness(tmp_path)
 
     async def scenario() -> None:
@@ -183,9 +181,11 @@ def test_no_partitions_are_added_during_a_move(tmp_path: Path) -> None:
         outcomes = await harness.controller.create_partitions(
             [NewPartitions("t", 2)], timeout_ms=TIMEOUT_MS
         )
-        error = outcomes["t"]
-        assert error is not None
-        assert error.code is ErrorCode.REASSIGNMENT_IN_PROGRESS
+        assert outcomes == {"t": None}
+        await harness.shrink("t", 0, (1, 2))
+        await harness.settle()
+        assert (await node(harness)).partitions[0] == (2,)
+        assert len((await node(harness)).partitions[1]) == 1
 
     run(harness, scenario, 2)
 

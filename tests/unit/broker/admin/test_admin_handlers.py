@@ -134,9 +134,16 @@ def test_a_topic_asked_for_twice_is_not_created(tmp_path: Path) -> None:
         assert [topic.error_code for topic in answer.topics] == [
             ErrorCode.INVALID_REQUEST,
             ErrorCode.NONE,
-            ErrorCode.INVALID_REQUEST,
         ]
         assert list(admin.harness.metadata.topics) == ["once"]
+        topic_id = admin.harness.metadata.topic_id("once")
+        doubled = [k20.DeleteTopicState(name="missing"), k20.DeleteTopicState(topic_id=topic_id)]
+        deletion = k20.DeleteTopicsRequest(topics=doubled * 2, timeout_ms=1000)
+        deleted = await admin.ask(6, deletion, k20.DeleteTopicsResponse)
+        assert [(each.name, each.error_code) for each in deleted.responses] == [
+            ("missing", ErrorCode.INVALID_REQUEST),
+            (None, ErrorCode.INVALID_REQUEST),
+        ]
 
     run(admin, scenario)
 

@@ -106,9 +106,9 @@ def test_it_tells_who_is_eligible_and_who_is_away(tmp_path: Path) -> None:
         )
         answer = await admin.ask(0, asking("t"), DescribeTopicPartitionsResponse)
         [partition] = answer.topics[0].partitions
-        assert partition.error_code == ErrorCode.LEADER_NOT_AVAILABLE
+        assert partition.error_code == ErrorCode.NONE
         assert (partition.leader_id, partition.leader_epoch) == (-1, 3)
         assert (partition.isr_nodes, partition.eligible_leader_replicas) == ([8], [9])
-        assert partition.offline_replicas == [8]
+        assert partition.offline_replicas == [8, 9]
 
     run(admin, scenario)

@@ -174,9 +174,7 @@ def test_creation_can_be_switched_off(tmp_path: Path) -> None:
 
 
 def test_internal_topics_come_with_their_own_layout(tmp_path: Path) -> None:
-    admin = Admin(
-        tmp_path, {"auto.create.topics.enable": "false", "offsets.topic.num.partitions": "5"}
-    )
+    admin = Admin(tmp_path, {"offsets.topic.num.partitions": "5"})
 
     async def scenario() -> None:
         answer = await admin.ask(4, asking("__consumer_offsets", create=True), MetadataResponse)
@@ -186,6 +184,19 @@ def test_internal_topics_come_with_their_own_layout(tmp_path: Path) -> None:
         assert len(admin.harness.metadata.topics["__consumer_offsets"].partitions) == 5
         overrides = await admin.harness.override_store.read("topics", "__consumer_offsets")
         assert overrides["cleanup.policy"] == "compact"
+
+    run(admin, scenario)
+
+
+def test_an_internal_topic_is_unknown_without_auto_creation(tmp_path: Path) -> None:
+    admin = Admin(tmp_path, {"auto.create.topics.enable": "false"})
+
+    async def scenario() -> None:
+        request = asking("__consumer_offsets", create=True)
+        request.include_topic_authorized_operations = True
+        (topic,) = (await admin.ask(8, request, MetadataResponse)).topics
+        assert topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        assert topic.topic_authorized_operations == 3576  # all that apply to topics
 
     run(admin, scenario)
 
@@ -253,12 +264,12 @@ def cache_of(*partitions: UpdateMetadataPartitionState) -> MetadataCache:
     ("version", "leader", "listener", "expected"),
     [
         (7, 1, "IN", (ErrorCode.NONE, 1, 4, [1, 3], [1, 3])),
-        (7, 3, "IN", (ErrorCode.LEADER_NOT_AVAILABLE, -1, -1, [1, 3], [])),
-        (7, -1, "IN", (ErrorCode.LEADER_NOT_AVAILABLE, -1, -1, [1, 3], [])),
-        (7, 2, "OUT", (ErrorCode.LISTENER_NOT_FOUND, -1, -1, [1, 3], [])),
-        (5, 2, "OUT", (ErrorCode.LEADER_NOT_AVAILABLE, -1, -1, [1, 3], [])),
+        (7, 3, "IN", (ErrorCode.LEADER_NOT_AVAILABLE, -1, 4, [1, 3], [])),
+        (7, -1, "IN", (ErrorCode.LEADER_NOT_AVAILABLE, -1, 4, [1, 3], [])),
+        (7, 2, "OUT", (ErrorCode.LISTENER_NOT_FOUND, -1, 4, [1, 3], [1, 3])),
+        (5, 2, "OUT", (ErrorCode.LEADER_NOT_AVAILABLE, -1, 4, [1, 3], [1, 3])),
         (0, 1, "IN", (ErrorCode.REPLICA_NOT_AVAILABLE, 1, 4, [1], [1])),
-        (0, 3, "IN", (ErrorCode.LEADER_NOT_AVAILABLE, -1, -1, [1], [])),
+        (0, 3, "IN", (ErrorCode.LEADER_NOT_AVAILABLE, -1, 4, [1], [])),
     ],
 )
 def test_dead_brokers_and_missing_listeners(

@@ -1,0 +1,37 @@
+"""UnregisterBroker (64): stop assigning replicas to a broker that is gone for good (KIP-631).
+
+v0 flexible from the start. Any broker serves it, for clients do not send it to the controller.
+"""
+
+from typing import TYPE_CHECKING, Final
+
+from kavka.broker.logging.audit import audit
+from kavka.broker.security.authorization import Operation, require_cluster
+from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages.k64_unregister_broker import (
+    UnregisterBrokerRequest,
+    UnregisterBrokerResponse,
+)
+
+if TYPE_CHECKING:
+    from kavka.broker.context import Broker
+    from kavka.broker.requests.request import Request
+
+KEY: Final = 64
+
+
+async def handle(
+    broker: "Broker", request: "Request", body: UnregisterBrokerRequest
+) -> UnregisterBrokerResponse:
+    require_cluster(broker, request, Operation.ALTER)
+    response = UnregisterBrokerResponse()
+    try:
+        await broker.controller.unregister_broker(body.broker_id)
+    except KafkaError as error:
+        response.error_code, response.error_message = error.code, error.message
+    audit(request, "UnregisterBroker", f"Broker:{body.broker_id}", response.error_code)
+    return response
+
+
+def error_response(code: ErrorCode, body: UnregisterBrokerRequest) -> UnregisterBrokerResponse:
+    return UnregisterBrokerResponse(error_code=code, error_message=None)

@@ -1,0 +1,104 @@
+"""Stale replicas: logs that were to be deleted while their broker was down.
+
+A topic deletion or reassignment does not wait for such a broker. The controller records the
+replicas in the store, and has them deleted when the broker is back. Until the record is removed
+the replica counts as offline and gets no LeaderAndIsr. A partition of the same name therefore never
+starts from the old log, and a repeated StopReplica never deletes the new one.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import Final
+
+from kavka.protocol.topics import TopicPartition
+from kavka.replication import znodes
+from kavka.replication.controller.cluster import Replica
+from kavka.replication.controller.term import Term
+from kavka.replication.store.asking import ask_all
+from kavka.replication.store.base import Create, Delete, Operation, SetData
+
+TOPICS_PER_BROKER_MAX: Final = 10_000
+"""Topics with stale replicas on one broker. Further deletions wait for the broker."""
+
+_Changes = Mapping[tuple[int, str], Collection[int]]
+"""The stale partitions that each broker and topic are to have."""
+
+
+class StaleReplicas:
+    """The writer of ``Cluster.stale`` and of its nodes, during one controller epoch."""
+
+    def __init__(self, term: Term) -> None:
+        self._term = term
+        self._stale = term.cluster.stale
+
+    async def load(self) -> None:
+        """Read what earlier controllers have recorded. Raises StoreError."""
+        store = self._term.store
+        names = sorted(await store.children(znodes.STALE_REPLICAS))
+        paths = [f"{znodes.STALE_REPLICAS}/{name}" for name in names]
+        for path, node in zip(paths, await ask_all(store.get, paths), strict=True):
+            if isinstance(node, BaseException):
+                raise node
+            broker, topic, partitions = znodes.decode_stale_replicas(path, node[0])
+            self._stale.setdefault(broker, {})[topic] = partitions
+
+    def can_defer(self, broker: int) -> bool:
+        """Return whether a broker is down, and its replicas may be deleted later.
+
+        They may not where Kafka's brokers can become controller: those ignore the records.
+        """
+        return (
+            broker not in self._term.cluster.brokers
+            and not self._term.config.is_set("inter.broker.protocol.version")
+            and len(self._stale.get(broker, ())) < TOPICS_PER_BROKER_MAX
+        )
+
+    def on_live_brokers(self) -> list[Replica]:
+        """Return the stale replicas that can be deleted now."""
+        return [
+            (broker, TopicPartition(topic, index))
+            for broker in self._term.cluster.brokers
+            for topic, partitions in self._stale.get(broker, {}).items()
+            for index in sorted(partitions)
+        ]
+
+    async def add(self, replicas: Iterable[Replica], along: Iterable[Operation] = ()) -> None:
+        """Record replicas as stale, in one transaction with the operations ``along``."""
+        changes = {key: self._of(*key) | new for key, new in _grouped(replicas).items()}
+        await self._write(changes, along)
+
+    async def remove(self, deleted: Iterable[Replica]) -> list[Replica]:
+        """Drop the records of replicas that have been deleted; return those that had one."""
+        cleared = sorted(replica for replica in deleted if self._term.cluster.is_stale(*replica))
+        for key, gone in _grouped(cleared).items():
+            await self._write({key: self._of(*key) - gone})
+        return cleared
+
+    def _of(self, broker: int, topic: str) -> frozenset[int]:
+        return self._stale.get(broker, {}).get(topic, frozenset())
+
+    async def _write(self, changes: _Changes, along: Iterable[Operation] = ()) -> None:
+        operations = list(along)
+        for (broker, topic), partitions in changes.items():
+            path = znodes.stale_replicas_path(broker, topic)
+            body = znodes.encode_stale_replicas(broker, topic, partitions)
+            if not partitions:
+                operations.append(Delete(path))
+            else:
+                operations.append((SetData if self._of(broker, topic) else Create)(path, body))
+        if operations:
+            await self._term.write(operations)
+        for (broker, topic), partitions in changes.items():
+            topics = self._stale.setdefault(broker, {})
+            if partitions:
+                topics[topic] = frozenset(partitions)
+            else:
+                del topics[topic]
+            if not topics:
+                del self._stale[broker]
+
+
+def _grouped(replicas: Iterable[Replica]) -> dict[tuple[int, str], set[int]]:
+    grouped: dict[tuple[int, str], set[int]] = {}
+    for broker, tp in sorted(replicas):
+        grouped.setdefault((broker, tp.topic), set()).add(tp.partition)
+    return grouped

@@ -1,0 +1,50 @@
+"""The brokers that belong to the cluster, including those that are down.
+
+A registration under ``/brokers/ids`` ends with its broker's session. The controller keeps a
+persistent copy of each, the counterpart of a fenced broker's registration in KRaft. New partitions
+may get replicas on such a broker until UnregisterBroker removes the copy.
+"""
+
+import logging
+
+from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.replication import znodes
+from kavka.replication.store.asking import ask_all
+from kavka.replication.store.base import MetadataStore, NoNode
+from kavka.replication.znodes import BadNode, Registration
+
+log = logging.getLogger("kavka.controller")
+
+
+async def read(store: MetadataStore) -> dict[int, Registration]:
+    """Return the last registration of every known broker, by id. Raises StoreError."""
+    ids = sorted(map(int, filter(str.isdecimal, await store.children(znodes.KNOWN_BROKERS))))
+    paths = [znodes.known_broker_path(broker_id) for broker_id in ids]
+    known: dict[int, Registration] = {}
+    for broker_id, path, node in zip(ids, paths, await ask_all(store.get, paths), strict=True):
+        try:
+            if isinstance(node, BaseException):
+                raise node
+            known[broker_id] = znodes.decode_registration(path, node[0])
+        except (NoNode, BadNode):
+            continue  # unregistered meanwhile, or to be rewritten when the broker starts
+    return known
+
+
+async def unregister(store: MetadataStore, broker_id: int) -> None:
+    """Forget a broker that is down. Its replicas stay assigned until they are reassigned.
+
+    Raises StoreError, and KafkaError for a broker that is running or not known.
+    """
+    if await store.exists(znodes.broker_path(broker_id)) is not None:
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST,
+            f"Broker {broker_id} is running: stop it before you unregister it.",
+        )
+    try:
+        await store.delete(znodes.known_broker_path(broker_id))
+    except NoNode:
+        raise KafkaError(
+            ErrorCode.BROKER_ID_NOT_REGISTERED, f"Broker {broker_id} is not registered."
+        ) from None
+    log.info("Broker was unregistered broker=%d", broker_id)

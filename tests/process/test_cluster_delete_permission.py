@@ -1,0 +1,17 @@
+"""Delete on the cluster resource covers every topic, as in Kafka 4."""
+
+from kavka.broker.security.authorization import CLUSTER_NAME, Operation, Resource
+from kavka.protocol.messages.k20_delete_topics import DeleteTopicsRequest, DeleteTopicsResponse
+from tests.process.test_acl_table import broker, create_topics, give, users  # noqa: F401
+
+
+def test_delete_on_the_cluster_allows_deleting_any_topic(users):  # noqa: F811
+    create_topics(users["admin"], "t-any")
+    deletion = DeleteTopicsRequest(topic_names=["t-any"], timeout_ms=5000)
+
+    def code():
+        return users["worker"].ask(deletion, DeleteTopicsResponse, 5).responses[0].error_code
+
+    assert code() == 29
+    give(users["admin"], "worker", [(Resource.CLUSTER, CLUSTER_NAME, Operation.DELETE)])
+    assert code() == 0

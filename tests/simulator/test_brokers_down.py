@@ -1,0 +1,211 @@
+"""Creating, reassigning and deleting topics while a broker is down."""
+
+import pytest
+
+from kavka.protocol.errors import ErrorCode
+from kavka.protocol.messages import k03_metadata as k03
+from kavka.protocol.messages import k10_find_coordinator as k10
+from kavka.protocol.messages import k19_create_topics as k19
+from kavka.protocol.messages import k20_delete_topics as k20
+from kavka.protocol.messages import k37_create_partitions as k37
+from kavka.protocol.messages import k45_alter_partition_reassignments as k45
+from kavka.protocol.messages import k60_describe_cluster as k60
+from kavka.protocol.messages import k64_unregister_broker as k64
+from kavka.protocol.topics import TopicPartition
+from kavka.replication import znodes
+from kavka.replication.store.base import Create
+from tests.simulator.cluster import TP, Cluster
+
+pytestmark = pytest.mark.simulator
+
+NONE = ErrorCode.NONE
+
+
+def take_down(cluster, number):
+    cluster.nodes[number].kill(power=False)
+    wait_until_missed(cluster, number)
+
+
+def wait_until_missed(cluster, number):
+    others = [node for each, node in cluster.nodes.items() if each != number and node.is_ready]
+    cluster.wait(lambda: not any(n.process.broker.metadata.is_alive(number) for n in others))
+
+
+def create(cluster, name, *assignment, factor=-1):
+    topic = k19.CreatableTopic(
+        name=name,
+        num_partitions=-1 if assignment else 4,
+        replication_factor=factor,
+        assignments=[
+            k19.CreatableReplicaAssignment(partition_index=index, broker_ids=brokers)
+            for index, brokers in enumerate(assignment)
+        ],
+    )
+    request = k19.CreateTopicsRequest(topics=[topic], timeout_ms=5000)
+    response = cluster.call(cluster.controller(), request, k19.CreateTopicsResponse, 5)
+    return response.topics[0].error_code
+
+
+def extend(cluster, name, count, *assignment):
+    assignments = [k37.CreatePartitionsAssignment(broker_ids=each) for each in assignment]
+    topic = k37.CreatePartitionsTopic(name=name, count=count, assignments=assignments or None)
+    request = k37.CreatePartitionsRequest(topics=[topic], timeout_ms=5000)
+    response = cluster.call(cluster.controller(), request, k37.CreatePartitionsResponse, 2)
+    return response.results[0].error_code
+
+
+def delete(cluster, name):
+    request = k20.DeleteTopicsRequest(topic_names=[name], timeout_ms=5000)
+    response = cluster.call(cluster.controller(), request, k20.DeleteTopicsResponse, 4)
+    return response.responses[0].error_code
+
+
+def reassign(cluster, replicas, version=0, **options):
+    topic = k45.ReassignableTopic(
+        name="t", partitions=[k45.ReassignablePartition(replicas=replicas)]
+    )
+    request = k45.AlterPartitionReassignmentsRequest(topics=[topic], **options)
+    response_class = k45.AlterPartitionReassignmentsResponse
+    response = cluster.call(cluster.controller(), request, response_class, version)
+    return response.responses[0].partitions[0].error_code
+
+
+def describe(cluster, name, at=None, auto_create=False):
+    request = k03.MetadataRequest(
+        topics=[k03.MetadataRequestTopic(name=name)], allow_auto_topic_creation=auto_create
+    )
+    return cluster.call(at or cluster.controller(), request, k03.MetadataResponse, 9).topics[0]
+
+
+def stale_nodes(cluster):
+    return cluster.zookeeper.tree.children(znodes.STALE_REPLICAS)
+
+
+def test_replicas_are_assigned_to_a_broker_that_is_down():
+    cluster = Cluster(default_replication_factor="3", offsets_topic_replication_factor="3")
+    down = cluster.controller()  # so that the next one must learn of it from the store
+    take_down(cluster, down)
+    live = {1, 2, 3} - {down}
+    (other,) = live - {cluster.controller()}
+    assert create(cluster, "made") == NONE
+    assert extend(cluster, "made", 6) == NONE
+    assert describe(cluster, "auto", other, True).error_code == ErrorCode.LEADER_NOT_AVAILABLE
+    find = k10.FindCoordinatorRequest(key="g")
+    assert cluster.call(other, find, k10.FindCoordinatorResponse, 3).node_id in live
+    for name in ("made", "auto", "__consumer_offsets"):
+        partitions = describe(cluster, name).partitions
+        assert partitions
+        for partition in partitions:
+            assert sorted(partition.replica_nodes) == [1, 2, 3]
+            assert partition.leader_id == partition.replica_nodes[0]
+            assert (set(partition.isr_nodes), partition.offline_replicas) == (live, [down])
+    assert create(cluster, "two", factor=2) == NONE
+    assert all(set(each.replica_nodes) == live for each in describe(cluster, "two").partitions)
+    assert create(cluster, "four", factor=4) == ErrorCode.INVALID_REPLICATION_FACTOR
+    cluster.nodes[down].start()
+    cluster.wait(lambda: all(cluster.isr(TopicPartition("made", i)) == {1, 2, 3} for i in range(6)))
+
+
+def test_manual_assignments_need_known_brokers_and_a_live_one():
+    cluster = Cluster()
+    take_down(cluster, 3)
+    for assignment in ([[5]], [[1, 5]], [[3]], [[1], [3]], [[1], [1, 2]]):
+        assert create(cluster, "a", *assignment) == ErrorCode.INVALID_REPLICA_ASSIGNMENT
+    assert create(cluster, "a", [3, 1]) == NONE
+    assert describe(cluster, "a").partitions[0].leader_id == 1
+    assert extend(cluster, "a", 2, [5, 1]) == ErrorCode.INVALID_REPLICA_ASSIGNMENT
+    assert extend(cluster, "a", 2, [3, 2]) == NONE
+    assert create(cluster, "b", [1]) == NONE
+    assert extend(cluster, "b", 2, [3]) == ErrorCode.INVALID_REPLICA_ASSIGNMENT
+
+
+@pytest.mark.parametrize("partitions", [{0: [5]}, {0: [1], 1: [5]}, {0: [1, 5]}])
+def test_a_stored_topic_on_an_unknown_broker_is_listed_and_can_be_deleted(partitions):
+    cluster = Cluster()
+    body = znodes.encode_topic(znodes.TopicNode(b"\7" * 16, partitions))
+    cluster.zookeeper.tree.create(Create(znodes.topic_path("stuck"), body), 0)
+    cluster.zookeeper.tell()
+    cluster.wait(lambda: len(describe(cluster, "stuck").partitions) == len(partitions), 2)
+    assert delete(cluster, "stuck") == NONE
+    assert create(cluster, "stuck", [1]) == NONE
+
+
+def test_an_unregistered_broker_gets_no_replicas_until_it_returns():
+    cluster = Cluster()
+
+    def unregister(number):
+        request = k64.UnregisterBrokerRequest(broker_id=number)
+        return cluster.call(2, request, k64.UnregisterBrokerResponse, 0).error_code
+
+    def fenced():
+        request = k60.DescribeClusterRequest(include_fenced_brokers=True)
+        response = cluster.call(2, request, k60.DescribeClusterResponse, 2)
+        return {each.broker_id: each.is_fenced for each in response.brokers}
+
+    assert unregister(3) == ErrorCode.INVALID_REQUEST
+    take_down(cluster, 3)
+    assert fenced() == {1: False, 2: False, 3: True}
+    assert unregister(3) == NONE
+    assert unregister(3) == ErrorCode.BROKER_ID_NOT_REGISTERED
+    assert fenced() == {1: False, 2: False}
+    assert create(cluster, "a", factor=3) == ErrorCode.INVALID_REPLICATION_FACTOR
+    cluster.nodes[3].start()
+    cluster.wait(lambda: cluster.nodes[3].is_ready)
+    take_down(cluster, 3)
+    assert create(cluster, "a", factor=3) == NONE
+
+
+@pytest.mark.parametrize("restarted", [True, False])
+@pytest.mark.parametrize("away", [1, 3])
+def test_a_topic_is_deleted_and_created_again_while_a_replica_is_down(away, restarted):
+    cluster = Cluster()
+    assert create(cluster, "gone", [2]) == NONE
+    assert cluster.produce(b"old", b"old", b"old") == NONE
+    node = cluster.nodes[away]
+    if restarted:
+        node.kill(power=False)
+    else:  # it keeps its partitions and metadata, and goes on leading or fetching
+        cluster.zookeeper.cut.add(away)
+    wait_until_missed(cluster, away)
+    assert delete(cluster, "t") == delete(cluster, "gone") == NONE
+    assert create(cluster, "t", [2, 1, 3]) == NONE
+    cluster.wait(lambda: cluster.leads(2))
+    assert cluster.produce(b"new", to=2) == NONE
+    cluster.zookeeper.cut.clear()
+    node.start_unless_up()
+    cluster.wait(lambda: cluster.isr() == {1, 2, 3})
+    cluster.wait(cluster.same_everywhere)
+    assert cluster.leads(2)
+    assert cluster.log(away).log_end_offset == 1
+    assert stale_nodes(cluster) == []
+    assert describe(cluster, "gone", away).error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+
+
+def test_a_former_leader_does_not_overwrite_the_state_of_a_new_topic():
+    """It was cut off with an ISR change pending, and both state nodes have version 0."""
+    cluster = Cluster()
+    cluster.zookeeper.cut.add(1)
+    for other in (2, 3):
+        cluster.network.cut(1, other)
+    wait_until_missed(cluster, 1)
+    assert delete(cluster, "t") == NONE
+    assert create(cluster, "t", [2, 3]) == NONE
+    cluster.world.run(cluster.world.now + 5)  # its followers are found to lag
+    cluster.zookeeper.cut.clear()
+    cluster.world.run(cluster.world.now + 3)
+    assert cluster.isr() == {2, 3}
+
+
+def test_a_replica_is_moved_off_and_onto_a_broker_that_is_down():
+    cluster = Cluster()
+    take_down(cluster, 3)
+    assert reassign(cluster, [1, 5]) == ErrorCode.INVALID_REPLICA_ASSIGNMENT
+    rejected = reassign(cluster, [1, 2], 1, allow_replication_factor_change=False)
+    assert rejected == ErrorCode.INVALID_REPLICATION_FACTOR
+    assert reassign(cluster, [1, 2]) == NONE
+    cluster.nodes[3].start()
+    cluster.wait(lambda: cluster.nodes[3].is_ready and cluster.nodes[3].log(TP) is None)
+    take_down(cluster, 3)
+    assert reassign(cluster, [1, 3], 1, allow_replication_factor_change=False) == NONE
+    cluster.nodes[3].start()
+    cluster.wait(lambda: cluster.isr() == {1, 3})
