@@ -46,7 +46,7 @@ from kavka.storage.workers import NewWorkers
 log = logging.getLogger("kavka.storage.manager")
 
 SYNC_THREADS: Final = 4
-_EARLY_ROLLS_PER_WAKE: Final = 8
+_EARLY_ROLLS_PER_WAKE: Final = 16
 """A burst of commits wakes the cleaner after this many early rolls. In one backoff it could write
 more than a coordinator replays in a second; waking it at every roll starts too many processes."""
 

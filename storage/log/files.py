@@ -28,8 +28,9 @@ _ALWAYS: Final = -2  # no timestamp is below it
 _SYNCED_OFTEN_MESSAGES: Final = 10_000
 _SYNCED_OFTEN_MS: Final = 10_000
 
-EARLY_ROLL_BYTES: Final = 1024 * 1024
-"""The size at which a log with ``rolls_early`` begins a new segment."""
+EARLY_ROLL_BYTES: Final = 256 * 1024
+"""The size at which a log with ``rolls_early`` begins a new segment. A broker that has crashed
+recovers and replays the active segments of 50 such logs in about a second."""
 _EARLY_ROLL_SHARE: Final = 16
 """A larger log waits for this fraction of its size, so that segments stay few where compaction
 cannot shrink it."""

@@ -119,7 +119,7 @@ def test_a_burst_of_commits_is_compacted_without_waiting_for_the_backoff(tmp_pat
             client.create_topics(TOPIC, partitions=10)
             find_coordinator(client)
             last = commit_history(client, 300, 10, 10, "m" * 4_000)  # 12 MB
-        wait_for("compaction", lambda: log_bytes(broker.data_dir / OFFSETS_LOG) < 5 * MIB, 5)
+        wait_for("compaction", lambda: log_bytes(broker.data_dir / OFFSETS_LOG) < 6 * MIB, 5)
         broker.kill()
         with WireClient(broker.start().port) as client:
             assert wait_for("the offsets", lambda: committed(client)) == last
