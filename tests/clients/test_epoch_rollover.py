@@ -28,7 +28,7 @@ SETTINGS = {
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": "100",
     "log.flush.interval.messages": "1",
 }
-OLD_IDS = {"commit": (500_000, 32_760), "timeout": (500_001, 32_765)}
+OLD_IDS = {"commit": (500_000, 32_760), "timeout": (400_000, 32_765)}
 TRANSACTIONS = 10
 
 
