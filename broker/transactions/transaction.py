@@ -161,8 +161,8 @@ class Transaction:
     # -- who may write ------------------------------------------------------------------------
 
     def needs_producer_id(self, claim: ProducerIdentity | None) -> bool:
-        """Whether :meth:`init_producer` must be given a fresh producer id: the epochs of the
-        present one are used up."""
+        """Return whether :meth:`init_producer` needs a fresh producer id, because the epochs of
+        the present one are exhausted."""
         return (
             not self.busy
             and self.current.state is not TransactionState.ONGOING
@@ -178,11 +178,11 @@ class Transaction:
         waiter: Waiter,
         now_ms: int,
     ) -> list[Effect]:
-        """InitProducerId: whoever comes gets a larger epoch, and everybody before is fenced.
+        """Handle InitProducerId: give out a larger epoch, which fences all earlier producers.
 
-        ``claim`` is what a producer that goes on after an error was so far (KIP-360): it is
-        itself fenced if another one has come meanwhile. A transaction that is open is aborted
-        first; the producer comes again after CONCURRENT_TRANSACTIONS.
+        ``claim`` is the identity of a producer that continues after an error (KIP-360); it is
+        fenced if another one has taken over. An open transaction is aborted first, and the
+        producer retries after CONCURRENT_TRANSACTIONS.
         """
         if self.busy:
             return [Answer(waiter, Result(ErrorCode.CONCURRENT_TRANSACTIONS))]
@@ -239,9 +239,9 @@ class Transaction:
         *,
         bumping: bool = False,
     ) -> list[Effect]:
-        """AddPartitionsToTxn, AddOffsetsToTxn: the producer is about to write to these.
+        """Handle AddPartitionsToTxn and AddOffsetsToTxn.
 
-        ``bumping`` if its leader asks for a producer of the second protocol (KIP-890).
+        ``bumping`` is set if a leader adds for a producer of the second protocol (KIP-890).
         """
         error = ErrorCode.CONCURRENT_TRANSACTIONS if self.busy else self._check_identity(identity)
         if error is not ErrorCode.NONE:
@@ -381,7 +381,7 @@ class Transaction:
         return [Store(image)]
 
     def stored(self, error: ErrorCode) -> list[Effect]:
-        """What became of a :class:`Store` or of the tombstone; ``error`` is for the client."""
+        """Apply the outcome of a :class:`Store` or tombstone; ``error`` is for the client."""
         pending, self._pending = self._pending, None
         assert pending is not None
         image, waiter = pending.image, pending.waiter
@@ -402,7 +402,7 @@ class Transaction:
         return effects
 
     def resume(self) -> list[Effect]:
-        """Go on after a load: the partitions of a decided transaction are marked (again)."""
+        """Send the markers of a decided transaction again after a load."""
         current = self.current
         return self._write_markers(current.client_version) if current.state.is_prepared else []
 

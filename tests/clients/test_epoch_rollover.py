@@ -28,8 +28,8 @@ SETTINGS = {
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": "100",
     "log.flush.interval.messages": "1",
 }
-OLD_IDS = {"commit": (500_000, 32_760), "timeout": (400_000, 32_765)}
-TRANSACTIONS = 10
+OLD_IDS = {"commit": (500_000, 32_700), "timeout": (400_000, 32_765)}
+TRANSACTIONS = 70  # so that the JVM is warm, and sends before the markers are flushed
 
 
 def store_epoch(speaker, name, producer_id, epoch):

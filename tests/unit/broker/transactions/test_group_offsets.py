@@ -133,10 +133,7 @@ def test_a_commit_that_was_not_replicated_in_time_stands_in_the_log_all_the_same
     harness.log.replicates = False
     results = start_commit(harness, 5)
     harness.log.replicate(ErrorCode.REQUEST_TIMED_OUT)
-    assert results in (
-        [{T0: ErrorCode.REQUEST_TIMED_OUT}],
-        [{T0: ErrorCode.COORDINATOR_NOT_AVAILABLE}],
-    )
+    assert results == [{T0: ErrorCode.COORDINATOR_NOT_AVAILABLE}]
     assert stable(harness) is UNSTABLE
     end(harness, True)
     assert stable(harness) == 5
