@@ -111,7 +111,8 @@ class SnapshotFiles:
 
     def offsets(self) -> list[int]:
         """Offsets of all snapshots, ascending."""
-        parsed = map(parse_segment_file, self._fs.listdir(self.directory))
+        names = self._fs.listdir(self.directory)
+        parsed = (parse_segment_file(name) for name in names if name.endswith(SNAPSHOT_SUFFIX))
         return sorted(found[0] for found in parsed if found and found[1] == SNAPSHOT_SUFFIX)
 
     def path(self, offset: int) -> str:
