@@ -88,7 +88,7 @@ def test_every_api_is_either_handled_or_has_a_reason() -> None:
 
 def test_the_table_is_the_3_9_column() -> None:
     for key, entry in HANDLERS.items():
-        assert (entry.min_version, entry.max_version) in (keys.LATEST[key], keys.APIS[key].in_3_9)
+        assert (entry.min_version, entry.max_version) == keys.LATEST[key]
         assert entry.module == keys.module_name(key)
 
 
