@@ -108,18 +108,7 @@ class ConsumerGroup:
             return self._leave(step, beat, now)
         before = self._present(step, beat)
         reason = self._take_note(step, beat, before, topics)
-        if not reason and self._topics_hash(step.data, topics) != step.data.topics_hash:
-            reason = _TOPICS_CHANGED
-        if reason in ("", _MEMBER_JOINED) and beat.classic is None and self._defers_target(now):
-            if reason:
-                step.do(SetGroup(step.data.epoch + 1, self._topics_hash(step.data, topics)))
-        elif reason or step.data.epoch > step.data.target_epoch:
-            unresolved = step.data.members.copy()
-            self._regexes.resolve(step, topics, beat.member_id, beat.visible)
-            if reason or step.data.members != unresolved:
-                reason = reason or _TOPICS_CHANGED
-                step.do(SetGroup(step.data.epoch + 1, self._topics_hash(step.data, topics)))
-            self._make_target(step, topics, now)
+        reason = self._update_target(step, beat, reason, topics, now)
         data = step.data
         member = data.members[beat.member_id]
         after = reconcile(
@@ -218,6 +207,27 @@ class ConsumerGroup:
             value = hash_of(topics.find(names))
         self._hash_of = topics.version, names, value
         return value
+
+    def _update_target(
+        self, step: Step, beat: Beat, reason: str, topics: TopicSource, now: Moment
+    ) -> str:
+        """Raise the group epoch and compute the target as needed; return why the epoch rose."""
+        is_pending = step.data.epoch > step.data.target_epoch
+        if not reason and not is_pending:
+            if self._topics_hash(step.data, topics) == step.data.topics_hash:
+                return ""
+            reason = _TOPICS_CHANGED
+        if reason in ("", _MEMBER_JOINED) and beat.classic is None and self._defers_target(now):
+            if reason:
+                step.do(SetGroup(step.data.epoch + 1, step.data.topics_hash))
+            return reason
+        self._regexes.resolve(step, topics, beat.member_id, beat.visible)
+        topics_hash = self._topics_hash(step.data, topics)
+        if reason or topics_hash != step.data.topics_hash:
+            # A pending epoch has no target yet, so it can take in changed topics as it is.
+            step.do(SetGroup(step.data.epoch + bool(reason), topics_hash))
+        self._make_target(step, topics, now)
+        return reason
 
     def _defers_target(self, now: Moment) -> bool:
         """Return whether joins and leaves wait to share the next assignment (KIP-1263).

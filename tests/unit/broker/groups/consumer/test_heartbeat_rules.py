@@ -125,3 +125,13 @@ def test_growing_subscription_counts_against_the_member_budget(monkeypatch):
 def test_unknown_assignor_is_rejected_before_the_group_is_looked_up():
     outcome = ConsumerHarness().beat(Beat("a", 2, assignor="mine"))
     assert outcome.error is ErrorCode.UNSUPPORTED_ASSIGNOR
+
+
+def test_last_subscriber_of_a_topic_leaves_in_one_epoch():
+    driver = Driver()
+    driver.topics["u"] = Topic(topic_id("u"), 1)
+    driver.join("a")
+    epoch = driver.join("b", ["u"]).epoch
+    driver.send(Beat("b", LEFT))
+    driver.settle()
+    assert driver.epochs["a"] == epoch + 1
