@@ -17,7 +17,7 @@ REJECTED_BATCH = (
     ErrorCode.UNSUPPORTED_COMPRESSION_TYPE,
 )
 GROUP_CONFIG_OPERATIONS = 1 << 10 | 1 << 11
-DEFAULT_CONFIG = 5
+TOPIC_CONFIG, DEFAULT_CONFIG = 1, 5  # sources of a value
 EXTRA_CONFIGS = {
     *("message.downconversion.enable", "message.format.version"),
     *("message.timestamp.difference.max.ms", "encryption.enable", "validate.all.batches"),
@@ -34,6 +34,9 @@ class Situation(Enum):
     CREATION_BY_METADATA = auto()
     INIT_WITH_WRONG_EPOCH = auto()
     STATIC_MEMBER_REJOINS = auto()
+    UNKNOWN_OPERATION = auto()
+    UNUSUAL_SPELLING = auto()
+    VALUE_OF_OLDER_KAFKA = auto()
     WRONG_OFFSET_DELTA = auto()
 
 
@@ -62,6 +65,13 @@ ACCEPTED = (
         "OffsetFetch.groups[*].error_code",
         _values(INTERNAL_ERROR, ErrorCode.UNKNOWN_MEMBER_ID),
         "The same for a member epoch without a member id.",
+    ),
+    Accepted(
+        "IncrementalAlterConfigs.responses[*].error_code",
+        lambda case: case.kafka in (INTERNAL_ERROR, ErrorCode.INVALID_CONFIG),
+        "The same for an unknown operation, which in Kafka fails the other resources too.",
+        Situation.UNKNOWN_OPERATION,
+        diverges=True,
     ),
     Accepted(
         "Fetch.responses[*].partitions[*].aborted_transactions",
@@ -161,6 +171,24 @@ ACCEPTED = (
         _values(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.LEADER_NOT_AVAILABLE),
         "Kavka responds as Kafka 3 does, because some old clients give up on Kafka 4's error.",
         Situation.CREATION_BY_METADATA,
+    ),
+    Accepted(
+        "*[*].configs[local.retention.*].synonyms[*]",
+        lambda case: case.kavka == MISSING and case.kafka["name"].startswith("log.local."),
+        "Kavka has no tiered storage, and so no broker settings for it.",
+    ),
+    Accepted(
+        "*[*].error_code",
+        lambda case: case.kafka == ErrorCode.INVALID_CONFIG,
+        "Kavka keeps accepting the small values that Kafka accepted before 4.0.",
+        Situation.VALUE_OF_OLDER_KAFKA,
+        diverges=True,
+    ),
+    Accepted(
+        "CreateTopics.topics[*].configs[*].value",
+        lambda case: case.beside["config_source"] == TOPIC_CONFIG,
+        "Kafka echoes the request's spelling; Kavka's is that of DescribeConfigs in both.",
+        Situation.UNUSUAL_SPELLING,
     ),
 )
 _PATTERNS = [re.compile(re.escape(row.path).replace(r"\*", r"[^\[]*")) for row in ACCEPTED]

@@ -53,6 +53,12 @@ CONFIG_VALUES = {
     "unclean.leader.election.enable": ("true", "False", "1"),
     "no.such.config": (1,),
 }
+VALUES_OF_OLDER_KAFKA = {
+    ("flush.messages", "0"),
+    ("segment.bytes", "1048575"),
+    ("segment.index.bytes", "3"),
+}
+UNUSUAL_SPELLINGS = {" delete , compact", " 1000 ", "+5", "FALSE", "False", "1e-4", "0", "1"}
 
 
 class Admin:
@@ -102,9 +108,20 @@ class Admin:
     def _draw_replicas(self):
         return self.pair.mostly([1], [], [5], [1, 1], [1, 5], [-1], rate=0.3)
 
-    def _change(self, request):
-        self.pair.call(request)
-        await_metadata(self.pair)
+    def _change(self, request, resources=()):
+        """Send a request that may change topics, and wait until the change is in effect."""
+        pair = self.pair
+        configs = [config for resource in resources for config in resource.configs]
+        older = any((each.name, each.value) in VALUES_OF_OLDER_KAFKA for each in configs)
+        unusual = any(each.value in UNUSUAL_SPELLINGS for each in configs)
+        unknown = any(getattr(each, "config_operation", SET) > SUBTRACT for each in configs)
+        with (
+            pair.during(Situation.VALUE_OF_OLDER_KAFKA, older),
+            pair.during(Situation.UNUSUAL_SPELLING, unusual),
+            pair.during(Situation.UNKNOWN_OPERATION, unknown),
+        ):
+            pair.call(request)
+        await_metadata(pair)
 
     def _draw_topic(self, name):
         pair = self.pair
@@ -131,7 +148,9 @@ class Admin:
         pair, names = self.pair, self._draw_names()
         pair.topics.update(names)
         topics = [self._draw_topic(name) for name in names]
-        self._change(k19.CreateTopicsRequest(topics=topics, validate_only=pair.chance(0.15)))
+        self._change(
+            k19.CreateTopicsRequest(topics=topics, validate_only=pair.chance(0.15)), topics
+        )
         self._learn_ids(names)
 
     def _learn_ids(self, names):
@@ -232,7 +251,15 @@ class Admin:
         for name in self._draw_names():
             configs = [
                 k44.AlterableConfig(
-                    config_operation=pair.mostly(SET, DELETE, APPEND, SUBTRACT, 4, rate=0.25),
+                    config_operation=pair.mostly(
+                        SET,
+                        DELETE,
+                        DELETE,
+                        APPEND,
+                        SUBTRACT,
+                        pair.mostly(DELETE, 4, rate=0.3),
+                        rate=0.25,
+                    ),
                     **each,
                 )
                 for each in self._draw_configs()
@@ -251,7 +278,7 @@ class Admin:
 
     def _alter(self, request):
         request.validate_only = self.pair.chance(0.1)
-        self._change(request)
+        self._change(request, request.resources)
         first = request.resources[0]
         self._describe_configs([first.resource_name], [each.name for each in first.configs])
 
