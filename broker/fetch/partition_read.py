@@ -46,7 +46,7 @@ class PartitionRead:
         self.current_leader: tuple[int, int] | None = None  # (id, epoch), KIP-951
         self.records: FetchSlice | Buffer = b""
         self.size = 0
-        self.available = 0  # bytes that count towards min_bytes, whether or not they fit
+        self.available = 0  # if size < min_bytes: the bytes that count, whether they fit or not
         self.preferred_replica = NO_PREFERRED_REPLICA  # who should be asked instead
         self.urgent = False  # worth an answer although there are no records
 

@@ -146,12 +146,13 @@ def _read(
                     and is_held_back(broker.replicas.leader_throttle, partition, options)
                 )
             ):
-                limit = min(entry.max_bytes, budget)
+                limit = entry.max_bytes if entry.max_bytes < budget else budget
                 _read_records(read, log, entry, options, limit, bound, min_one)
         read.high_watermark = log.high_watermark
         read.last_stable_offset = log.last_stable_offset
         read.log_start_offset = log.log_start_offset
-        read.urgent = read.urgent or lacks_deletion(entry, log, options.replica_id)
+        if options.replica_id >= 0 and lacks_deletion(entry, log, options.replica_id):
+            read.urgent = True
         if options.isolation_level == READ_COMMITTED and read.aborted is None:
             read.aborted = NO_ABORTED
     except KafkaError as error:
@@ -216,11 +217,12 @@ def _read_records(
         limit = min(limit, DOWN_CONVERTED_BYTES_MAX)
     if options.encrypted:
         limit = min(limit, CONVERTED_FETCH_BYTES_MAX - options.encrypted)
-    records = log.read(entry.fetch_offset, max(limit, 0), bound, min_one)
-    if records.in_older_segment:
-        read.available = options.min_bytes
-    else:
-        read.available = min(records.available, max(entry.max_bytes, 0))
+    records = log.read(entry.fetch_offset, limit if limit > 0 else 0, bound, min_one)
+    if records.size < options.min_bytes:
+        if records.in_older_segment:
+            read.available = options.min_bytes
+        else:
+            read.available = min(records.available, max(entry.max_bytes, 0))
     if records.size:
         read.records = records
         read.size = records.size

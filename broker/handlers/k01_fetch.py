@@ -126,6 +126,8 @@ def _must_wait(reads: list[PartitionRead], options: FetchOptions) -> bool:
             return False
         size += read.size
         available += read.available
+    if size >= options.min_bytes:
+        return False
     return max(size, available) < min(options.min_bytes, options.max_bytes)
 
 

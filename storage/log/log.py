@@ -213,21 +213,12 @@ class Log:
             self.trouble.require_online()
         producers = self.producers
         has_producers = False
-        for header, _ in batches:
-            if header.producer_id >= 0:
-                has_producers = True
-                break
-        if has_producers:
-            duplicate = check_producers(producers, batches, origin)
-            if duplicate is not None:
-                return AppendInfo.of_duplicate(duplicate, self.log_start_offset)
         first = offset = self.log_end_offset
         size = 0
         timestamp, timestamp_offset = NO_TIMESTAMP, first
-        views: list[memoryview] = []
         for header, view in batches:
-            _stamp(view, 0, offset, header.batch_length, leader_epoch)
-            views.append(view)
+            if header.producer_id >= 0:
+                has_producers = True
             size += len(view)
             offset += header.last_offset_delta + 1
             if header.max_timestamp > timestamp:
@@ -248,6 +239,16 @@ class Log:
                     f"of {self.topic_partition}",
                 )
             segment = self._segment_for(size, first, last, timestamp)
+        if has_producers:  # after the size check and the roll, as in Kafka
+            duplicate = check_producers(producers, batches, origin)
+            if duplicate is not None:
+                return AppendInfo.of_duplicate(duplicate, self.log_start_offset)
+        views: list[memoryview] = []
+        offset = first
+        for header, view in batches:  # only now: a rejected batch may be tried again by itself
+            _stamp(view, 0, offset, header.batch_length, leader_epoch)
+            views.append(view)
+            offset += header.last_offset_delta + 1
         try:
             last_of_first = first + batches[0][0].last_offset_delta
             written = segment.append(views, size, first, last_of_first, timestamp, timestamp_offset)
@@ -397,9 +398,10 @@ class Log:
             size = available = limit - position
             if size > max_bytes:
                 size = max_bytes
-                first_batch = segment.batch_size_at(position)
-                if first_batch > max_bytes:
-                    size = min(first_batch, available) if min_one else 0
+                if segment.largest_append > max_bytes:
+                    first_batch = segment.batch_size_at(position)
+                    if first_batch > max_bytes:
+                        size = min(first_batch, available) if min_one else 0
             if segment.may_be_encrypted and segment.key_id:
                 found = segment.slice(position, size, offset)
             else:

@@ -22,6 +22,7 @@ log = logging.getLogger("kavka.storage.log.log")
 
 MAX_RELATIVE_OFFSET: Final = 2**31 - 1
 
+_UNKNOWN_SIZE: Final = 2**31
 _MARKS: Final = 512  # batch positions remembered for readers at the tail
 
 
@@ -43,6 +44,7 @@ class Segment(SegmentFile):
         "index_interval",
         "is_active",
         "is_full",
+        "largest_append",
         "offset_index",
         "roll_jitter_ms",
         "time_index",
@@ -85,6 +87,8 @@ class Segment(SegmentFile):
         self.txn_index = TransactionIndex(fs, base + TXN_INDEX_SUFFIX, base_offset)
         self.is_active = False
         self.is_full = False  # an index has no room
+        self.largest_append = _UNKNOWN_SIZE
+        """An upper bound on the size of its batches, which saves a fetch from reading a header."""
         self._max_timestamp: int | None = None  # None: not read from the time index yet
         self._max_timestamp_offset = base_offset
         self._first_timestamp: int | None = None  # max timestamp of the first batch
@@ -109,6 +113,7 @@ class Segment(SegmentFile):
     ) -> None:
         """Be a segment that somebody else has written, and know of it what they know."""
         self.size = size
+        self.largest_append = _UNKNOWN_SIZE
         self._max_timestamp = max_timestamp
         self._max_timestamp_offset = max_timestamp_offset
         self._first_timestamp = first_timestamp
@@ -207,6 +212,9 @@ class Segment(SegmentFile):
         """Index what stands at ``position`` and count it in: after a write, and in recovery."""
         if position == 0:
             self._first_timestamp = max_timestamp
+            self.largest_append = size
+        elif size > self.largest_append:
+            self.largest_append = size
         largest = self._max_timestamp
         if largest is None:
             largest = self.max_timestamp

@@ -1,10 +1,11 @@
-"""What a read reports for ``min_bytes``, across segments with the gaps that compaction leaves."""
+"""Byte limits of a log, also across segments with the gaps that compaction leaves."""
 
 import pytest
 
+from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment import Segment
-from tests.unit.storage.log_support import Place, batch, records
+from tests.unit.storage.log_support import Place, append, batch, records
 
 SIZE = len(batch("v")[1])
 
@@ -59,3 +60,25 @@ def test_a_read_does_not_search_segments_past_its_bound(log: Log, monkeypatch) -
     monkeypatch.setattr(Segment, "find_position", recorded)
     assert log.read(2, 1 << 20, 5).empty
     assert searched == {0}
+
+
+@pytest.mark.parametrize("clean", [True, False])
+def test_a_large_batch_is_not_cut_after_a_restart(tmp_path, clean: bool) -> None:
+    place = Place(str(tmp_path))
+    log = place.open()
+    for value in ("v", "v" * 10_000, "v"):
+        append(log, value)
+    assert log.read(1, 1000, 3, min_one=False).empty
+    log.close()
+    log = place.open(clean=clean, recovery_point=3)
+    append(log, "v")
+    assert log.read(1, 1000, 4, min_one=False).empty
+    assert log.read(1, 1000, 4).size > 10_000
+
+
+def test_the_segment_size_is_checked_before_the_sequence(tmp_path) -> None:
+    log = Place(str(tmp_path), segment_bytes=1 << 20).open()
+    append(log, "v", producer_id=1, producer_epoch=0, base_sequence=0)
+    with pytest.raises(KafkaError) as raised:
+        append(log, bytes(1 << 20), producer_id=1, producer_epoch=0, base_sequence=5)
+    assert raised.value.code is ErrorCode.RECORD_LIST_TOO_LARGE
