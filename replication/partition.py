@@ -356,9 +356,9 @@ class Partition:
 
         Returns the offset that was meant: all below it is gone here, and on the other replicas
         once ``low_watermark`` says so. Raises OFFSET_OUT_OF_RANGE beyond the high watermark and
-        POLICY_VIOLATION where the topic's ``cleanup.policy`` does not include delete.
+        POLICY_VIOLATION where the topic's ``cleanup.policy`` is compact alone.
         """
-        if "delete" not in self.log.config.cleanup_policy:
+        if self.log.config.cleanup_policy == {"compact"}:
             raise KafkaError(ErrorCode.POLICY_VIOLATION)
         target = self.high_watermark if offset == -1 else offset
         if target < 0 or target > self.high_watermark:

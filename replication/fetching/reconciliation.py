@@ -27,7 +27,7 @@ from kavka.replication.fetching.questions import (
 )
 from kavka.replication.fetching.truncation import truncation
 from kavka.storage.log.epochs import EpochEndOffset
-from kavka.storage.log.truncation import begin_anew, truncate
+from kavka.storage.log.truncation import begin_anew, prepare_truncation, truncate
 from kavka.storage.turns import Turns
 
 log = logging.getLogger("kavka.replication.fetching")
@@ -91,14 +91,14 @@ class Reconciliation:
                 continue
             answer = answers.get(following.topic_partition)
             if answer is not None:
-                self._take_epoch(following, answer)
+                yield from self._take_epoch(following, answer)
             else:
                 following.stage = Stage.COMPARE
                 self._partitions.pause(following, "no answer about its epochs")
 
-    def _take_epoch(self, following: Following, answer: EpochAnswer) -> None:
-        following.stage = Stage.COMPARE
+    def _take_epoch(self, following: Following, answer: EpochAnswer) -> Turns[None]:
         if answer.error_code != ErrorCode.NONE:
+            following.stage = Stage.COMPARE
             self._partitions.refused(following, answer.error_code)
             return
         following.succeeded()
@@ -109,6 +109,11 @@ class Reconciliation:
             partition_log.log_end_offset,
             partition_log.high_watermark,
         )
+        for _ in prepare_truncation(partition_log, decision.offset):
+            yield
+            if not self._partitions.is_at(following, Stage.COMPARING):
+                return
+        following.stage = Stage.COMPARE
         if self._truncate(following, decision.offset, done=decision.done) and not decision.done:
             self._partitions.reconcile(following)
 

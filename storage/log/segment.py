@@ -253,9 +253,9 @@ class Segment(SegmentFile):
             entry = self.time_index.last_entry
             self._max_timestamp = entry.timestamp
             self._max_timestamp_offset = entry.offset
-            if entry.timestamp <= 0 and self.size:
-                # Only records without time leave no entry. An index of zeros would have retention
-                # delete everything: look at the records.
+            if entry.timestamp <= 0 and self.size and self.first_timestamp > entry.timestamp:
+                # The index lacks the first batch's timestamp, so it is damaged. One of zeros would
+                # have retention delete everything.
                 self.rebuild_indexes()
             if not self.is_active:
                 self.time_index.release()  # one entry was wanted, of perhaps thousands
@@ -404,9 +404,14 @@ class Segment(SegmentFile):
         return offset
 
     def reload_max_timestamp(self) -> None:
-        """Work out the largest timestamp from the time index and what follows its last entry."""
+        """Work out the largest timestamp after a truncation, from the time index and the tail.
+
+        The time index is brought up to date with each offset index entry. The last such update may
+        have been cut off, so the scan starts at the entry before it.
+        """
         timestamp, offset = self.time_index.last_entry
-        for batch in self.batches_from(offset):
+        last_indexed = self.offset_index.lookup(self.base_offset + MAX_RELATIVE_OFFSET).offset
+        for batch in self.batches_from(max(offset, last_indexed - 1)):
             if batch.max_timestamp > timestamp:
                 timestamp, offset = batch.max_timestamp, batch.last_offset
         self._max_timestamp = timestamp
