@@ -227,13 +227,16 @@ class Model:
 
     def _last_produced(self) -> Batch | None:
         known = [one for one in self.batches if one.sequence >= 0]
-        # A producer whose last batch is deleted is forgotten (Kafka 2.3).
+        # Once its last batch is deleted, a producer may be lost when its state is rebuilt.
         return known[-1] if known and known[-1].next > self.start else None
 
     def after(self) -> None:
-        """Forget what is below the start; the producer with its last batch."""
-        last = self._last_produced()
-        self.sequence = last.sequence + len(last.values) if last else 0
+        """Set the producer's next sequence. Its state outlives its deleted batches."""
+        last, entry = self._last_produced(), self.log.producers.get(1)
+        if last is not None:
+            self.sequence = last.sequence + len(last.values)
+        else:
+            self.sequence = 0 if entry is None else entry.last_sequence + 1
 
     def check(self) -> None:
         log = self.log
