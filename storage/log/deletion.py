@@ -66,9 +66,8 @@ def prepare_deletion(log: Log, count: int) -> bool:
 def delete_old_segments(log: Log, now_ms: int, at_most: int | None = None) -> list[SegmentDeletion]:
     """Take the segments out that retention no longer covers; their files are renamed.
 
-    Renaming takes its time, so who must not stall asks for ``at_most`` so many, and again until
-    there are none. The caller runs the deletions in a thread after their delay. Raises
-    KAFKA_STORAGE_ERROR.
+    Renaming takes its time, so the event loop deletes ``at_most`` a few in each call. The caller
+    runs the deletions in a thread after their delay. Raises KAFKA_STORAGE_ERROR.
     """
     reasons = old_segments(log, now_ms, at_most)
     return _delete(log, reasons) if reasons else []

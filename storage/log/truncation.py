@@ -23,7 +23,7 @@ producer, and the retries of the four before it must be recognised too."""
 def prepare_truncation(log: Log, offset: int) -> Turns[None]:
     """Write a producer snapshot shortly before ``offset``, so that :func:`truncate` is quick.
 
-    Without it that replays every batch since the last snapshot, usually those of a whole segment.
+    Otherwise it replays every batch since the last snapshot, usually those of a whole segment.
     The caller must abandon this if the log is truncated between two steps.
     """
     if log.log_start_offset + _REPLAYED_AT_ONCE < offset < log.log_end_offset:

@@ -35,8 +35,8 @@ class Owner(Protocol):
 async def expire(owner: Owner, each: Log, clock: Clock, may_go_on: Callable[[Log], bool]) -> None:
     """Delete the segments that retention no longer covers, as long as the owner lets it.
 
-    What gets old meanwhile is left to the next check: a busy log would keep this one for ever. What
-    goes wrong is logged; the next check tries again.
+    Records appended meanwhile are left to the next check: a busy log would keep this one for ever.
+    Errors are logged; the next check tries again.
     """
     now_ms, end = clock.wall_ms(), each.log_end_offset
     try:

@@ -231,3 +231,32 @@ def test_stored_batches_without_a_max_timestamp_expire_by_their_first(place):
     put(log, PAIR, timestamp=now, max_timestamp=-1)
     assert delete_old_segments(log, now + 10_000) == []
     assert len(delete_old_segments(log, now + 10_001)) == 1
+
+
+# -- timestamps that the time index does not cover ------------------------------------------
+
+
+def test_a_segment_without_timestamps_is_not_scanned_after_a_restart(place):
+    here = place()
+    log = here.open()
+    for _ in range(2_000):
+        put(log, PAIR, timestamp=-1)
+    log.roll()
+    log.close()
+    log = here.open(recovery_point=2_000)
+    log.advance_high_watermark(2_000)
+    here.fs.read = 0
+    assert delete_old_segments(log, log.segments.first.mtime_ms) == []
+    assert here.fs.read < 40_000
+
+
+@pytest.mark.parametrize("largest_at", [0, 1_900, 1_949, 1_960])
+def test_a_truncation_finds_the_largest_timestamp_left_near_its_end(place, largest_at):
+    here = place()
+    log = here.open()
+    for offset in range(2_000):
+        put(log, PAIR, timestamp={largest_at: 5_000, 1_950: 9_000}.get(offset, 1_000))
+    here.fs.read = 0
+    log.segments.last.truncate_to(1_950, 0)
+    assert here.fs.read < 60_000
+    assert log.segments.last.max_timestamp == (5_000 if largest_at < 1_950 else 1_000)

@@ -4,6 +4,7 @@ import pytest
 
 from kavka.protocol.records.batch import LOG_APPEND_TIME, Record, build_batch, read_header
 from kavka.storage.compaction import rewrite
+from kavka.storage.encryption.keys import Key
 from kavka.storage.log.queries import max_timestamp_offset, offset_for_timestamp
 from tests.unit.storage.cleaner_support import (
     Cleaning,
@@ -107,6 +108,20 @@ def test_setting_the_horizon_changes_no_record(tmp_path, codec, timestamp_type):
     assert header.delete_horizon == here.place.clock.wall_ms() + RETENTION
     assert (header.codec, header.max_timestamp) == (codec, 2**62)
     assert seen() == before
+
+
+def test_an_encrypted_tombstone_expires_by_its_horizon(tmp_path):
+    settings = {"cleanup_policy": ("compact",), "delete_retention_ms": RETENTION}
+    place = Place(str(tmp_path / "orders-0"), encryption_enable=True, **settings)
+    place.keys.add((Key(b"k" * 32),))
+    here = Cleaning(place)
+    put(here.log, (b"a", None))
+    for ms in (0, RETENTION - 1_000):
+        clean_after(here, ms)
+        assert here.log.segments.first.key_id
+        assert next(iter(records(raw(here.log)))) == Record(0, 1_000, b"a", None)
+    clean_after(here, 1_000)
+    assert 0 not in contents(here.log)
 
 
 def test_a_batch_without_tombstones_is_copied_unchanged(tmp_path):
