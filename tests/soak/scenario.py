@@ -81,6 +81,8 @@ class Soak:
             for library, transactional_id in TRANSACTIONAL_IDS.items():
                 setting = f"transactional.id={transactional_id}"
                 self._send("transact", f"{library}-transactor", TRANSACTIONS, setting)
+            # Most epochs pass before the groups start, because transactions are quicker then.
+            self._await_epoch("java", LAST_EPOCH - 500)
             victims = itertools.cycle(self.brokers)
             for step in self.plan.steps:
                 if isinstance(step, int):
@@ -88,7 +90,9 @@ class Soak:
                 else:
                     self._restart(next(victims), kill=step == "kill")
                 self._await_progress()
-            self._await_roll_over()
+            for library in LIBRARIES:
+                self._await_epoch(library, None)
+                self._await_events("acked", [f"{library}-transactor"], 20)
             self._drain()
             return list(self.ledger.findings(READ_COMMITTED, NOT_IDEMPOTENT))
 
@@ -162,10 +166,15 @@ class Soak:
         self._await_events("acked", self._writers())
         self._await_events("read", self._consumers(self.members))
 
-    def _await_roll_over(self) -> None:
-        for library in LIBRARIES:
-            while self._producer_id(library) in (None, PRODUCER_IDS[library]):
-                self._await_events("acked", [f"{library}-transactor"], 20)
+    def _await_epoch(self, library: str, epoch: int | None) -> None:
+        """Wait until the transactor reaches ``epoch``, or has rolled over to a new producer id."""
+        request = DescribeTransactionsRequest(transactional_ids=[TRANSACTIONAL_IDS[library]])
+        while True:
+            with WireClient(self._wait("a coordinator", self._coordinator).port) as client:
+                (state,) = client.ask(request, DescribeTransactionsResponse, 0).transaction_states
+            reached = epoch is not None and state.producer_epoch >= epoch
+            if not state.error_code and (reached or state.producer_id != PRODUCER_IDS[library]):
+                return
             self._await_events("acked", [f"{library}-transactor"], 20)
 
     def _drain(self) -> None:
@@ -185,12 +194,6 @@ class Soak:
         with WireClient(self.brokers[0].port) as client:
             port = client.ask(request, FindCoordinatorResponse, 1).port
         return next((broker for broker in self.brokers if broker.port == port), None)
-
-    def _producer_id(self, library: str) -> int | None:
-        request = DescribeTransactionsRequest(transactional_ids=[TRANSACTIONAL_IDS[library]])
-        with WireClient(self._wait("a coordinator", self._coordinator).port) as client:
-            (state,) = client.ask(request, DescribeTransactionsResponse, 0).transaction_states
-        return None if state.error_code else state.producer_id
 
     @staticmethod
     def _writers() -> list[str]:
