@@ -29,12 +29,17 @@ class Situation(Enum):
     """A situation that a scenario reports, because an accepted difference arises only in it."""
 
     ABOVE_STABLE_OFFSET = auto()
-    AFTER_REJECTED_BATCH_OF_LATER_EPOCH = auto()
+    AFTER_UNWRITTEN_LOW_SEQUENCE = auto()
     AFTER_REJECTED_GROUP_REQUEST = auto()
     CREATION_BY_METADATA = auto()
     INIT_WITH_WRONG_EPOCH = auto()
+    NEGATIVE_RECORD_LENGTH = auto()
+    NO_PRODUCER_EPOCH = auto()
+    PREVIOUS_MEMBER_EPOCH = auto()
+    REBALANCE = auto()
     STATIC_MEMBER_REJOINS = auto()
     UNKNOWN_OPERATION = auto()
+    UNKNOWN_PARTITION = auto()
     UNUSUAL_SPELLING = auto()
     VALUE_OF_OLDER_KAFKA = auto()
     WRONG_OFFSET_DELTA = auto()
@@ -90,6 +95,12 @@ ACCEPTED = (
         Situation.ABOVE_STABLE_OFFSET,
     ),
     Accepted(
+        "Fetch.waited",
+        _values(True, False),
+        "Kavka reports an unknown partition at once; Kafka waits for the other partitions.",
+        Situation.UNKNOWN_PARTITION,
+    ),
+    Accepted(
         "ListOffsets.topics[*].partitions[*].*",
         lambda case: (
             not case.path.endswith("error_code")
@@ -138,8 +149,29 @@ ACCEPTED = (
     Accepted(
         "Produce.responses[*].partition_responses[*].error_code",
         lambda case: case.kafka == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
-        "Kafka keeps the rejected batch's sequence number, and rejects valid batches above it.",
-        Situation.AFTER_REJECTED_BATCH_OF_LATER_EPOCH,
+        "Kafka remembers a rejected or duplicate batch's sequence, and rejects valid ones above.",
+        Situation.AFTER_UNWRITTEN_LOW_SEQUENCE,
+        diverges=True,
+    ),
+    Accepted(
+        "Produce.responses[*].partition_responses[*].error_code",
+        _values(ErrorCode.NONE, ErrorCode.INVALID_RECORD),
+        "Kafka does not check a compressed record's length, and stores what no consumer can read.",
+        Situation.NEGATIVE_RECORD_LENGTH,
+        diverges=True,
+    ),
+    Accepted(
+        "Produce.responses[*].partition_responses[*].error_code",
+        lambda case: case.kafka in (ErrorCode.NONE, INTERNAL_ERROR),
+        "After a producer id with epoch -1, Kafka checks no sequence or fails with an internal error.",
+        Situation.NO_PRODUCER_EPOCH,
+        diverges=True,
+    ),
+    Accepted(
+        "ConsumerGroupHeartbeat.error_code",
+        _values(ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.NONE),
+        "Kavka accepts the previous epoch until the next one; Kafka until the assignment changes.",
+        Situation.PREVIOUS_MEMBER_EPOCH,
         diverges=True,
     ),
     Accepted(
@@ -161,9 +193,16 @@ ACCEPTED = (
     ),
     Accepted(
         "ConsumerGroupHeartbeat.error_code",
-        _values(ErrorCode.UNRELEASED_INSTANCE_ID, ErrorCode.NONE),
+        lambda case: case.kafka == ErrorCode.UNRELEASED_INSTANCE_ID,
         "Kavka lets a static member repeat its join; Kafka's error is fatal to the client.",
         Situation.STATIC_MEMBER_REJOINS,
+        diverges=True,
+    ),
+    Accepted(
+        "OffsetDelete.topics[*].partitions[*].error_code",
+        _values(ErrorCode.NONE, ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC),
+        "Kavka also protects the offsets of the topics of a member that is still joining.",
+        Situation.REBALANCE,
         diverges=True,
     ),
     Accepted(

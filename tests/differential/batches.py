@@ -55,6 +55,11 @@ def build_sized(records, size):
     return data
 
 
+def build_with_negative_length(records, codec):
+    plain = b"\x01" + encode_records(records)[1:]
+    return build(records, codec, payload=compression.compress(codec, plain))
+
+
 def draw_odd(pair, records, codec):
     """Draw record data with one fault or oddity, which a broker must reject or correct."""
     count, last = len(records), records[-1]
@@ -93,7 +98,7 @@ def draw_odd(pair, records, codec):
         lambda: changed(producer_id=2**41, producer_epoch=pair.pick(-1, 0), base_sequence=-1),
         lambda: changed(producer_epoch=3, base_sequence=5),
         lambda: changed(payload=pair.pick(b"", b"\xff" * 20)),
-        lambda: with_plain(pair.pick(plain[:-1], plain + b"\0", b"\x01" + plain[1:])),
+        lambda: with_plain(pair.pick(plain[:-1], plain + b"\0")),
         lambda: with_last(timestamp=pair.pick(-2, FUTURE_MS)),
         lambda: with_last(key=None),
     )()

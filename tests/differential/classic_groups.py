@@ -18,6 +18,7 @@ from kavka.protocol.messages.consumer_protocol import (
 )
 from kavka.protocol.messages.k12_heartbeat import HeartbeatRequest
 from kavka.protocol.messages.k15_describe_groups import DescribeGroupsRequest
+from tests.differential.accepted import Situation
 from tests.differential.offsets import Identity, Offsets, draw_identity
 from tests.differential.pair import leaves, poll
 from tests.differential.partitions import create_topics
@@ -114,7 +115,8 @@ class ClassicGroup:
         return not side.has_response(member.client)
 
     def _rebalance(self):
-        self._probe()
+        with self.pair.during(Situation.REBALANCE):
+            self._probe()
         for member in self.members:
             if member not in self._joining:
                 self._joining[member] = self._join_request(member)

@@ -70,7 +70,12 @@ class ConsumerGroup:
 
     def _call(self, member, request):
         rejoins = request.member_epoch == JOIN and member in self.members
-        with self.pair.during(Situation.STATIC_MEMBER_REJOINS, rejoins):
+        with (
+            self.pair.during(Situation.STATIC_MEMBER_REJOINS, rejoins),
+            self.pair.during(
+                Situation.PREVIOUS_MEMBER_EPOCH, JOIN < request.member_epoch < member.epoch
+            ),
+        ):
             response = self.pair.call(request, member.version)
         if response["error_code"]:
             return

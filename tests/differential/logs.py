@@ -79,6 +79,12 @@ class Writer:
         odd = batches.draw_odd(self.pair, self._draw_records(partition), self._draw_codec())
         writes.produce(self.pair, {partition: odd})
 
+    def produce_negative_length(self):
+        partition = self.pair.pick(*self.partitions)
+        odd = batches.build_with_negative_length(self._draw_records(partition), self._draw_codec())
+        with self.pair.during(Situation.NEGATIVE_RECORD_LENGTH):
+            writes.produce(self.pair, {partition: odd})
+
     def produce_wrong_offset_delta(self):
         """Produce a batch after which the logs differ. Only a reading of whole logs may follow."""
         pair, partition = self.pair, self.pair.pick(*self.partitions)
@@ -97,9 +103,11 @@ class Writer:
             (epoch, sequence),
             (epoch, min(pair.around(sequence, 0), MAX_SEQUENCE)),
             (min(epoch + 1, MAX_EPOCH), pair.pick(0, 0, sequence)),
-            (epoch - 1, pair.pick(0, sequence)),
+            (max(epoch - 1, pair.mostly(0, -1)), pair.pick(0, sequence)),
             rate=0.3,
         )
+        if epoch < 0:
+            pair.situations.append(Situation.NO_PRODUCER_EPOCH)
         records = self._draw_records(partition)
         data = batches.build(
             records,
@@ -164,7 +172,7 @@ def reading(pair):
 
 def validation(pair):
     """Produce batches of which many are invalid."""
-    _run(pair, lambda w: {w.produce: 10, w.produce_odd: 20})
+    _run(pair, lambda w: {w.produce: 10, w.produce_odd: 20, w.produce_negative_length: 0.3})
 
 
 def idempotence(pair):

@@ -63,7 +63,8 @@ class Normaliser:
         self._aliases = {}
         self._real_ids = {}
         self._counts = Counter()
-        self._sent_payloads = set()
+        self.broker_compresses = False
+        """Whether a topic has a codec of its own. No two libraries compress to the same bytes."""
 
     def request(self, struct):
         """Return a copy of a request with this broker's ids in place of aliases."""
@@ -85,7 +86,6 @@ class Normaliser:
         return value
 
     def _real_batch(self, data):
-        self._sent_payloads.add(data[batch.HEADER_SIZE :])
         producer_id = self._real_ids.get(("producer", int.from_bytes(data[43:51])))
         if producer_id is None:
             return data
@@ -173,8 +173,7 @@ class Normaliser:
         fields = {name: self._plain(name, value, 0) for name, value in header._asdict().items()}
         fields["crc"] = batch.crc_ok(data, 0, len(data))  # it covers the producer id and the clock
         fields["payload"] = data[batch.HEADER_SIZE :]
-        if header.codec and fields["payload"] not in self._sent_payloads:
-            # The broker compressed it, and no two libraries produce the same bytes.
+        if header.codec and self.broker_compresses:
             fields["payload"] = batch.records_payload(data, 0, header, 2**24)
             del fields["batch_length"]
         return fields

@@ -46,13 +46,13 @@ class Side:
     def __init__(self, name, port, prefix):
         self.name = name
         self._port = port
-        self._normaliser = Normaliser(prefix)
+        self.normaliser = Normaliser(prefix)
         self._clients = {}
 
     def send(self, request, version, client):
         if client not in self._clients:
             self._clients[client] = WireClient(self._port, timeout=TIMEOUT, client_id=client)
-        self._clients[client].send(self._normaliser.request(request), version)
+        self._clients[client].send(self.normaliser.request(request), version)
 
     def receive(self, request, version, client):
         """Return the normalised response to a request that was sent."""
@@ -66,7 +66,7 @@ class Side:
         except TimeoutError:
             self._clients.pop(client).socket.close()
             return {"error_code": "no response"}
-        return self._normaliser.response(response, version)
+        return self.normaliser.response(response, version)
 
     def call(self, request, version, client="main"):
         self.send(request, version, client)

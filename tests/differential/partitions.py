@@ -36,6 +36,10 @@ def create_topics(pair, *layouts):
     pair.topics.update(topics)
     responses = []
     for side in pair.sides:
+        side.normaliser.broker_compresses = any(
+            config.get("compression.type", "uncompressed") != "uncompressed"
+            for _, config in layouts
+        )
         # Kafka 4 allows segments below 1 MiB only under a name that it keeps for tests.
         names = {"segment.bytes": "internal.segment.bytes"} if side is pair.kafka else {}
         creatable = [

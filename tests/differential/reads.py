@@ -25,11 +25,6 @@ class Reader:
         self.pair = pair
         self.partitions = partitions
         self._session = None  # id, next epoch, Fetch version
-        # The size of a batch that the broker compressed depends on the library.
-        self._sizes_agree = not any(
-            each.config.get("compression.type") in ("gzip", "snappy", "lz4", "zstd")
-            for each in partitions
-        )
 
     def steps(self):
         """Return this reader's steps with their weights."""
@@ -52,8 +47,8 @@ class Reader:
 
     def _draw_budget(self, sizes):
         """Draw a number of bytes near the end of one of the first batches of these sizes."""
-        if not self._sizes_agree or self.pair.chance(0.3):
-            return PLENTY
+        if self.pair.kafka.normaliser.broker_compresses or self.pair.chance(0.3):
+            return PLENTY  # the only budget that cuts differently compressed batches alike
         ends = list(itertools.accumulate(sizes[:6])) or [100]
         return self.pair.mostly(
             self.pair.around(*ends), 0, 1, 11, 12, 60, 61, ends[0] + 30, rate=0.2
@@ -151,15 +146,19 @@ class Reader:
         machine, so a disagreement counts only if it lasts through ever longer waits.
         """
         pair = self.pair
-        request, sizes = self._draw_fetch(draw_partitions(pair, self.partitions))
+        partitions = draw_partitions(pair, self.partitions)
+        request, sizes = self._draw_fetch(partitions)
         request.min_bytes = self._draw_budget(sizes)
         version = pair.version(k01.FetchRequest)
         for request.max_wait_ms in WAITS_MS:
             responses = self._timed_fetch(request, version)
             if responses[0]["waited"] == responses[1]["waited"]:
                 break
-        with pair.during(
-            Situation.ABOVE_STABLE_OFFSET, _is_beyond_end(request, version, responses[0])
+        with (
+            pair.during(
+                Situation.ABOVE_STABLE_OFFSET, _is_beyond_end(request, version, responses[0])
+            ),
+            pair.during(Situation.UNKNOWN_PARTITION, not set(partitions) <= set(self.partitions)),
         ):
             pair.compare(request, version, *responses, reads=True)
 

@@ -139,10 +139,11 @@ class TransactionalProducer:
         if self.protocol == 1 and not self._errs():
             self.add_partitions(partitions)
         producer_id, epoch = identity = self._draw_identity()
-        data, next_sequences = {}, {}
+        data, next_sequences, repeats_sequence = {}, {}, False
         for partition in partitions:
-            sequence = self._sequences.get((identity, partition), 0)
-            sequence = pair.pick(0, sequence + 1) if self._errs() else sequence
+            expected = self._sequences.get((identity, partition), 0)
+            sequence = pair.pick(0, expected + 1) if self._errs() else expected
+            repeats_sequence |= sequence < expected
             records = batches.draw_records(pair)
             data[partition] = batches.build(
                 records,
@@ -158,8 +159,8 @@ class TransactionalProducer:
         self._last_request = (writes.produce_request(data, -1, transactional_id), version)
         for partition in writes.produce(pair, data, version, transactional_id=transactional_id):
             self._sequences[identity, partition] = next_sequences[partition]
-        if epoch > self._epoch:
-            pair.situations.append(Situation.AFTER_REJECTED_BATCH_OF_LATER_EPOCH)
+        if epoch > self._epoch or repeats_sequence:
+            pair.situations.append(Situation.AFTER_UNWRITTEN_LOW_SEQUENCE)
 
     def commit_offsets(self):
         pair, group = self.pair, self.offsets.group
