@@ -34,6 +34,7 @@ class Situation(Enum):
     CREATION_BY_METADATA = auto()
     INIT_WITH_WRONG_EPOCH = auto()
     NEGATIVE_RECORD_LENGTH = auto()
+    NEGATIVE_TIMESTAMP = auto()
     NO_PRODUCER_EPOCH = auto()
     PREVIOUS_MEMBER_EPOCH = auto()
     REBALANCE = auto()
@@ -106,8 +107,8 @@ ACCEPTED = (
             not case.path.endswith("error_code")
             and case.beside["offset"] < case.beside.get("searched_from", -1)
         ),
-        "After DeleteRecords, Kafka's search by time may return a deleted record, or give up at a"
-        " segment whose matches are deleted. Kavka searches the records that remain.",
+        "Kafka's search by time may return a deleted record, or give up at a segment whose matches"
+        " are deleted or that has no timestamps. Kavka searches all records that remain.",
     ),
     Accepted(
         "*Describe*.groups[*].authorized_operations",
@@ -163,7 +164,7 @@ ACCEPTED = (
     Accepted(
         "Produce.responses[*].partition_responses[*].error_code",
         lambda case: case.kafka in (ErrorCode.NONE, INTERNAL_ERROR),
-        "After a producer id with epoch -1, Kafka checks no sequence or fails with an internal error.",
+        "After a producer id with epoch -1, Kafka checks no sequence, or fails.",
         Situation.NO_PRODUCER_EPOCH,
         diverges=True,
     ),
@@ -172,6 +173,13 @@ ACCEPTED = (
         _values(ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.NONE),
         "Kavka accepts the previous epoch until the next one; Kafka until the assignment changes.",
         Situation.PREVIOUS_MEMBER_EPOCH,
+        diverges=True,
+    ),
+    Accepted(
+        "Produce.responses[*].partition_responses[*].error_code",
+        lambda case: case.kafka == INTERNAL_ERROR,
+        "Kafka stores a timestamp below -1, but fails where it must recompress the batch.",
+        Situation.NEGATIVE_TIMESTAMP,
         diverges=True,
     ),
     Accepted(
@@ -200,8 +208,8 @@ ACCEPTED = (
     ),
     Accepted(
         "OffsetDelete.topics[*].partitions[*].error_code",
-        _values(ErrorCode.NONE, ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC),
-        "Kavka also protects the offsets of the topics of a member that is still joining.",
+        lambda case: {case.kafka, case.kavka} == {0, ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC},
+        "Kavka protects the topics of the current members, Kafka those of the last generation.",
         Situation.REBALANCE,
         diverges=True,
     ),

@@ -2,6 +2,7 @@
 
 from kavka.protocol.records import batch, compression
 from kavka.protocol.records.record import Record, encode_record
+from tests.differential.accepted import Situation
 
 EPOCH_MS = 1_600_000_000_000
 """The time around which records are stamped: far from the brokers' clocks."""
@@ -55,13 +56,11 @@ def build_sized(records, size):
     return data
 
 
-def build_with_negative_length(records, codec):
-    plain = b"\x01" + encode_records(records)[1:]
-    return build(records, codec, payload=compression.compress(codec, plain))
-
-
 def draw_odd(pair, records, codec):
-    """Draw record data with one fault or oddity, which a broker must reject or correct."""
+    """Draw record data with one fault or oddity, which a broker must reject or correct.
+
+    Return the data, and the situation if the brokers treat it differently on purpose.
+    """
     count, last = len(records), records[-1]
     good, plain = build(records, codec), encode_records(records)
     newest = max(record.timestamp for record in records)
@@ -78,8 +77,12 @@ def draw_odd(pair, records, codec):
     def patched(position, data):
         return good[:position] + data + good[position + len(data) :]
 
+    if pair.chance(0.02):
+        return with_plain(b"\x01" + plain[1:]), Situation.NEGATIVE_RECORD_LENGTH
+    if pair.chance(0.03):
+        return with_last(timestamp=-2), Situation.NEGATIVE_TIMESTAMP
     # Null is not among them: Kafka 4.3 never responds to it.
-    return pair.pick(
+    draw = pair.pick(
         lambda: b"",
         lambda: good[: pair.pick(5, 12, 17, 60, 61, len(good) - 1)],
         lambda: good + pair.pick(b"\0", good[:11], good[:30], good),
@@ -99,6 +102,7 @@ def draw_odd(pair, records, codec):
         lambda: changed(producer_epoch=3, base_sequence=5),
         lambda: changed(payload=pair.pick(b"", b"\xff" * 20)),
         lambda: with_plain(pair.pick(plain[:-1], plain + b"\0")),
-        lambda: with_last(timestamp=pair.pick(-2, FUTURE_MS)),
+        lambda: with_last(timestamp=FUTURE_MS),
         lambda: with_last(key=None),
-    )()
+    )
+    return draw(), None

@@ -76,13 +76,10 @@ class Writer:
 
     def produce_odd(self):
         partition = self.pair.pick(*self.partitions)
-        odd = batches.draw_odd(self.pair, self._draw_records(partition), self._draw_codec())
-        writes.produce(self.pair, {partition: odd})
-
-    def produce_negative_length(self):
-        partition = self.pair.pick(*self.partitions)
-        odd = batches.build_with_negative_length(self._draw_records(partition), self._draw_codec())
-        with self.pair.during(Situation.NEGATIVE_RECORD_LENGTH):
+        odd, situation = batches.draw_odd(
+            self.pair, self._draw_records(partition), self._draw_codec()
+        )
+        with self.pair.during(situation):
             writes.produce(self.pair, {partition: odd})
 
     def produce_wrong_offset_delta(self):
@@ -172,7 +169,7 @@ def reading(pair):
 
 def validation(pair):
     """Produce batches of which many are invalid."""
-    _run(pair, lambda w: {w.produce: 10, w.produce_odd: 20, w.produce_negative_length: 0.3})
+    _run(pair, lambda w: {w.produce: 10, w.produce_odd: 20})
 
 
 def idempotence(pair):

@@ -26,6 +26,8 @@ class Partition:
     end: int = 0
     batch_sizes: dict = field(default_factory=dict)
     """The size of each batch that was produced, by base offset."""
+    lacks_timestamps: bool = False
+    """Whether the log holds a batch without a timestamp."""
     stamped_by_broker: bool = False
     """Whether the log holds timestamps from the broker's clock."""
 

@@ -203,14 +203,15 @@ class Reader:
         )
         version = pair.version(k02.ListOffsetsRequest)
         responses = [side.call(request, version) for side in pair.sides]
-        # An accepted difference applies only to searches by time in a log whose start has moved.
-        starts = {(each.topic, each.index): each.start for each in partitions}
+        # An accepted difference applies only to searches by time, and only in some logs.
+        logs = {(each.topic, each.index): each for each in partitions}
         for topic, response in itertools.product(topics, responses):
             for entry in topic.partitions:
-                start = starts[topic.name, entry.partition_index]
-                if start and (entry.timestamp >= 0 or entry.timestamp == MAX_TIMESTAMP):
+                log = logs[topic.name, entry.partition_index]
+                by_time = entry.timestamp >= 0 or entry.timestamp == MAX_TIMESTAMP
+                if by_time and (log.start or log.lacks_timestamps):
                     results = response["topics"][topic.name]["partitions"]
-                    results[entry.partition_index]["searched_from"] = start
+                    results[entry.partition_index]["searched_from"] = log.start
         pair.compare(request, version, *responses, reads=True)
 
     def offset_for_leader_epoch(self):

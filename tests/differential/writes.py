@@ -36,9 +36,10 @@ def produce(pair, data, version=None, **options):
         topic = response["responses"][partition.topic if version < 13 else partition.topic_id]
         result = topic["partition_responses"][partition.index]
         if not result["error_code"] and records:
-            count = batch.read_header(records).records_count
+            header = batch.read_header(records)
             partition.batch_sizes.setdefault(result["base_offset"], len(records))
-            partition.end = max(partition.end, result["base_offset"] + count)
+            partition.end = max(partition.end, result["base_offset"] + header.records_count)
+            partition.lacks_timestamps |= header.max_timestamp < 0
             accepted.append(partition)
     return accepted
 
@@ -49,6 +50,8 @@ def produce_without_acks(pair, data):
     pair.send(request, version, "main")
     closed = [{"closed": side.call(ApiVersionsRequest(), 0) is CLOSED} for side in pair.sides]
     pair.compare(request, version, *closed)
+    for partition, records in data.items():
+        partition.lacks_timestamps |= batch.read_header(records).max_timestamp < 0
 
 
 def delete_records(pair, partitions):
