@@ -54,7 +54,7 @@ def _append(broker: "Broker", acks: int, writes: list[Write]) -> list[Write]:
             try:
                 info = write.info = append(partition, write.batches, acks)
             except KafkaError as error:
-                write.error = error
+                write.reject_records(error)
                 continue
             if acks != NO_ACKS and not partition.acknowledged(acks, info.last_offset + 1):
                 waiting.append(write)

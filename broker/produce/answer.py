@@ -1,7 +1,7 @@
 """The answer to a Produce request whose appends are done: at once, or when enough is kept."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.broker.produce import ordinary
 from kavka.broker.produce.decision import NO_ACKS
@@ -19,13 +19,17 @@ from kavka.protocol.messages.k00_produce import (
 
 if TYPE_CHECKING:
     from kavka.broker.requests.request import Request
+    from kavka.config.broker import BrokerConfig
     from kavka.replication.metadata import MetadataCache
     from kavka.replication.waiting import WaitingRoom
+
+_FIRST_WITH_INVALID_RECORD: Final = 8  # KIP-467
 
 
 class Informed(Protocol):
     """What answering takes of a broker."""
 
+    config: "BrokerConfig"
     metadata: "MetadataCache"
     waiting: "WaitingRoom"
 
@@ -48,13 +52,13 @@ def answer(
                 raise Disconnect(f"Produce with acks=0 failed for {write.topic}: {code}")
         return None
     if not waiting:
-        return respond(broker.metadata, request, shape, writes)
+        return respond(broker, request, shape, writes)
     pending = pending or Pending()
     for write in writes:
         write.let_go()
 
     def complete() -> None:
-        pending.complete(respond(broker.metadata, request, shape, writes))
+        pending.complete(respond(broker, request, shape, writes))
 
     waiter = ProduceWaiter(acks, waiting, complete)
     park(broker.waiting, waiter, {write.partition for write in waiting}, asked.timeout_ms, pending)
@@ -62,7 +66,7 @@ def answer(
 
 
 def respond(
-    metadata: "MetadataCache", request: "Request", shape: ordinary.Shape, writes: Sequence[Write]
+    broker: Informed, request: "Request", shape: ordinary.Shape, writes: Sequence[Write]
 ) -> bytes | ProduceResponse:
     """Return the response with the results of all writes, and count those that failed."""
     version = request.version
@@ -77,8 +81,18 @@ def respond(
     for topic, count in shape:
         results = [next(left).result(version) for _ in range(count)]
         response.responses.append(TopicProduceResponse(name=topic, partition_responses=results))
-    _name_leaders(metadata, request, response)
+    if version < _FIRST_WITH_INVALID_RECORD and broker.config.get_str("compatibility") != "latest":
+        _replace_invalid_record(response)
+    _name_leaders(broker.metadata, request, response)
     return response
+
+
+def _replace_invalid_record(response: ProduceResponse) -> None:
+    """Use the error code of Kafka 2.3 and before; later releases send the new one to any client."""
+    for topic in response.responses:
+        for result in topic.partition_responses:
+            if result.error_code == ErrorCode.INVALID_RECORD:
+                result.error_code = ErrorCode.CORRUPT_MESSAGE
 
 
 def _name_leaders(metadata: "MetadataCache", request: "Request", response: ProduceResponse) -> None:

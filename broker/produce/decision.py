@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from kavka.broker.security.acl.authorizer import Authorizer
     from kavka.broker.transactions.inclusion import Inclusion
     from kavka.config.topic import TopicConfig
+    from kavka.replication.metadata import MetadataCache
     from kavka.replication.replica_manager import ReplicaManager
 
 NO_ACKS: Final = 0
@@ -45,6 +46,7 @@ class Writable(Guarded, Protocol):
     """What deciding takes of a broker."""
 
     inclusion: "Inclusion"
+    metadata: "MetadataCache"
     replicas: "ReplicaManager"
 
 
@@ -57,7 +59,7 @@ def decide(
     """
     version, connection = request.version, request.connection
     writes: list[Write] = []
-    attributes, work, unfinished = 0, 0, False
+    attributes, ordinary, work, unfinished = 0, 0, 0, False
     find = broker.replicas.partition
     denied = denied_among(broker, request, *_TO_WRITE, (topic for topic, _ in asked.topics))
     transaction_refused = _refuse_transaction(broker, request, asked)
@@ -68,7 +70,7 @@ def decide(
             write = Write(topic, index, records)
             writes.append(write)
             if refused is not None:
-                write.error = refused
+                write.error = _unless_unknown(broker, write, refused)
                 continue
             try:
                 partition = write.partition = find(topic, index)
@@ -82,6 +84,7 @@ def decide(
             if header is not None:
                 write.batches = ((header, records),)
                 attributes |= header.attributes
+                ordinary += 1
                 continue
             if work < RECORDS_PARSED_PER_TURN_MAX:
                 work += validate_inline(connection, write, now_ms, version)
@@ -90,6 +93,15 @@ def decide(
                     attributes |= header.attributes
             elif write.error is None:
                 unfinished = True
+    if (
+        (attributes & TRANSACTIONAL_MASK or ordinary < len(writes))  # spares most requests the scan
+        and asked.transactional_id is None
+        and _has_transactional_records(asked)
+    ):
+        for write in writes:
+            write.error = KafkaError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+            write.log_start_offset = -1
+        return writes, True
     if unfinished:
         return writes, False
     if asked.transactional_id is not None or attributes & TRANSACTIONAL_MASK:
@@ -97,13 +109,27 @@ def decide(
     return writes, True
 
 
-def _refuse_transaction(broker: Guarded, request: "Request", asked: Asked) -> KafkaError | None:
-    """Why nothing is written: the client may not use the transaction it sends records for."""
-    if broker.authorizer is None or not any(
+def _unless_unknown(broker: Writable, write: Write, error: KafkaError) -> KafkaError:
+    """Return ``error``, except that Kafka reports an unknown partition before invalid acks."""
+    if (
+        error.code is ErrorCode.INVALID_REQUIRED_ACKS
+        and broker.metadata.partition(write.topic, write.index) is None
+    ):
+        return KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+    return error
+
+
+def _has_transactional_records(asked: Asked) -> bool:
+    return any(
         single.is_transactional(records)
         for _, partitions in asked.topics
         for _, records in partitions
-    ):
+    )
+
+
+def _refuse_transaction(broker: Guarded, request: "Request", asked: Asked) -> KafkaError | None:
+    """Why nothing is written: the client may not use the transaction it sends records for."""
+    if broker.authorizer is None or not _has_transactional_records(asked):
         return None
     name = asked.transactional_id
     if name is not None and is_allowed(broker, request, *_TO_USE_TRANSACTION, name):

@@ -413,7 +413,7 @@ class ProduceLane:
         return pending
 
     def _respond_with_error(self, request: Request, write: Write) -> "bytes | ProduceResponse":
-        return respond(self._broker.metadata, request, ((write.topic, 1),), (write,))
+        return respond(self._broker, request, ((write.topic, 1),), (write,))
 
 
 def open_for(broker: Passable, request: Request, writes: Sequence[Write]) -> None:

@@ -114,7 +114,7 @@ def _accept(connection: "Connection", write: Write, validated: ValidatedAppend) 
 
 
 def _reject(connection: "Connection", write: Write, error: KafkaError) -> None:
-    write.error = error
+    write.reject_records(error)
     if error.code in _MALFORMED and not isinstance(error, RecordsRejected):
         _distrust(connection, write, str(error))
 

@@ -1,6 +1,7 @@
 """One partition of a Produce request on its way: what is to be written, and what became of it."""
 
 from collections.abc import Sequence
+from typing import Final
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k00_produce import (
@@ -9,11 +10,20 @@ from kavka.protocol.messages.k00_produce import (
 )
 from kavka.protocol.records.batch import BatchHeader
 from kavka.protocol.records.record_checks import RecordsRejected
-from kavka.protocol.records.validate import code_for
+from kavka.protocol.records.validate import NotAllowedInVersion, code_for
 from kavka.replication.partition import Partition
 from kavka.storage.log.append import AppendInfo
 
 Batches = Sequence[tuple[BatchHeader, memoryview]]
+
+_WITHOUT_LOG_START: Final = (
+    ErrorCode.CORRUPT_MESSAGE,
+    ErrorCode.KAFKA_STORAGE_ERROR,
+    ErrorCode.MESSAGE_TOO_LARGE,
+    ErrorCode.NOT_LEADER_OR_FOLLOWER,
+    ErrorCode.RECORD_LIST_TOO_LARGE,
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+)
 
 
 class Write:
@@ -24,6 +34,7 @@ class Write:
         "error",
         "index",
         "info",
+        "log_start_offset",
         "needs_conversion",
         "partition",
         "records",
@@ -40,6 +51,7 @@ class Write:
         self.needs_conversion = False  # the headers have passed; the rest is work for a thread
         self.info: AppendInfo | None = None  # once it is appended
         self.error: KafkaError | None = None  # why it is refused, also after it was appended
+        self.log_start_offset = -1  # to report with an error before the append
 
     def keep_records(self) -> None:
         """Copy the records out of a buffer that will be used again."""
@@ -52,9 +64,21 @@ class Write:
         self.records = memoryview(b"")
         self.batches = ()
 
+    def reject_records(self, error: KafkaError) -> None:
+        """Fail with an error of validation or of the append.
+
+        As in Kafka, most come with the log start offset, by which a producer can see whether its
+        earlier records were only deleted (KIP-360).
+        """
+        self.error = error
+        if error.code not in _WITHOUT_LOG_START and not isinstance(error, NotAllowedInVersion):
+            self.log_start_offset = self.partition.log.log_start_offset
+
     def result(self, version: int) -> PartitionProduceResponse:
-        """What the client is told by a response of this version."""
-        result = PartitionProduceResponse(index=self.index, base_offset=-1)
+        """Return this partition's part of a response of this version."""
+        result = PartitionProduceResponse(
+            index=self.index, base_offset=-1, log_start_offset=self.log_start_offset
+        )
         info, error = self.info, self.error
         if info is not None:
             result.log_append_time_ms = info.log_append_time
@@ -62,22 +86,20 @@ class Write:
             if error is None:
                 result.base_offset = info.first_offset
         if error is not None:
-            self._tell(result, error, version)
+            _set_error(result, error, version)
         return result
 
-    def _tell(self, result: PartitionProduceResponse, error: KafkaError, version: int) -> None:
-        code = code_for(version, error.code)
-        if code is ErrorCode.KAFKA_STORAGE_ERROR and version <= 3:
-            code = ErrorCode.NOT_LEADER_OR_FOLLOWER
-        result.error_code = code
-        result.error_message = error.message
-        if isinstance(error, RecordsRejected):
-            result.record_errors = [
-                BatchIndexAndErrorMessage(
-                    batch_index=record.batch_index, batch_index_error_message=record.message
-                )
-                for record in error.record_errors
-            ]
-        if code in (ErrorCode.UNKNOWN_PRODUCER_ID, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER):
-            # The producer can tell by it whether its records were only deleted (KIP-360).
-            result.log_start_offset = self.partition.log.log_start_offset
+
+def _set_error(result: PartitionProduceResponse, error: KafkaError, version: int) -> None:
+    code = code_for(version, error.code)
+    if code is ErrorCode.KAFKA_STORAGE_ERROR and version <= 3:
+        code = ErrorCode.NOT_LEADER_OR_FOLLOWER
+    result.error_code = code
+    result.error_message = error.message
+    if isinstance(error, RecordsRejected):
+        result.record_errors = [
+            BatchIndexAndErrorMessage(
+                batch_index=record.batch_index, batch_index_error_message=record.message
+            )
+            for record in error.record_errors
+        ]

@@ -49,7 +49,7 @@ INLINE_WALK_BYTES: Final = 32 * 1024
 INLINE_WALK_RECORDS: Final = 200  # some 0.2 ms of walking; what takes longer leaves the event loop
 
 _FIRST_MAGIC_2_VERSION: Final = 3  # of Produce: exactly one record batch, of format 2
-_FIRST_INVALID_RECORD_VERSION: Final = 8
+_NEWER_CODES: Final = (ErrorCode.INVALID_RECORD, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE)
 
 
 class ValidatedAppend:
@@ -81,12 +81,14 @@ class ValidatedAppend:
         self.corrected |= facts.contradict(header)
 
 
+class NotAllowedInVersion(KafkaError):
+    """Record data that the request's version may not carry, whatever the topic."""
+
+
 def code_for(produce_version: int, code: ErrorCode) -> ErrorCode:
-    """The code the request version's era knows: INVALID_RECORD came with Produce 8 (KIP-467)."""
-    if code is ErrorCode.INVALID_RECORD and produce_version < _FIRST_INVALID_RECORD_VERSION:
+    """Return the code for clients of this version: before Produce 3 they know no newer one."""
+    if produce_version < _FIRST_MAGIC_2_VERSION and code in _NEWER_CODES:
         return ErrorCode.CORRUPT_MESSAGE
-    if code is ErrorCode.UNSUPPORTED_COMPRESSION_TYPE and produce_version < _FIRST_MAGIC_2_VERSION:
-        return ErrorCode.CORRUPT_MESSAGE  # such clients know no later code than 2.0's
     return code
 
 
@@ -196,19 +198,16 @@ def _check_version_rules(entries: list[tuple[int, int, int]], produce_version: i
     if produce_version < _FIRST_MAGIC_2_VERSION:
         return
     if not entries:
-        raise invalid(
-            f"produce requests with version {produce_version} must have at least one record batch"
-        )
-    if entries[0][2] != 2:
-        raise invalid(
-            f"produce requests with version {produce_version} are only allowed to contain record "
-            "batches with magic version 2"
-        )
-    if len(entries) > 1:
-        raise invalid(
-            f"produce requests with version {produce_version} are only allowed to contain "
-            "exactly one record batch"
-        )
+        rule = "must have at least one record batch"
+    elif entries[0][2] != 2:
+        rule = "are only allowed to contain record batches with magic version 2"
+    elif len(entries) > 1:
+        rule = "are only allowed to contain exactly one record batch"
+    else:
+        return
+    raise NotAllowedInVersion(
+        ErrorCode.INVALID_RECORD, f"produce requests with version {produce_version} {rule}"
+    )
 
 
 def _check_zstd(header: BatchHeader, produce_version: int) -> None:
@@ -216,7 +215,7 @@ def _check_zstd(header: BatchHeader, produce_version: int) -> None:
         header.attributes & CODEC_MASK == ZSTD
         and _FIRST_MAGIC_2_VERSION <= produce_version < FIRST_ZSTD_VERSION
     ):
-        raise KafkaError(
+        raise NotAllowedInVersion(
             ErrorCode.UNSUPPORTED_COMPRESSION_TYPE,
             f"produce requests with version {produce_version} are not allowed to use ZStandard "
             "compression",
@@ -230,13 +229,14 @@ def _validate_several(
     entries = list(islice(iter_batches(data), CONVERTED_RECORDS_MAX + 1))
     if len(entries) > CONVERTED_RECORDS_MAX:
         raise too_many_records()
+    if entries and entries[0][2] == 2:
+        _check_zstd(read_header(data), produce_version)  # Kafka's order
     _check_version_rules(entries, produce_version)
     checked: list[tuple[BatchHeader, memoryview]] = []
     for pos, size, magic in entries:
         if magic == 2:
             view = data[pos : pos + size]
             header = read_header(view)
-            _check_zstd(header, produce_version)
             _check_header(header, view, size, rules)
             checked.append((header, view))
     if len(checked) < len(entries):  # message sets are checked while they are converted
@@ -256,7 +256,7 @@ def validate(
 
     ``data`` must be writable: on LogAppendTime topics timestamp and checksum are patched in
     place. An empty set from Produce ≤ 2 is legal and gives no batch. Raises KafkaError
-    CORRUPT_MESSAGE, INVALID_RECORD (from Produce 8 on; before, it is CORRUPT_MESSAGE),
+    CORRUPT_MESSAGE, INVALID_RECORD (from Produce 3 on; before, it is CORRUPT_MESSAGE),
     MESSAGE_TOO_LARGE, INVALID_TIMESTAMP or UNSUPPORTED_COMPRESSION_TYPE; as
     :class:`RecordsRejected` where single records are to blame.
     """

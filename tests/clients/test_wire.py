@@ -132,8 +132,8 @@ def test_unknown_topics_are_told(broker: BrokerProcess) -> None:
 BAD_RECORDS: dict[str, tuple[Callable[[bytearray], object], ErrorCode]] = {
     "bad checksum": (lambda b: b.__setitem__(17, b[17] ^ 1), ErrorCode.CORRUPT_MESSAGE),
     "bad magic": (lambda b: b.__setitem__(16, 9), ErrorCode.CORRUPT_MESSAGE),
-    "absurd size": (lambda b: b.__setitem__(8, 0x7F), ErrorCode.CORRUPT_MESSAGE),
-    "truncated": (lambda b: b.__delitem__(slice(40, None)), ErrorCode.CORRUPT_MESSAGE),
+    "absurd size": (lambda b: b.__setitem__(8, 0x7F), ErrorCode.INVALID_RECORD),
+    "truncated": (lambda b: b.__delitem__(slice(40, None)), ErrorCode.INVALID_RECORD),
 }
 
 

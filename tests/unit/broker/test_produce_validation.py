@@ -150,6 +150,47 @@ def test_unreadable_records_are_rejected_from_the_first_batch_on(client, topic, 
     assert len(stored(client, topic)) == 2
 
 
+@pytest.mark.parametrize(
+    ("release", "code"),
+    [("latest", ErrorCode.INVALID_RECORD), ("2.3.0", ErrorCode.CORRUPT_MESSAGE)],
+)
+def test_old_versions_get_the_error_code_of_the_chosen_release(release: str, code: int) -> None:
+    with EmbeddedBroker({"compatibility": release}) as broker, connect(broker) as client:
+        client.create_topics("t")
+        response = client.produce("t", UNREADABLE, version=7)
+    assert response.responses[0].partition_responses[0].error_code == code
+
+
+def test_errors_of_the_append_come_with_the_log_start_offset(client, topic) -> None:
+    corrupt, two_batches = batch()[:-1] + b"x", batch() + batch()
+    responses = [client.produce(topic, sent) for sent in (UNREADABLE, corrupt, two_batches)]
+    results = [response.responses[0].partition_responses[0] for response in responses]
+    assert [result.log_start_offset for result in results] == [0, -1, -1]
+
+
+def codes_of(client: WireClient, topic: str, batches: dict[int, bytes], acks: int) -> list[int]:
+    request = produce_request(topic, b"", acks=acks)
+    request.topic_data[0].partition_data = [
+        PartitionProduceData(index=index, records=records) for index, records in batches.items()
+    ]
+    results = client.ask(request, ProduceResponse, 9).responses[0].partition_responses
+    return [result.error_code for result in results]
+
+
+def test_an_unknown_partition_is_reported_before_invalid_acks(client, topic) -> None:
+    assert codes_of(client, topic, {0: batch(), 9: batch()}, acks=2) == [
+        ErrorCode.INVALID_REQUIRED_ACKS,
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    ]
+
+
+def test_transactional_records_without_an_id_fail_the_whole_request(client, topic) -> None:
+    transactional = batch(producer_id=5, producer_epoch=0, base_sequence=0, transactional=True)
+    codes = codes_of(client, topic, {0: batch(), 9: transactional}, acks=1)
+    assert codes == [ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED] * 2
+    assert stored(client, topic) == []
+
+
 def test_a_client_that_wrote_a_wrong_header_is_never_trusted(client, topic) -> None:
     for sent in (batch(max_timestamp=NOW), batch(), batch(), batch(max_timestamp=NOW + 1)):
         assert not error_of(client, topic, sent)

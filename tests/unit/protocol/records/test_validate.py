@@ -107,13 +107,11 @@ def test_records_are_not_looked_at_without_need(monkeypatch: pytest.MonkeyPatch)
 # -- Produce's own rules (versions 3 and up) --------------------------------------------------
 
 
-@pytest.mark.parametrize(
-    ("version", "code"), [(3, ErrorCode.CORRUPT_MESSAGE), (8, ErrorCode.INVALID_RECORD)]
-)
-def test_exactly_one_batch_of_format_2(version: int, code: ErrorCode) -> None:
+@pytest.mark.parametrize("version", [3, 8])
+def test_exactly_one_batch_of_format_2(version: int) -> None:
     message_set = build_message_set(records(), 1)
     for data in (b"", one()[:-1], one() + one(), message_set, message_set + one()):
-        assert refused(data, version=version).code is code
+        assert refused(data, version=version).code is ErrorCode.INVALID_RECORD
 
 
 def test_a_partial_tail_is_dropped() -> None:
@@ -131,6 +129,7 @@ def test_old_versions_may_send_nothing_or_several(version: int) -> None:
 def test_zstd_needs_produce_7(version: int) -> None:
     data = one(codec=4)
     assert refused(data, version=version).code is ErrorCode.UNSUPPORTED_COMPRESSION_TYPE
+    assert refused(data * 2, version=version).code is ErrorCode.UNSUPPORTED_COMPRESSION_TYPE
     assert stored(check(data, version=7)) == records()
 
 
@@ -178,9 +177,9 @@ def test_size_is_that_of_the_whole_batch_and_seen_before_the_checksum() -> None:
     ],
 )
 def test_headers_no_producer_may_send(data: bytearray) -> None:
-    for version in range(3, 8):
+    for version in range(3):
         assert refused(data, version=version).code is ErrorCode.CORRUPT_MESSAGE
-    for version in range(8, 12):
+    for version in range(3, 12):
         assert refused(data, version=version).code is ErrorCode.INVALID_RECORD
 
 
@@ -278,7 +277,7 @@ def test_compacted_topics_want_keys(codec: int) -> None:
     data = build_batch(mixed, base_offset=0, codec=codec)
     assert stored(check(data)) == mixed
     compacted = rules(compacted=True)
-    for version, code in ((7, ErrorCode.CORRUPT_MESSAGE), (8, ErrorCode.INVALID_RECORD)):
+    for version, code in ((2, ErrorCode.CORRUPT_MESSAGE), (7, ErrorCode.INVALID_RECORD)):
         error = refused(data, compacted, version)
         assert error.code is code
         assert isinstance(error, RecordsRejected)
@@ -457,7 +456,7 @@ def test_mutated_requests_raise_nothing_but_kafka_errors(
     try:
         check(built, topic, version)
     except KafkaError as error:
-        if version < 8:
+        if version < 3:
             assert error.code is not ErrorCode.INVALID_RECORD
 
 
