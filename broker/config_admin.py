@@ -6,6 +6,7 @@ answer. Values in force come from ``BrokerConfig``; overrides live in the metada
 
 import asyncio
 import logging
+from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from enum import IntEnum
 from typing import TYPE_CHECKING, Protocol
@@ -305,15 +306,14 @@ class ConfigAdmin:
         validate_only: bool,
     ) -> None:
         """Change the overrides of an entity step by step; otherwise as ``replace``."""
-        names = [change.name for change in changes]
-        if twice := {key for key in names if names.count(key) > 1}:
+        counts = Counter(change.name for change in changes)
+        if twice := sorted(key for key, count in counts.items() if count > 1):
             raise KafkaError(
-                ErrorCode.INVALID_REQUEST,
-                f"Error due to duplicate config keys : {','.join(sorted(twice))}",
+                ErrorCode.INVALID_REQUEST, f"Error due to duplicate config keys : {','.join(twice)}"
             )
         if kind is ResourceType.TOPIC:
-            self._require_topic(name)
-            overrides = await self._read("topics", name)
+            # An unknown topic is reported last, after the faults of the changes, as in Kafka.
+            overrides = await self._read("topics", name) if name in self._metadata.topics else {}
             for change in changes:
                 apply(change, overrides, kind)
             await self.replace(kind, name, overrides, validate_only=validate_only)
@@ -326,16 +326,13 @@ class ConfigAdmin:
             await self._replace_broker(name, overrides, validate_only)
 
     def _validate_topic(self, name: str, overrides: Mapping[str, str]) -> None:
-        self._require_topic(name)
+        if not name:  # what for brokers means all of them
+            raise KafkaError(ErrorCode.INVALID_REQUEST, "Default topic resources are not allowed.")
+        require_topic_name(name)
         try:
             topic.validate(overrides)
         except ConfigError as error:
             raise KafkaError(ErrorCode.INVALID_CONFIG, error.message) from None
-
-    def _require_topic(self, name: str) -> None:
-        if not name:  # what for brokers means all of them
-            raise KafkaError(ErrorCode.INVALID_REQUEST, "Default topic resources are not allowed.")
-        require_topic_name(name)
         if name not in self._metadata.topics:
             raise KafkaError(
                 ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist."

@@ -183,6 +183,10 @@ def broker() -> Harness:
 # -- describe ------------------------------------------------------------------------------
 
 
+def test_values_are_checked_before_the_topic_is_looked_up(broker: Harness) -> None:
+    assert broker.alter(TOPIC, "missing", [("retention.ms", "x")])[0] == 40
+
+
 def test_a_topic_shows_all_its_settings(broker: Harness) -> None:
     broker.alter(TOPIC, "t1", [("retention.ms", "1000"), ("cleanup.policy", " compact ")])
     configs = broker.shown(TOPIC, "t1")
