@@ -191,3 +191,17 @@ def test_a_log_with_the_higher_epochs_of_another_cluster_is_replicated() -> None
         append(cluster.log(1), b"old", epoch=epoch)
     assert cluster.produce(b"new") is ErrorCode.NONE
     assert cluster.log(2).log_end_offset == cluster.log(3).log_end_offset == 4
+
+
+def test_a_follower_is_never_sent_a_cut_first_batch(monkeypatch) -> None:
+    cluster = Cluster(partitions=3, replica_fetch_max_bytes="1000")
+    sizes, take = set(), FollowedPartitions._take
+
+    def recorded(self, following, data):
+        sizes.add(len(data.records))
+        take(self, following, data)
+
+    monkeypatch.setattr(FollowedPartitions, "_take", recorded)
+    appended = {append(cluster.log(1, tp), b"v" * 2000).size for tp in cluster.tps}
+    cluster.wait(lambda: all(map(cluster.same_everywhere, cluster.tps)))
+    assert sizes - {0} == appended
