@@ -53,7 +53,7 @@ if TYPE_CHECKING:
 KEY: Final = 0
 FIRST_VERSION: Final = 5  # the first one whose answer has a log start offset
 
-_SIZE: Final = Struct(">i")
+_read_size: Final = Struct(">i").unpack_from  # the 4 bytes before each frame
 _START_SIZE: Final = 8  # API key, version, correlation id
 _NOBODY: Final = memoryview(b"")  # of a request that has been read already
 _REFUSED: Final = -1
@@ -270,9 +270,9 @@ class ProduceLane:
             end = min(end, at + quotas.room(self._connection))
         trusted, version = self._connection.trusted_records, self.version
         count = 0
-        while count < most and end - at > _SIZE.size:
-            size = _SIZE.unpack_from(view, at)[0]
-            start = at + _SIZE.size
+        while count < most and end - at > 4:
+            size = _read_size(view, at)[0]
+            start = at + 4
             stop = start + size
             head = latest.following
             if stop > end or (size != head.size and not self._may_have(size, head)):

@@ -10,9 +10,9 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records import batch as v2
 from kavka.protocol.records.append_rules import AppendRules
 from kavka.protocol.records.batch import (
-    CODEC_MASK,
     LOG_APPEND_TIME,
     TIMESTAMP_TYPE_MASK,
+    TRANSACTIONAL_MASK,
     BatchHeader,
     iter_batches,
     read_header,
@@ -43,7 +43,7 @@ def _assemble(payload: bytes, header: BatchHeader, codec: int, level: int | None
     return v2.assemble_batch(
         compress(codec, payload, level),
         base_offset=header.base_offset,
-        attributes=header.attributes & ~CODEC_MASK | codec,
+        attributes=header.attributes & TRANSACTIONAL_MASK | codec,
         last_offset_delta=header.last_offset_delta,
         first_timestamp=header.first_timestamp,
         max_timestamp=header.max_timestamp,

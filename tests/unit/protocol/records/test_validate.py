@@ -199,6 +199,13 @@ def test_unknown_codecs(codec: int) -> None:
     assert refused(data, version=2).code is ErrorCode.CORRUPT_MESSAGE
 
 
+def test_recompression_keeps_only_the_transactional_attribute() -> None:
+    data = patched(22, bytes([0xD0]), producer_id=5, producer_epoch=0, base_sequence=0)
+    result = check(data, rules(codec=1))
+    assert result.batches[0][0].attributes == b.TRANSACTIONAL_MASK | 1
+    assert stored(result) == records()
+
+
 def test_idempotent_and_transactional_batches_pass() -> None:
     data = one(producer_id=5, producer_epoch=1, base_sequence=0, transactional=True)
     assert check(data).batches[0][0].is_transactional
