@@ -162,10 +162,12 @@ class Pair:
         self.steps.append((version, request, kafka))
         api = type(request).__name__.removesuffix("Request")
         differing = list(differences(api, kafka, kavka, self.situations))
+        if any(accepted and accepted.diverges for _, accepted in differing):
+            raise Diverged  # the other differences may follow from this one
         if found := [each for each, accepted in differing if not accepted]:
             self.findings.append(Finding(self.seed, list(self.steps), kavka, found))
-        if any(accepted.diverges if accepted else not reads for _, accepted in differing):
-            raise Diverged
+            if not reads:
+                raise Diverged
         return kafka
 
     def until(self, request, version, condition):
