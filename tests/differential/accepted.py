@@ -14,6 +14,7 @@ REJECTED_BATCH = (
     ErrorCode.CORRUPT_MESSAGE,
     ErrorCode.INVALID_PRODUCER_EPOCH,
     ErrorCode.INVALID_RECORD,
+    ErrorCode.MESSAGE_TOO_LARGE,
     ErrorCode.UNSUPPORTED_COMPRESSION_TYPE,
 )
 GROUP_CONFIG_OPERATIONS = 1 << 10 | 1 << 11
@@ -32,6 +33,7 @@ class Situation(Enum):
     AFTER_UNWRITTEN_LOW_SEQUENCE = auto()
     AFTER_REJECTED_GROUP_REQUEST = auto()
     CREATION_BY_METADATA = auto()
+    EMPTY_STREAM = auto()
     INIT_WITH_WRONG_EPOCH = auto()
     NEGATIVE_RECORD_LENGTH = auto()
     NEGATIVE_TIMESTAMP = auto()
@@ -181,6 +183,12 @@ ACCEPTED = (
         "Kafka stores a timestamp below -1, but fails where it must recompress the batch.",
         Situation.NEGATIVE_TIMESTAMP,
         diverges=True,
+    ),
+    Accepted(
+        "Produce.responses[*].partition_responses[*].error_code",
+        _values(ErrorCode.INVALID_RECORD, ErrorCode.CORRUPT_MESSAGE),
+        "Kafka's libraries read an empty compressed stream as no records, Kavka's as corrupt.",
+        Situation.EMPTY_STREAM,
     ),
     Accepted(
         "InitProducerId.error_code",

@@ -81,6 +81,8 @@ def draw_odd(pair, records, codec):
         return with_plain(b"\x01" + plain[1:]), Situation.NEGATIVE_RECORD_LENGTH
     if pair.chance(0.03):
         return with_last(timestamp=-2), Situation.NEGATIVE_TIMESTAMP
+    if pair.chance(0.02):
+        return changed(payload=b""), Situation.EMPTY_STREAM
     # Null is not among them: Kafka 4.3 never responds to it.
     draw = pair.pick(
         lambda: b"",
@@ -100,7 +102,7 @@ def draw_odd(pair, records, codec):
         lambda: changed(flags=pair.pick(0x08, 0x10, 0x20, 0x40, 0x80)),
         lambda: changed(producer_id=2**41, producer_epoch=pair.pick(-1, 0), base_sequence=-1),
         lambda: changed(producer_epoch=3, base_sequence=5),
-        lambda: changed(payload=pair.pick(b"", b"\xff" * 20)),
+        lambda: changed(payload=b"\xff" * 20),
         lambda: with_plain(pair.pick(plain[:-1], plain + b"\0")),
         lambda: with_last(timestamp=FUTURE_MS),
         lambda: with_last(key=None),

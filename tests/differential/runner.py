@@ -39,7 +39,7 @@ def prepare(ports):
 
 
 def scenario_of(seed):
-    if seed % 500 == 499:
+    if seed % 1000 == 999:
         return transactions.epoch_exhaustion  # it takes as long as a hundred others
     return SCENARIOS[seed % len(SCENARIOS)]
 

@@ -222,10 +222,13 @@ class TransactionalProducer:
     def use_up_epochs(self):
         """Raise the epoch until only a few are left."""
         request = InitProducerIdRequest(transactional_id=self.id, transaction_timeout_ms=600_000)
-        for _ in range(MAX_EPOCH - self.pair.pick(2, 3, 4)):
-            self.pair.send(request, 4, "main")
-            for side in self.pair.sides:
+        remaining = MAX_EPOCH - self.pair.pick(2, 3, 4)
+        while count := min(remaining, 200):  # pipelined, and only the last response is compared
+            for _ in range(count):
+                self.pair.send(request, 4, "main")
+            for side in self.pair.sides * count:
                 side.receive(request, 4, "main")
+            remaining -= count
         self._call(request)
 
     def retry(self):
