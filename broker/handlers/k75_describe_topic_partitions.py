@@ -65,11 +65,13 @@ def handle(
             response.next_cursor = Cursor(topic_name=name)
             break
         topic = topics.get(name)
+        operations = authorized_operations(broker, request, Resource.TOPIC, name)
         if topic is None:
             code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
             if topic_name_problem(name) is not None:
                 code = ErrorCode.INVALID_TOPIC_EXCEPTION
             response.topics.append(_failed(name, code))
+            response.topics[-1].topic_authorized_operations = operations
             continue
         first = 0
         if cursor is not None and name == cursor.topic_name:
@@ -78,9 +80,7 @@ def handle(
             name=name,
             topic_id=topic.topic_id,
             is_internal=name in INTERNAL_TOPICS,
-            topic_authorized_operations=authorized_operations(
-                broker, request, Resource.TOPIC, name
-            ),
+            topic_authorized_operations=operations,
         )
         response.topics.append(answer)
         indexes = sorted(index for index in topic.partitions if index >= first)

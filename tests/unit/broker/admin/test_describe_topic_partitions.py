@@ -112,3 +112,14 @@ def test_it_tells_who_is_eligible_and_who_is_away(tmp_path: Path) -> None:
         assert partition.offline_replicas == [8, 9]
 
     run(admin, scenario)
+
+
+def test_an_unknown_topic_has_authorized_operations_too(tmp_path: Path) -> None:
+    admin = Admin(tmp_path)
+
+    async def scenario() -> None:
+        (topic,) = (await admin.ask(0, asking("none"), DescribeTopicPartitionsResponse)).topics
+        assert topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        assert topic.topic_authorized_operations == 3576  # all that apply to topics
+
+    run(admin, scenario)
