@@ -196,6 +196,27 @@ def test_a_former_leader_does_not_overwrite_the_state_of_a_new_topic():
     assert cluster.isr() == {2, 3}
 
 
+def test_a_follower_with_the_log_of_a_deleted_topic_does_not_join_the_isr():
+    cluster = Cluster()
+    controller = cluster.controller()
+    leader, follower = sorted({1, 2, 3} - {controller})
+    tp = TopicPartition("z", 0)
+    assert create(cluster, "z", [leader, follower]) == NONE
+    cluster.wait(lambda: cluster.nodes[follower].partition(tp))
+    cluster.zookeeper.cut.add(follower)
+    cluster.network.cut(leader, follower)  # so that it does not learn of a later leader epoch
+    wait_until_missed(cluster, follower)
+    assert delete(cluster, "z") == NONE
+    assert create(cluster, "z", [leader, follower]) == NONE
+    cluster.network.cut(controller, follower)  # it registers, but gets no StopReplica
+    cluster.network.heal(leader, follower)
+    cluster.zookeeper.cut.clear()
+    cluster.world.run(cluster.world.now + 5)
+    assert cluster.isr(tp) == {leader}
+    cluster.network.heal_all()
+    cluster.wait(lambda: cluster.isr(tp) == {leader, follower})
+
+
 def test_a_replica_is_moved_off_and_onto_a_broker_that_is_down():
     cluster = Cluster()
     take_down(cluster, 3)
