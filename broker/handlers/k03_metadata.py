@@ -63,12 +63,16 @@ def handle(broker: "Broker", request: "Request", body: MetadataRequest) -> "Turn
     missing: dict[str, None] = {}
     denied: dict[str, None] = {}
     failed: list[MetadataResponseTopic] = []
+    ids: set[bytes] = set()
     for topic in body.topics:
         name = topic.name
         if topic.topic_id != ZERO_UUID or name is None:
             if request.version < _TOPIC_IDS_SINCE:
                 # Their place is in the layout from v10 on, their meaning from v12 on.
                 return _refuse(body, request.version)
+            if topic.topic_id in ids:
+                continue
+            ids.add(topic.topic_id)
             name = metadata.topic_name(topic.topic_id)
             if name is None:
                 failed.append(_failed_id(ErrorCode.UNKNOWN_TOPIC_ID, topic.topic_id))

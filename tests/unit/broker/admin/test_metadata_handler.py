@@ -201,6 +201,17 @@ def test_an_internal_topic_is_unknown_without_auto_creation(tmp_path: Path) -> N
     run(admin, scenario)
 
 
+def test_an_unknown_id_that_is_requested_twice_is_reported_once(tmp_path: Path) -> None:
+    admin = Admin(tmp_path)
+
+    async def scenario() -> None:
+        request = MetadataRequest(topics=[MetadataRequestTopic(topic_id=b"7" * 16, name=None)] * 2)
+        response = await admin.ask(12, request, MetadataResponse)
+        assert [topic.error_code for topic in response.topics] == [ErrorCode.UNKNOWN_TOPIC_ID]
+
+    run(admin, scenario)
+
+
 def test_topics_that_cannot_be_created(tmp_path: Path) -> None:
     admin = Admin(tmp_path, {"default.replication.factor": "3"})
 
