@@ -72,9 +72,8 @@ class OffsetKeeper:
             return
         results: Results = {}
         accepted: list[tuple[TopicPartition, CommittedOffset]] = []
-        longest = self._settings.max_offset_metadata_size
         for partition, value in commit.offsets:
-            if len(value.metadata) > longest or not _fits_record(value.metadata):
+            if self._is_oversized(value):
                 results[partition] = ErrorCode.OFFSET_METADATA_TOO_LARGE
             else:
                 accepted.append((partition, value))
@@ -83,6 +82,10 @@ class OffsetKeeper:
         else:
             done(results)
         self._registry.discard_if_useless(group)
+
+    def _is_oversized(self, value: CommittedOffset) -> bool:
+        longest = self._settings.max_offset_metadata_size
+        return len(value.metadata) > longest or not _fits_record(value.metadata)
 
     def _may_commit(self, commit: Commit) -> tuple[ErrorCode, AnyGroup | None]:
         in_transaction = commit.producer is not None
@@ -120,10 +123,11 @@ class OffsetKeeper:
         return error, None
 
     def _slots(self, commit: Commit) -> Iterator[Slot]:
-        """Yield the commit's partitions by topic id, which is empty for a deleted topic."""
+        """Yield the partitions to be committed by topic id, which is empty for a deleted topic."""
         known = self._topics.find(frozenset(partition.topic for partition, _ in commit.offsets))
-        for (name, index), _ in commit.offsets:
-            yield Slot(known[name].topic_id if name in known else b"", index)
+        for (name, index), value in commit.offsets:
+            if not self._is_oversized(value):
+                yield Slot(known[name].topic_id if name in known else b"", index)
 
     def _append_commit(
         self,

@@ -79,6 +79,14 @@ def test_older_epoch_commits_a_partition_until_it_is_revoked():
     assert commit(harness, 2, 1) is ErrorCode.STALE_MEMBER_EPOCH
 
 
+def test_epoch_is_not_checked_for_a_partition_with_oversized_metadata():
+    held, lost = TopicPartition("t", 0), TopicPartition("t", 2)
+    offsets = [(held, CommittedOffset(7)), (lost, CommittedOffset(7, metadata="x" * 4097))]
+    results = []
+    shared_with_b().groups.offsets.commit(Commit("g", "a", None, 2, offsets, None), results.append)
+    assert results == [{held: ErrorCode.NONE, lost: ErrorCode.OFFSET_METADATA_TOO_LARGE}]
+
+
 def test_successor_of_a_static_member_holds_its_partitions_from_epoch_zero():
     harness = shared_with_b(instance_id="i")
     harness.beat(Beat("a", AWAY, "i"))
