@@ -110,7 +110,8 @@ ACCEPTED = (
             and case.beside["offset"] < case.beside.get("searched_from", -1)
         ),
         "Kafka's search by time may return a deleted record, or give up at a segment whose matches"
-        " are deleted or that has no timestamps. Kavka searches all records that remain.",
+        " are deleted or that has no timestamps. Kavka searches all records that remain. The same"
+        " for a deleted offset as the last stable one.",
     ),
     Accepted(
         "*Describe*.groups[*].authorized_operations",
@@ -191,6 +192,11 @@ ACCEPTED = (
         Situation.EMPTY_STREAM,
     ),
     Accepted(
+        "Produce.responses[*].partition_responses[*].error_code",
+        _values(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, ErrorCode.INVALID_REQUIRED_ACKS),
+        "Of these two faults in one request, Kavka reports the one that needs no look at records.",
+    ),
+    Accepted(
         "InitProducerId.error_code",
         _values(
             ErrorCode.CONCURRENT_TRANSACTIONS,
@@ -202,8 +208,8 @@ ACCEPTED = (
         diverges=True,
     ),
     Accepted(
-        "DescribeGroups.groups[*].group_state",
-        _values("Empty", "Dead"),
+        "DeleteGroups.results[*].error_code",
+        _values(ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND),
         "A rejected request leaves an empty group behind in Kafka, and nothing in Kavka.",
         Situation.AFTER_REJECTED_GROUP_REQUEST,
     ),

@@ -103,15 +103,13 @@ class Offsets:
         self.check_rejection(request.group_id, pair.call(request))
 
     def check_rejection(self, group, response):
-        """Delete the group from Kafka if a rejected request has created it only there."""
+        """Delete the group if a rejected request may have created it in Kafka alone."""
         if succeeded(response) or not group:
             return
-        pair, request = self.pair, DescribeGroupsRequest(groups=[group])
-        responses = [side.call(request, 5) for side in pair.sides]
-        with pair.during(Situation.AFTER_REJECTED_GROUP_REQUEST):
-            pair.compare(request, 5, *responses)
-        if responses[0] != responses[1]:
-            pair.kafka.call(DeleteGroupsRequest(groups_names=[group]), 2)
+        described = self.pair.kavka.call(DescribeGroupsRequest(groups=[group]), 5)
+        if described["groups"][group]["group_state"] == "Dead":
+            with self.pair.during(Situation.AFTER_REJECTED_GROUP_REQUEST):
+                self.pair.call(DeleteGroupsRequest(groups_names=[group]))
 
     def fetch(self):
         pair = self.pair

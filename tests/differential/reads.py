@@ -203,13 +203,14 @@ class Reader:
         )
         version = pair.version(k02.ListOffsetsRequest)
         responses = [side.call(request, version) for side in pair.sides]
-        # An accepted difference applies only to searches by time, and only in some logs.
+        # An accepted difference applies only to some queries of some logs.
         logs = {(each.topic, each.index): each for each in partitions}
         for topic, response in itertools.product(topics, responses):
             for entry in topic.partitions:
                 log = logs[topic.name, entry.partition_index]
                 by_time = entry.timestamp >= 0 or entry.timestamp == MAX_TIMESTAMP
-                if by_time and (log.start or log.lacks_timestamps):
+                stable = entry.timestamp == -1 and request.isolation_level == 1
+                if (by_time and log.lacks_timestamps) or ((by_time or stable) and log.start):
                     results = response["topics"][topic.name]["partitions"]
                     results[entry.partition_index]["searched_from"] = log.start
         pair.compare(request, version, *responses, reads=True)
