@@ -10,7 +10,6 @@ from tests.cluster.zookeeper import needs_zookeeper
 from tests.process.test_coordinator_loading import (
     GROUP,
     MIB,
-    OFFSETS_LOG,
     TOPIC,
     commit_history,
     committed,
@@ -28,10 +27,10 @@ def test_a_follower_takes_over_after_two_million_offsets(cluster: Cluster) -> No
     with WireClient(first.port) as client:
         last = commit_history(client, 10_000, 200, 200)
     others = [member for member in cluster.running if member is not first]
-    size = max(log_bytes(member.data_dir / OFFSETS_LOG) for member in others)
+    size = max(log_bytes(each) for m in others for each in m.data_dir.glob("__consumer_offsets-*"))
     began = time.monotonic()
     assert first.stop() == 0
     with WireClient(others[0].port) as one, WireClient(others[1].port) as other:
         assert wait_for("the offsets", lambda: committed(one) or committed(other)) == last
     print(f"\n{size / MIB:.1f} MiB, offsets {time.monotonic() - began:.2f} s after SIGTERM")
-    assert size < 32 * MIB  # of 120 that were written
+    assert 0 < size < 32 * MIB  # of 120 that were written

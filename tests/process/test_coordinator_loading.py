@@ -220,7 +220,7 @@ def restart_and_report(broker: BrokerProcess, last: dict[int, int], after: str) 
     print(
         f"\nafter {after}: {size / MIB:.1f} MiB, produce {produced:.2f} s, offsets {loaded:.2f} s"
     )
-    assert size < 32 * MIB  # of 120 or 240 that were written
+    assert 0 < size < 32 * MIB  # of 120 or 240 that were written
 
 
 @pytest.mark.long
