@@ -20,12 +20,15 @@ def main():
     try:
         with tempfile.TemporaryDirectory() as directory, running_brokers(Path(directory)) as ports:
             runner.prepare(ports)
-            findings, requests = runner.run(ports, seeds)
+            outcome = runner.run(ports, seeds)
     finally:
         java.close_tools()
-    print(runner.summary(findings, arguments.history))
-    print(f"{len(seeds)} sequences, {requests} requests compared, {len(findings)} findings")
-    return 1 if findings else 0
+    print(runner.summary(outcome.findings, arguments.history))
+    print(
+        f"{len(seeds)} sequences ({outcome.completed} to their end), "
+        f"{outcome.requests} requests compared, {len(outcome.findings)} findings"
+    )
+    return 1 if outcome.findings else 0
 
 
 if __name__ == "__main__":

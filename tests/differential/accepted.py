@@ -9,6 +9,7 @@ from kavka.protocol.errors import ErrorCode
 
 MISSING = "<missing>"
 """The value of a field or an element that only the other broker has."""
+PRODUCE_ERROR = "Produce.responses[*].partition_responses[*].error_code"
 INTERNAL_ERROR = ErrorCode.UNKNOWN_SERVER_ERROR
 REJECTED_BATCH = (
     ErrorCode.CORRUPT_MESSAGE,
@@ -30,8 +31,8 @@ class Situation(Enum):
     """A situation that a scenario reports, because an accepted difference arises only in it."""
 
     ABOVE_STABLE_OFFSET = auto()
-    AFTER_UNWRITTEN_LOW_SEQUENCE = auto()
     AFTER_REJECTED_GROUP_REQUEST = auto()
+    AFTER_UNWRITTEN_LOW_SEQUENCE = auto()
     CREATION_BY_METADATA = auto()
     EMPTY_STREAM = auto()
     INIT_WITH_WRONG_EPOCH = auto()
@@ -64,23 +65,76 @@ def _values(kafka, *kavka):
 
 
 ACCEPTED = (
+    # Writing
     Accepted(
-        "Produce.responses[*].partition_responses[*].error_code",
+        PRODUCE_ERROR,
         _values(INTERNAL_ERROR, *REJECTED_BATCH),
         "For some invalid batches Kafka reports an internal error; Kavka names the fault.",
     ),
     Accepted(
-        "OffsetFetch.groups[*].error_code",
-        _values(INTERNAL_ERROR, ErrorCode.UNKNOWN_MEMBER_ID),
-        "The same for a member epoch without a member id.",
+        "Fetch.responses[*].partitions[*].records[*].payload",
+        lambda case: len(case.kafka) == len(case.kavka),
+        "Kafka stores wrong offset deltas in an uncompressed batch; Kavka renumbers the records.",
+        Situation.WRONG_OFFSET_DELTA,
     ),
     Accepted(
-        "IncrementalAlterConfigs.responses[*].error_code",
-        lambda case: case.kafka in (INTERNAL_ERROR, ErrorCode.INVALID_CONFIG),
-        "The same for an unknown operation, which in Kafka fails the other resources too.",
-        Situation.UNKNOWN_OPERATION,
+        PRODUCE_ERROR,
+        _values(INTERNAL_ERROR, ErrorCode.NONE),
+        "In a compressed batch Kafka fails to renumber them.",
+        Situation.WRONG_OFFSET_DELTA,
         diverges=True,
     ),
+    Accepted(
+        PRODUCE_ERROR,
+        lambda case: case.kafka == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+        "Kafka remembers a rejected or duplicate batch's sequence, and rejects valid ones above.",
+        Situation.AFTER_UNWRITTEN_LOW_SEQUENCE,
+        diverges=True,
+    ),
+    Accepted(
+        PRODUCE_ERROR,
+        _values(ErrorCode.NONE, ErrorCode.INVALID_RECORD),
+        "Kafka does not check a compressed record's length, and stores a negative one.",
+        Situation.NEGATIVE_RECORD_LENGTH,
+        diverges=True,
+    ),
+    Accepted(
+        PRODUCE_ERROR,
+        lambda case: case.kafka in (ErrorCode.NONE, INTERNAL_ERROR),
+        "After a producer id with epoch -1, Kafka checks no sequence, or fails.",
+        Situation.NO_PRODUCER_EPOCH,
+        diverges=True,
+    ),
+    Accepted(
+        PRODUCE_ERROR,
+        lambda case: case.kafka == INTERNAL_ERROR,
+        "Kafka stores a timestamp below -1, but fails where it must recompress the batch.",
+        Situation.NEGATIVE_TIMESTAMP,
+        diverges=True,
+    ),
+    Accepted(
+        PRODUCE_ERROR,
+        _values(ErrorCode.INVALID_RECORD, ErrorCode.CORRUPT_MESSAGE),
+        "Kafka's libraries read an empty compressed stream as no records, Kavka's as corrupt.",
+        Situation.EMPTY_STREAM,
+    ),
+    Accepted(
+        PRODUCE_ERROR,
+        _values(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, ErrorCode.INVALID_REQUIRED_ACKS),
+        "Of these two faults in one request, Kavka reports the one that needs no look at records.",
+    ),
+    Accepted(
+        "InitProducerId.error_code",
+        _values(
+            ErrorCode.CONCURRENT_TRANSACTIONS,
+            ErrorCode.PRODUCER_FENCED,
+            ErrorCode.INVALID_PRODUCER_EPOCH,
+        ),
+        "In Kafka a fenced producer aborts its successor's transaction before it is rejected.",
+        Situation.INIT_WITH_WRONG_EPOCH,
+        diverges=True,
+    ),
+    # Reading
     Accepted(
         "Fetch.responses[*].partitions[*].aborted_transactions",
         lambda case: not case.beside["records"],
@@ -113,98 +167,22 @@ ACCEPTED = (
         " are deleted or that has no timestamps. Kavka searches all records that remain. The same"
         " for a deleted offset as the last stable one.",
     ),
+    # Groups
+    Accepted(
+        "OffsetFetch.groups[*].error_code",
+        _values(INTERNAL_ERROR, ErrorCode.UNKNOWN_MEMBER_ID),
+        "For a member epoch without a member id Kafka reports an internal error.",
+    ),
     Accepted(
         "*Describe*.groups[*].authorized_operations",
         lambda case: case.kafka == case.kavka | GROUP_CONFIG_OPERATIONS,
         "Kavka has no group configs, and so no operations on them.",
     ),
     Accepted(
-        "*[*].configs[*]",
-        lambda case: case.kafka == MISSING and case.kavka["name"] in EXTRA_CONFIGS,
-        "Kavka keeps the configs that Kafka 4 has removed, and has two of its own.",
-    ),
-    Accepted(
-        "*[*].configs[min.insync.replicas]",
-        lambda case: (
-            MISSING not in (case.kafka, case.kavka) and case.kafka["value"] == case.kavka["value"]
-        ),
-        "A KRaft controller stores a cluster-wide value for itself (KIP-966), a further source.",
-    ),
-    Accepted(
-        "*[*].configs[*].synonyms[*].value",
-        lambda case: (
-            case.beside["source"] == DEFAULT_CONFIG and case.beside["name"] in OWN_DEFAULTS
-        ),
-        "Kavka has other defaults for these settings; the test sets them alike.",
-    ),
-    Accepted(
-        "Fetch.responses[*].partitions[*].records[*].payload",
-        lambda case: len(case.kafka) == len(case.kavka),
-        "Kafka stores wrong offset deltas in an uncompressed batch; Kavka renumbers the records.",
-        Situation.WRONG_OFFSET_DELTA,
-    ),
-    Accepted(
-        "Produce.responses[*].partition_responses[*].error_code",
-        _values(INTERNAL_ERROR, ErrorCode.NONE),
-        "In a compressed batch Kafka fails to renumber them.",
-        Situation.WRONG_OFFSET_DELTA,
-        diverges=True,
-    ),
-    Accepted(
-        "Produce.responses[*].partition_responses[*].error_code",
-        lambda case: case.kafka == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
-        "Kafka remembers a rejected or duplicate batch's sequence, and rejects valid ones above.",
-        Situation.AFTER_UNWRITTEN_LOW_SEQUENCE,
-        diverges=True,
-    ),
-    Accepted(
-        "Produce.responses[*].partition_responses[*].error_code",
-        _values(ErrorCode.NONE, ErrorCode.INVALID_RECORD),
-        "Kafka does not check a compressed record's length, and stores what no consumer can read.",
-        Situation.NEGATIVE_RECORD_LENGTH,
-        diverges=True,
-    ),
-    Accepted(
-        "Produce.responses[*].partition_responses[*].error_code",
-        lambda case: case.kafka in (ErrorCode.NONE, INTERNAL_ERROR),
-        "After a producer id with epoch -1, Kafka checks no sequence, or fails.",
-        Situation.NO_PRODUCER_EPOCH,
-        diverges=True,
-    ),
-    Accepted(
         "ConsumerGroupHeartbeat.error_code",
         _values(ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.NONE),
         "Kavka accepts the previous epoch until the next one; Kafka until the assignment changes.",
         Situation.PREVIOUS_MEMBER_EPOCH,
-        diverges=True,
-    ),
-    Accepted(
-        "Produce.responses[*].partition_responses[*].error_code",
-        lambda case: case.kafka == INTERNAL_ERROR,
-        "Kafka stores a timestamp below -1, but fails where it must recompress the batch.",
-        Situation.NEGATIVE_TIMESTAMP,
-        diverges=True,
-    ),
-    Accepted(
-        "Produce.responses[*].partition_responses[*].error_code",
-        _values(ErrorCode.INVALID_RECORD, ErrorCode.CORRUPT_MESSAGE),
-        "Kafka's libraries read an empty compressed stream as no records, Kavka's as corrupt.",
-        Situation.EMPTY_STREAM,
-    ),
-    Accepted(
-        "Produce.responses[*].partition_responses[*].error_code",
-        _values(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, ErrorCode.INVALID_REQUIRED_ACKS),
-        "Of these two faults in one request, Kavka reports the one that needs no look at records.",
-    ),
-    Accepted(
-        "InitProducerId.error_code",
-        _values(
-            ErrorCode.CONCURRENT_TRANSACTIONS,
-            ErrorCode.PRODUCER_FENCED,
-            ErrorCode.INVALID_PRODUCER_EPOCH,
-        ),
-        "In Kafka a fenced producer aborts its successor's transaction before it is rejected.",
-        Situation.INIT_WITH_WRONG_EPOCH,
         diverges=True,
     ),
     Accepted(
@@ -227,6 +205,33 @@ ACCEPTED = (
         Situation.REBALANCE,
         diverges=True,
     ),
+    # Topics and their configs
+    Accepted(
+        "IncrementalAlterConfigs.responses[*].error_code",
+        lambda case: case.kafka in (INTERNAL_ERROR, ErrorCode.INVALID_CONFIG),
+        "In Kafka an unknown operation is an internal error, and fails the other resources too.",
+        Situation.UNKNOWN_OPERATION,
+        diverges=True,
+    ),
+    Accepted(
+        "*[*].configs[*]",
+        lambda case: case.kafka == MISSING and case.kavka["name"] in EXTRA_CONFIGS,
+        "Kavka keeps the configs that Kafka 4 has removed, and has two of its own.",
+    ),
+    Accepted(
+        "*[*].configs[min.insync.replicas]",
+        lambda case: (
+            MISSING not in (case.kafka, case.kavka) and case.kafka["value"] == case.kavka["value"]
+        ),
+        "A KRaft controller stores a cluster-wide value for itself (KIP-966), a further source.",
+    ),
+    Accepted(
+        "*[*].configs[*].synonyms[*].value",
+        lambda case: (
+            case.beside["source"] == DEFAULT_CONFIG and case.beside["name"] in OWN_DEFAULTS
+        ),
+        "Kavka has other defaults for these settings; the test sets them alike.",
+    ),
     Accepted(
         "Metadata.topics[*].error_code",
         _values(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.LEADER_NOT_AVAILABLE),
@@ -241,7 +246,7 @@ ACCEPTED = (
     Accepted(
         "*[*].error_code",
         lambda case: case.kafka == ErrorCode.INVALID_CONFIG,
-        "Kavka keeps accepting the small values that Kafka accepted before 4.0.",
+        "Kavka keeps accepting three small values that Kafka 4 rejects.",
         Situation.VALUE_OF_OLDER_KAFKA,
         diverges=True,
     ),

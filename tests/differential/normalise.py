@@ -47,7 +47,7 @@ KEY_FIELDS = (
 ORDERED_LISTS = {"synonyms", "record_errors"}
 # A topic is listed once for each run of its partitions, so this too depends on the order.
 SPLIT_TOPICS = {"FetchableTopicResponse"}
-# These list the state of earlier sequences too, which a finding may have left different.
+# These list the state of earlier sequences too, which may have ended in a difference.
 LISTINGS = {"ListedGroup": "group_id"}
 
 
@@ -144,7 +144,7 @@ class Normaliser:
         return self._aliases[kind, real]
 
     def _new_alias(self, kind, real):
-        if kind == "producer" and 0 < real < FIRST_PRODUCER_ALIAS:  # 0 is used up before
+        if kind == "producer" and 0 < real < FIRST_PRODUCER_ALIAS:  # no sequence gets id 0
             return FIRST_PRODUCER_ALIAS + self._next(kind)
         if kind == "session" and real not in (0, -1):
             return self._next(kind)

@@ -97,6 +97,7 @@ class Pair:
         self.topics = set()
         """The topics to delete at the end."""
         self.situations = []
+        self.completed = False
         self.findings = []
         self.steps = []
         self._versions = shared_versions(ports)

@@ -1,6 +1,7 @@
 """The run of a range of seeds: each seed chooses a scenario and all its requests."""
 
 import contextlib
+from dataclasses import dataclass, field
 
 from kavka.protocol.messages import k19_create_topics as k19
 from kavka.protocol.messages.k09_offset_fetch import OffsetFetchRequest
@@ -50,6 +51,7 @@ def run_sequence(ports, seed, scenario=None, prefix="s"):
     with contextlib.closing(Pair(ports, seed, f"{prefix}{seed}-")) as pair:
         with contextlib.suppress(Diverged):
             scenario(pair)
+            pair.completed = True
         request = DeleteTopicsRequest(topic_names=sorted(pair.topics), timeout_ms=60_000)
         pair.send(request, 5, "cleanup")
         for side in pair.sides:
@@ -57,14 +59,23 @@ def run_sequence(ports, seed, scenario=None, prefix="s"):
     return pair
 
 
+@dataclass
+class Outcome:
+    findings: list = field(default_factory=list)
+    requests: int = 0
+    completed: int = 0
+    """The number of sequences that no difference has ended early."""
+
+
 def run(ports, seeds):
-    """Run the sequences of these seeds; return the findings and the number of requests."""
-    findings, requests = [], 0
+    """Run the sequences of these seeds, and go on after findings."""
+    outcome = Outcome()
     for seed in seeds:
         pair = run_sequence(ports, seed)
-        findings += pair.findings
-        requests += len(pair.steps)
-    return findings, requests
+        outcome.findings += pair.findings
+        outcome.requests += len(pair.steps)
+        outcome.completed += pair.completed
+    return outcome
 
 
 def summary(findings, history=False):

@@ -1,0 +1,39 @@
+"""Kavka responds to seeded request sequences as Apache Kafka does."""
+
+import pytest
+
+from tests.broker_process import running_broker
+from tests.differential import brokers, logs, runner
+
+pytestmark = pytest.mark.java
+
+
+@pytest.fixture(scope="module")
+def ports(tmp_path_factory):
+    with brokers.running_brokers(tmp_path_factory.mktemp("differential")) as ports:
+        runner.prepare(ports)
+        yield ports
+
+
+def assert_no_findings(ports, seeds):
+    outcome = runner.run(ports, seeds)
+    assert not outcome.findings, runner.summary(outcome.findings)
+    assert outcome.completed > 0.8 * len(seeds), "accepted differences end too many sequences"
+
+
+def test_short_run_has_no_findings(ports):
+    assert_no_findings(ports, range(70))
+
+
+def test_broker_with_another_limit_is_reported(ports, tmp_path):
+    settings = brokers.SHARED_SETTINGS | brokers.KAVKA_SETTINGS | {"message.max.bytes": "100"}
+    with running_broker(tmp_path / "data", settings) as other:
+        pair = runner.run_sequence((ports[0], other.port), 0, logs.reading, prefix="other")
+    report = runner.summary(pair.findings)
+    assert "seed 0, step " in report
+    assert "error_code: Kafka NONE, Kavka MESSAGE_TOO_LARGE" in report
+
+
+@pytest.mark.long
+def test_long_run_has_no_findings(ports):
+    assert_no_findings(ports, range(100, 2100))
