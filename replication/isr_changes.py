@@ -9,6 +9,7 @@ come to rest for a moment (``ReplicaManager.maybePropagateIsrChanges``).
 import asyncio
 import logging
 from asyncio import Future
+from collections.abc import Sequence
 from typing import Final, Protocol
 
 from kavka.named import NamedTuple
@@ -25,6 +26,17 @@ PROPAGATION_SECONDS: Final = 2.5  # between looks at whether there is something 
 QUIET_SECONDS: Final = 5.0  # without changes, after which all are told
 LONGEST_SECONDS: Final = 60.0  # between two notifications however restless
 RETRY_SECONDS: Final = 0.2
+PARTITIONS_PER_NOTIFICATION: Final = 200  # with the longest topic names, below PART_BYTES_MAX
+
+
+async def notify_controller(store: MetadataStore, partitions: Sequence[TopicPartition]) -> None:
+    """Have the controller read the states of any number of partitions again.
+
+    Raises StoreError; notifying a partition twice does no harm.
+    """
+    for start in range(0, len(partitions), PARTITIONS_PER_NOTIFICATION):
+        body = znodes.encode_partitions(partitions[start : start + PARTITIONS_PER_NOTIFICATION])
+        await store.create(f"{znodes.ISR_CHANGES}/isr_change_", body, sequence=True)
 
 
 class IsrOutcome(NamedTuple):
@@ -158,9 +170,8 @@ class StoreIsrWriter:
             self._arm()
 
     async def _tell(self, changed: set[TopicPartition]) -> None:
-        body = znodes.encode_partitions(sorted(changed))
         try:
-            await self._store.create(f"{znodes.ISR_CHANGES}/isr_change_", body, sequence=True)
+            await notify_controller(self._store, sorted(changed))
         except StoreError as error:
             log.warning("Changes of in-sync replicas not told to the controller: %s", error)
             self._changed |= changed

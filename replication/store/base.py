@@ -12,6 +12,7 @@ promised here either:
 * An operation whose answer is lost with a connection may be done twice: what it then finds
   (``NodeExists``, ``BadVersion``, ``NoNode``) may be its own doing, and callers look before they
   conclude that it is somebody else's.
+* A request may be rejected for its size (``TooLarge``); ``sizes.py`` splits long ones.
 * An ephemeral node lives as long as the session of its creator, and has no children.
 * Watches fire once, for the first change after the read that set them, and a caller sees the
   event before it sees any data written after the event.
@@ -61,6 +62,10 @@ class StoreClosed(SessionExpired):
 
 class StoreUnavailable(StoreError):
     """The store could not be reached or could not write; the outcome may be unknown."""
+
+
+class TooLarge(StoreError):
+    """The request exceeds a limit of the store; sending it again cannot succeed."""
 
 
 class MultiFailed(Exception):

@@ -1,0 +1,104 @@
+"""The size of requests to ZooKeeper.
+
+A server closes the connection, without a response, when a request exceeds its ``jute.maxbuffer``.
+Clients cannot query that limit. Writes that can be split therefore go in parts far below any
+usable limit, and the others are checked against ``zookeeper.max.request.bytes``.
+
+Responses have no such limit: the server sends, and kazoo reads, any size.
+"""
+
+import logging
+from collections.abc import Sequence
+from typing import Final
+
+from kavka.replication.store.base import Create, Operation, SetData, TooLarge
+
+logger = logging.getLogger("kavka.store")
+
+PART_BYTES_MAX: Final = 64 * 1024
+PART_OPERATIONS_MAX: Final = 200
+"""Bounds of one part. With a chroot of 256 bytes in each path it stays below the lowest
+``zookeeper.max.request.bytes``."""
+
+_OVERHEAD_BYTES: Final = 128  # of one operation, at most: headers, lengths, ACLs
+_REPORTED_MAX: Final = 1_000
+_PATH_CHARACTERS_SHOWN: Final = 300
+
+
+def operation_bytes(path: str, data: bytes = b"") -> int:
+    """Return an upper bound of what an operation on one node adds to a request."""
+    return _OVERHEAD_BYTES + len(path.encode(errors="replace")) + len(data)
+
+
+def write_bytes(operation: Operation) -> int:
+    """Return ``operation_bytes`` of a write."""
+    data = operation.data if isinstance(operation, Create | SetData) else b""
+    return operation_bytes(operation.path, data)
+
+
+def split(operations: Sequence[Operation]) -> list[Sequence[Operation]]:
+    """Split operations into parts for one ``multi`` each, keeping their order.
+
+    Parts are filled from the end, so the last few operations stay in one transaction. An operation
+    above ``PART_BYTES_MAX`` is a part of its own.
+    """
+    parts: list[Sequence[Operation]] = []
+    end, size = len(operations), 0
+    for index in reversed(range(end)):
+        added = write_bytes(operations[index])
+        if size and (size + added > PART_BYTES_MAX or end - index > PART_OPERATIONS_MAX):
+            parts.append(operations[index + 1 : end])
+            end, size = index + 1, 0
+        size += added
+    if end:
+        parts.append(operations[:end])
+    return parts[::-1]
+
+
+class SizeLimit:
+    """The size limit of one store's requests. Logs each node that does not fit, once."""
+
+    def __init__(self, configured: int) -> None:
+        self._configured = configured
+        self._dropped: int | None = None  # the smallest size that the server has dropped
+        self._reported: set[str] = set()
+
+    def check(self, path: str, size: int) -> TooLarge | None:
+        """Return the error for a request that must not be sent; None if it may be."""
+        if size > self._configured:
+            return self._error(
+                path,
+                size,
+                f"the limit is {self._configured}: write less, or raise jute.maxbuffer on every "
+                "ZooKeeper server and zookeeper.max.request.bytes on every broker",
+            )
+        if self._dropped is not None and size >= self._dropped:
+            return self.dropped(path, size)
+        return None
+
+    def dropped(self, path: str, size: int) -> TooLarge:
+        """Return the error for a request on which the server keeps closing the connection.
+
+        Requests of that size are rejected until ``reset``, unless they are no larger than a part:
+        a bad network must not stop the controller's writes.
+        """
+        if size > 2 * PART_BYTES_MAX:
+            self._dropped = min(size, self._dropped or size)
+        return self._error(
+            path,
+            size,
+            "ZooKeeper closes the connection at that size: raise jute.maxbuffer on every "
+            "ZooKeeper server, or set zookeeper.max.request.bytes to its value",
+        )
+
+    def reset(self) -> None:
+        """Forget what the server has dropped: the next one may have another limit."""
+        self._dropped = None
+
+    def _error(self, path: str, size: int, reason: str) -> TooLarge:
+        path = path[:_PATH_CHARACTERS_SHOWN]
+        error = TooLarge(f"The request to ZooKeeper for {path} takes {size} bytes, and {reason}")
+        if path not in self._reported and len(self._reported) < _REPORTED_MAX:
+            self._reported.add(path)
+            logger.error("%s", error)
+        return error
