@@ -276,9 +276,11 @@ class ReplicaManager:
                     )
                 except KafkaError as error:
                     code = error.code
-                    if code is ErrorCode.KAFKA_STORAGE_ERROR:
-                        self._out_of_reach.add((topic.topic_name, state.partition_index))
                     known = code is ErrorCode.STALE_CONTROLLER_EPOCH  # a new controller says all
+                    if code is ErrorCode.KAFKA_STORAGE_ERROR:
+                        replica = topic.topic_name, state.partition_index
+                        known = replica in self._out_of_reach  # the controller keeps retrying
+                        self._out_of_reach.add(replica)
                     log.log(
                         logging.DEBUG if known else logging.WARNING,
                         "LeaderAndIsr not applied partition=%s-%d error=%s",
