@@ -16,7 +16,9 @@ import fcntl
 import mmap
 import os
 import stat as stat_modes
+import struct
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kavka.named import NamedTuple
@@ -34,6 +36,17 @@ _PASSING: Final = frozenset(
     {errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN}
 )
 _DIRECTORY_ERRORS: Final = frozenset({errno.EINVAL, errno.ENOTSUP, errno.EBADF})
+_UNSUPPORTED: Final = frozenset({errno.EINVAL, errno.ENOTSUP, errno.ENOSYS})
+# A struct flock for the whole file. All fields after l_type are zero, so their layout is moot.
+_WRITE_LOCK: Final = struct.pack("h62x", fcntl.F_WRLCK)
+
+_OVERWRITES_IN_PLACE: Final = frozenset({"ext4", "tmpfs"})
+"""File system types on which overwriting an allocated block never needs free space.
+
+Elsewhere a mapped write to a full volume can raise SIGBUS. Btrfs and ZFS copy on every write.
+XFS does so once a file has been reflinked, which a plain ``cp`` of a live segment does. An
+overlay hides the type of its upper layer. Network and FUSE file systems promise nothing.
+"""
 
 
 class FileStat(NamedTuple):
@@ -152,12 +165,16 @@ class FileSystem:
             offset += len(buffer)
 
     def allocate(self, file: File, offset: int, length: int) -> None:
-        """Reserve real blocks for ``[offset, offset+length)`` and grow the file to hold them.
+        """Reserve blocks for ``[offset, offset+length)`` and grow the file to hold them.
 
-        ENOSPC is reported here instead of as SIGBUS at a later write through a mapping. *May
-        block long* for large lengths.
+        Does nothing where the file system cannot (NFS before 4.2, unless the C library emulates
+        the call): the write then reports ENOSPC. *May block long* for large lengths.
         """
-        os.posix_fallocate(file.fileno(), offset, length)
+        try:
+            os.posix_fallocate(file.fileno(), offset, length)
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:
+                raise
 
     def truncate(self, file: File, size: int) -> None:
         """Cut the file to ``size``, or grow it with a hole."""
@@ -172,12 +189,14 @@ class FileSystem:
         return os.fstat(file.fileno()).st_size
 
     def map(self, file: File, length: int, *, offset: int = 0, write: bool = False) -> memoryview:
-        """Map ``length`` bytes from ``offset`` (a multiple of PAGE_SIZE), shared with everybody
-        who reads or writes the file.
+        """Map ``length`` bytes from ``offset`` (a multiple of PAGE_SIZE) as shared memory.
 
-        The mapping lives as long as the view and its slices. The file must never become shorter
-        than what anybody may still touch: access past its end kills the process.
+        The mapping lives as long as the view and its slices. The file must not become shorter
+        meanwhile: access past its end kills the process. With ``write``, raises ENODEV on any
+        file system where a full volume could do the same.
         """
+        if write and _file_system_type(file) not in _OVERWRITES_IN_PLACE:
+            raise OSError(errno.ENODEV, os.strerror(errno.ENODEV), file.path)
         access = mmap.ACCESS_WRITE if write else mmap.ACCESS_READ
         return memoryview(mmap.mmap(file.fileno(), length, access=access, offset=offset))
 
@@ -207,14 +226,24 @@ class FileSystem:
             os.close(nowhere)
 
     def try_lock(self, file: File) -> bool:
-        """Take the exclusive lock of ``file``; False when another broker has it.
+        """Lock ``file`` until it is closed; return False if another broker has locked it.
 
-        Two kinds of lock at once: ``flock`` keeps out two brokers of one process as well, and
-        the POSIX lock is the one that a JVM takes. Both go when the process is killed.
+        An open file description lock conflicts with the POSIX lock of a JVM, and also with
+        another descriptor in this process. Kavka 0.1 may hold only a ``flock``, so that is probed
+        first. It is not kept: on NFS and SMB it is a byte-range lock that conflicts with ours.
         """
+        fd = file.fileno()
         try:
-            fcntl.flock(file.fileno(), fcntl.LOCK_EX | fcntl.LOCK_NB)
-            fcntl.lockf(file.fileno(), fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(fd, fcntl.LOCK_UN)
+            try:
+                fcntl.fcntl(fd, fcntl.F_OFD_SETLK, _WRITE_LOCK)
+            except OSError as error:
+                if error.errno not in _UNSUPPORTED:
+                    raise
+                # Some sandboxed kernels lack such locks. These two exclude the same brokers.
+                fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                fcntl.lockf(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except (BlockingIOError, PermissionError):
             return False
         return True
@@ -337,6 +366,27 @@ class FileSystem:
         """Size and free bytes of the volume that holds ``path``."""
         found = os.statvfs(path)
         return DiskSpace(found.f_frsize * found.f_blocks, found.f_frsize * found.f_bavail)
+
+
+def _file_system_type(file: File) -> str:
+    """Return the type of the file system that holds ``file``, or "" if it is not listed.
+
+    Raises OSError if there is no mount table.
+    """
+    fd = file.fileno()
+    return _mounted_type(os.fstat(fd).st_dev, os.fstatvfs(fd).f_fsid)
+
+
+@lru_cache(maxsize=64)
+def _mounted_type(device: int, volume_id: int) -> str:
+    """Look up a device in the mount table. ``volume_id`` keys the cache: devices are reused."""
+    number = f"{os.major(device)}:{os.minor(device)}".encode()
+    with open("/proc/self/mountinfo", "rb") as mounts:  # noqa: PTH123
+        for line in mounts:
+            fields = line.split(b" ")
+            if fields[2] == number:
+                return fields[fields.index(b"-", 6) + 1].decode(errors="replace")
+    return ""
 
 
 def is_passing(error: OSError) -> bool:

@@ -6,6 +6,7 @@ of an hour for half a year. Sixty points of a step stand in one row; a gap is a 
 before all others those that somebody has looked at.
 """
 
+import logging
 import math
 import sqlite3
 import threading
@@ -27,6 +28,8 @@ from kavka.management.figures.names import (
     TOPIC,
 )
 from kavka.management.figures.values import Key, Values
+
+log = logging.getLogger("kavka.management")
 
 SERIES_MAX: Final = 3_000
 _DAY: Final = 86_400
@@ -65,18 +68,27 @@ class History:
     def _open(self, path: str) -> None:
         try:
             self._connect(path)
-        except sqlite3.DatabaseError:  # damaged: begin anew
-            self._db.close()
+        except sqlite3.OperationalError as error:
+            # The file is not damaged, and a full disk is when the console is needed most.
+            log.warning("The metrics history is kept in memory only: %s path=%s", error, path)
+            self._connect(":memory:")
+        except sqlite3.DatabaseError:  # damaged: start again
             from pathlib import Path
 
             Path(path).unlink()
-            self._connect(path)
+            self._open(path)
 
     def _connect(self, path: str) -> None:
         self._db = sqlite3.connect(path, check_same_thread=False, isolation_level=None)
-        self._db.execute("PRAGMA journal_mode = WAL")
-        self._db.execute("PRAGMA synchronous = OFF")
-        self._db.executescript(_TABLES)
+        try:
+            # Not WAL: its memory-mapped index raises SIGBUS on a full copy-on-write volume, and
+            # SQLite does not support it on network file systems.
+            self._db.execute("PRAGMA journal_mode = TRUNCATE")
+            self._db.execute("PRAGMA synchronous = OFF")
+            self._db.executescript(_TABLES)
+        except sqlite3.Error:
+            self._db.close()
+            raise
 
     def close(self) -> None:
         """Close the file."""

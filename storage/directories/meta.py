@@ -185,11 +185,13 @@ class DirectoryLock:
     __slots__ = ("_file", "_fs")
 
     def __init__(self, fs: FileSystem, log_dir: str) -> None:
-        """Take the lock. Raises LogDirectoryError when somebody has it, and OSError."""
+        """Take the lock. Raises LogDirectoryError if another broker holds it, and OSError."""
         self._fs = fs
         file = fs.open(os.path.join(log_dir, LOCK), write=True, create=True)
         if not fs.try_lock(file):
-            holder = fs.pread(file, 32, 0).decode("ascii", "replace").strip()
+            holder = ""
+            with contextlib.suppress(OSError):  # on SMB the lock forbids reading too
+                holder = fs.pread(file, 32, 0).decode("ascii", "replace").strip()
             file.close()
             who = f"another broker (process {holder})" if holder.isdigit() else "another broker"
             raise LogDirectoryError(

@@ -15,6 +15,8 @@ append: a tenth more appends).
 Windows are small (:data:`WINDOW_SIZES`; larger ones gain nothing), so that resident memory does not
 grow with the segment. And there is none before a segment has proved busy: thousands of idle
 partitions cost nothing.
+File systems where a mapped write could raise SIGBUS on a full volume get no window either
+(``FileSystem.map`` rejects it).
 Topics that are synced at each append have none at all: a sync would write the whole window out
 each time (measured: 64 KB instead of 5 KB an append).
 
@@ -291,7 +293,7 @@ class SegmentFile:
         try:
             self._window = self._fs.map(file, size, offset=start, write=True)
         except OSError:
-            self.mapped = False  # too many mappings or descriptors: it works without, too
+            self.mapped = False  # unsafe on this file system, or too many mappings: use pwrite
             return
         self._window_start = start
         self._window_end = self._filled = start + size

@@ -1,0 +1,128 @@
+"""Locks, reservations and mapped writes on file systems that are not like ext4."""
+
+import errno
+import fcntl
+import os
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from kavka.management.figures.history import History
+from kavka.storage import fs as fs_module
+from kavka.storage.directories.meta import LOCK, DirectoryLock, LogDirectoryError
+from kavka.storage.fs import FileSystem
+from tests.unit.storage.log_support import Place, append, read_values
+
+FS = FileSystem()
+
+
+def failing(number):
+    def fail(*arguments):
+        raise OSError(number, os.strerror(number))
+
+    return fail
+
+
+def flock_as_on_nfs(fd, operation):
+    """Lock the whole byte range on behalf of the open file, as flock(2) describes for NFS."""
+    kind = fcntl.F_UNLCK if operation == fcntl.LOCK_UN else fcntl.F_WRLCK
+    fcntl.fcntl(fd, fcntl.F_OFD_SETLK, kind.to_bytes(2, sys.byteorder) + bytes(62))
+
+
+@pytest.fixture(params=["local", "nfs", "no OFD locks"])
+def locking(request, monkeypatch):
+    if request.param == "nfs":
+        monkeypatch.setattr(fcntl, "flock", flock_as_on_nfs)
+    elif request.param == "no OFD locks":
+        monkeypatch.setattr(fcntl, "fcntl", failing(errno.EINVAL))
+
+
+def jvm_can_lock(directory):
+    """Try the POSIX lock of ``FileChannel.tryLock``, which Kavka 0.1 also needs, in a process."""
+    code = "import fcntl, sys; fcntl.lockf(open(sys.argv[1], 'a'), fcntl.LOCK_EX | fcntl.LOCK_NB)"
+    done = subprocess.run([sys.executable, "-Sc", code, directory / LOCK], capture_output=True)
+    assert done.returncode == 0 or b"BlockingIOError" in done.stderr
+    return done.returncode == 0
+
+
+def test_the_lock_excludes_this_process_and_others(tmp_path, locking):
+    lock = DirectoryLock(FS, str(tmp_path))
+    assert not jvm_can_lock(tmp_path)
+    with pytest.raises(LogDirectoryError, match=f"process {os.getpid()}"):
+        DirectoryLock(FS, str(tmp_path))
+    lock.release()
+    assert jvm_can_lock(tmp_path)
+    DirectoryLock(FS, str(tmp_path)).release()
+
+
+def test_a_rejected_broker_in_the_same_process_does_not_release_the_lock(tmp_path):
+    lock = DirectoryLock(FS, str(tmp_path))
+    with pytest.raises(LogDirectoryError):
+        DirectoryLock(FS, str(tmp_path))
+    assert not jvm_can_lock(tmp_path)
+    lock.release()
+
+
+@pytest.mark.parametrize("call", ["flock", "lockf"])
+def test_either_lock_of_kavka_0_1_excludes_this_version(tmp_path, call):
+    with (tmp_path / LOCK).open("w") as file:
+        getattr(fcntl, call)(file, fcntl.LOCK_EX)
+        with pytest.raises(LogDirectoryError, match="another broker is using"):
+            DirectoryLock(FS, str(tmp_path))
+
+
+def test_a_lock_that_forbids_reading_is_reported_as_a_lock(tmp_path, monkeypatch):
+    lock = DirectoryLock(FS, str(tmp_path))
+    monkeypatch.setattr(os, "pread", failing(errno.EACCES))  # as on SMB
+    with pytest.raises(LogDirectoryError, match="another broker is using"):
+        DirectoryLock(FS, str(tmp_path))
+    lock.release()
+
+
+@pytest.mark.parametrize("number", [errno.EOPNOTSUPP, errno.EINVAL])
+def test_appends_work_without_fallocate(tmp_path, monkeypatch, number):
+    monkeypatch.setattr(os, "posix_fallocate", failing(number))
+    log = Place(str(tmp_path), FS).open()
+    values = [str(each) * (5000 if each % 50 == 0 else 300) for each in range(300)]
+    for value in values:
+        append(log, value.encode())
+    assert list(read_values(log).values()) == values
+
+
+@pytest.mark.parametrize("kind", ["ext4", "tmpfs", "btrfs", "xfs", "zfs", "overlay", "nfs4", ""])
+def test_segments_are_mapped_only_where_overwrites_need_no_space(tmp_path, monkeypatch, kind):
+    monkeypatch.setattr(fs_module, "_file_system_type", lambda file: kind)
+    log = Place(str(tmp_path), FS).open()
+    for number in range(100):
+        append(log, b"%d" % number)
+    assert (str(tmp_path) in Path("/proc/self/maps").read_text()) == (kind in ("ext4", "tmpfs"))
+    assert list(read_values(log).values()) == [str(number) for number in range(100)]
+
+
+def test_the_file_system_type_comes_from_the_mount_table():
+    assert fs_module._file_system_type(FS.open("/proc/self/mountinfo")) == "proc"
+
+
+def test_the_metrics_history_of_kavka_0_1_opens_without_shared_memory(tmp_path):
+    path = tmp_path / "figures.db"
+    with closing(sqlite3.connect(path, isolation_level=None)) as old:
+        old.executescript("PRAGMA journal_mode = WAL; CREATE TABLE kept (value)")
+    with closing(History(str(path))), closing(sqlite3.connect(path)) as other:
+        assert not list(tmp_path.glob("*-shm"))
+        assert other.execute("SELECT * FROM kept").fetchall() == []
+
+
+def test_a_metrics_history_that_cannot_be_written_is_not_deleted(tmp_path, caplog):
+    path = tmp_path / "figures.db"
+    with closing(sqlite3.connect(path, isolation_level=None)) as old:
+        old.execute("CREATE TABLE kept (value)")
+    before = path.read_bytes()
+    (tmp_path / "figures.db-journal").symlink_to(tmp_path / "missing" / "journal")
+    with closing(History(str(path))) as history:
+        history.add(60, {})
+    assert path.read_bytes() == before
+    assert "in memory only" in caplog.text

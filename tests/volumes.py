@@ -1,0 +1,58 @@
+"""Small file systems that a test mounts for itself. Needs root; skips the test otherwise."""
+
+import errno
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+MEGABYTES = {"tmpfs": 64, "ext4": 64, "btrfs": 256, "xfs": 320}
+"""The size of each kind. Btrfs and XFS cannot be made much smaller."""
+
+
+def _run_or_skip(*command: str | Path) -> None:
+    if shutil.which(command[0]) is None:
+        pytest.skip(f"{command[0]} is not installed")
+    done = subprocess.run(command, capture_output=True, text=True)
+    if done.returncode:
+        pytest.skip(f"cannot mount a volume here: {done.stderr.strip()}")
+
+
+@contextmanager
+def mounted(kind: str, parent: Path) -> Iterator[Path]:
+    """Mount a new file system of a kind in :data:`MEGABYTES` below ``parent``."""
+    path, image = parent / kind, parent / f"{kind}.img"
+    path.mkdir()
+    try:
+        if kind == "tmpfs":
+            _run_or_skip("mount", "-t", kind, "-o", f"size={MEGABYTES[kind]}m", kind, path)
+        else:
+            with image.open("wb") as file:
+                file.truncate(MEGABYTES[kind] << 20)
+            # Blocks reserved for root would keep a broker that runs as root from a full disk.
+            options = ("-m", "0", "-b", "4096") if kind == "ext4" else ()
+            _run_or_skip(f"mkfs.{kind}", "-q", *options, image)
+            _run_or_skip("mount", "-t", kind, "-o", "loop", image, path)
+        try:
+            yield path
+        finally:
+            subprocess.run(["umount", "--lazy", path], check=True)
+    finally:
+        image.unlink(missing_ok=True)
+
+
+def fill(path: Path) -> None:
+    """Append to the file ``path`` until its volume has no block left."""
+    with path.open("ab", buffering=0) as file:
+        for size in (1 << 20, 4096, 4096):  # a sync can release space, so try again after it
+            try:
+                while file.write(bytes(size)):
+                    pass
+            except OSError as error:
+                if error.errno != errno.ENOSPC:
+                    raise
+            os.fsync(file.fileno())
