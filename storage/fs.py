@@ -17,9 +17,9 @@ import mmap
 import os
 import stat as stat_modes
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import IO, TYPE_CHECKING, Final, TypeAlias
 
 from kavka.named import NamedTuple
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 Buffer: TypeAlias = bytes | bytearray | memoryview
 
 PAGE_SIZE: Final = mmap.PAGESIZE
+PRIVATE: Final = 0o600  # the mode of files with keys or passwords
 _PROBED: Final = (bytearray(1),)  # nobody looks at it
 _IOV_MAX: Final = 1024  # Linux's bound on buffers of one pwritev
 _PASSING: Final = frozenset(
@@ -261,22 +262,29 @@ class FileSystem:
     def atomic_write(
         self, path: str, data: Buffer, *, sync: bool = True, sync_name: bool = True
     ) -> None:
-        """Replace ``path`` by ``data``: after a crash it is the old file or the new one.
+        """Replace ``path`` with ``data``: after a crash it is the old file or the new one.
 
-        Kafka's way: ``<path>.tmp``, sync, rename, sync the directory. Without ``sync`` a power
-        loss (not a crash of the process) may leave an empty file; without ``sync_name`` the old
-        one, for a caller who syncs the directory himself. *May block long.*
+        Writes ``<path>.tmp`` first, as Kafka does; see :meth:`commit`. Files outside a log
+        directory use :func:`atomic_file`. *May block long.*
         """
-        temporary = path + ".tmp"
-        file = self.open(temporary, write=True, create=True)
+        file = self.open(path + ".tmp", write=True, create=True)
         try:
             self.truncate(file, 0)
             self.pwrite(file, data, 0)
-            if sync:
-                self.fdatasync(file)
+            self.commit(file, path, sync=sync, sync_name=sync_name)
         finally:
             file.close()
-        self.rename(temporary, path)
+
+    def commit(self, file: File, path: str, *, sync: bool = True, sync_name: bool = True) -> None:
+        """Sync and close a temporary file, rename it to ``path``, and sync the directory.
+
+        Without ``sync``, a power loss (not a process crash) may leave an empty file. Without
+        ``sync_name`` it may leave the old one until the caller syncs the directory.
+        """
+        if sync:
+            self.fdatasync(file)
+        file.close()
+        self.rename(file.path, path)
         if sync and sync_name:
             self.sync_dir(os.path.dirname(path))
 
@@ -352,8 +360,11 @@ class FileSystem:
         os.utime(path, ns=(mtime_ms * 1_000_000, mtime_ms * 1_000_000))
 
     def sync_dir(self, path: str) -> None:
-        """Wait until the names in a directory are on the device. *May block long.*"""
-        fd = os.open(path or ".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        """Sync the names in a directory, where that is possible. *May block long.*"""
+        try:
+            fd = os.open(path or ".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        except PermissionError:
+            return  # a directory that this user may write but not read cannot be synced
         try:
             os.fsync(fd)
         except OSError as error:
@@ -366,6 +377,33 @@ class FileSystem:
         """Size and free bytes of the volume that holds ``path``."""
         found = os.statvfs(path)
         return DiskSpace(found.f_frsize * found.f_blocks, found.f_frsize * found.f_bavail)
+
+
+@contextlib.contextmanager
+def atomic_file(path: "os.PathLike[str]", mode: int = 0o666) -> Iterator[IO[bytes]]:
+    """Yield a file that durably replaces ``path`` if the block ends without an exception.
+
+    The file has ``mode``, less the umask, before its first byte. Its temporary name is random:
+    the directory may be shared with other users and other writers. *May block long.*
+    """
+    fs = FileSystem()
+    temporary = os.path.join(os.path.dirname(path), f".kavka-{os.urandom(6).hex()}.part")
+    file = File(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), temporary)
+    try:
+        with open(file.fileno(), "wb", closefd=False) as stream:
+            yield stream
+        fs.commit(file, os.fspath(path))
+    except BaseException:
+        with contextlib.suppress(OSError):
+            file.close()
+        fs.unlink(temporary, missing_ok=True)
+        raise
+
+
+def write_file(path: "os.PathLike[str]", data: bytes, mode: int = 0o666) -> None:
+    """Replace ``path`` with ``data`` through :func:`atomic_file`."""
+    with atomic_file(path, mode) as file:
+        file.write(data)
 
 
 def _file_system_type(file: File) -> str:
@@ -381,7 +419,7 @@ def _file_system_type(file: File) -> str:
 def _mounted_type(device: int, volume_id: int) -> str:
     """Look up a device in the mount table. ``volume_id`` keys the cache: devices are reused."""
     number = f"{os.major(device)}:{os.minor(device)}".encode()
-    with open("/proc/self/mountinfo", "rb") as mounts:  # noqa: PTH123
+    with open("/proc/self/mountinfo", "rb") as mounts:
         for line in mounts:
             fields = line.split(b" ")
             if fields[2] == number:

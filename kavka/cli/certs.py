@@ -337,7 +337,9 @@ def _client_settings(
 
 
 def _write(directory: "Path", files: "list[GeneratedFile]", overwrite: bool) -> None:
-    """Write all files or none: those that exist are looked for first."""
+    """Write the files, or none if one of them exists and may not be overwritten."""
+    from kavka.storage.fs import PRIVATE, write_file
+
     there = [file.name for file in files if (directory / file.name).exists()]
     if there and not overwrite:
         raise ConfigError(
@@ -349,13 +351,6 @@ def _write(directory: "Path", files: "list[GeneratedFile]", overwrite: bool) -> 
         for file in files:
             path = directory / file.name
             path.parent.mkdir(parents=True, exist_ok=True)
-            # A broker may read the old file while it is replaced.
-            draft = path.with_name(f".{path.name}.new")
-            draft.unlink(missing_ok=True)
-            mode = 0o600 if file.private else 0o644
-            descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
-            with open(descriptor, "wb") as out:
-                out.write(file.data)
-            draft.replace(path)
+            write_file(path, file.data, PRIVATE if file.private else 0o644)
     except OSError as error:
         raise ConfigError("", f"Cannot write into {directory}: {error.strerror}") from None

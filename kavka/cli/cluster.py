@@ -117,6 +117,7 @@ def write_properties(
     if path.exists():
         return path
     from kavka.management.instances import files, ports
+    from kavka.storage.fs import write_file
 
     (node,) = ports.nodes([number], set(), base_port + number - 1)
     settings = {
@@ -128,5 +129,5 @@ def write_properties(
         "# own, with addresses that the others and the clients reach.",
         *(f"{name}={value}" for name, value in settings.items()),
     ]
-    path.write_text("\n".join(lines) + "\n")
+    write_file(path, ("\n".join(lines) + "\n").encode())
     return path

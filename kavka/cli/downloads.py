@@ -1,6 +1,5 @@
 """Files that a console gives out: saved whole, or not at all."""
 
-import os
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -21,8 +20,8 @@ OVERWRITE: Final = click.option("--overwrite", is_flag=True, help="Replace it, i
 
 @contextmanager
 def new_file(path: Path, overwrite: bool) -> Iterator[IO[bytes]]:
-    """A file for its owner alone, which gets its name when all is in it."""
-    import tempfile
+    """Yield a private file that appears at ``path`` once it is complete."""
+    from kavka.storage.fs import PRIVATE, atomic_file
 
     try:
         # A link or a device, such as /dev/stdout, would be replaced and not written to.
@@ -32,15 +31,8 @@ def new_file(path: Path, overwrite: bool) -> Iterator[IO[bytes]]:
             raise click.ClickException(
                 f"{path} would be overwritten: choose another --output, or say --overwrite"
             )
-        descriptor, draft = tempfile.mkstemp(".part", ".kavka-", path.parent)
-        try:
-            with open(descriptor, "wb") as file:
-                yield file
-                file.flush()
-                os.fsync(descriptor)  # the console's copy may be deleted next
-            Path(draft).replace(path)
-        finally:
-            Path(draft).unlink(missing_ok=True)
+        with atomic_file(path, PRIVATE) as file:
+            yield file
     except OSError as error:
         raise click.ClickException(
             f"{path} cannot be written ({error.strerror}): choose another --output"

@@ -11,9 +11,10 @@ from msgspec.structs import replace
 from kavka.config.limits import INSTANCE_LOG_BYTES_MAX
 from kavka.config.properties import decode, parse, render
 from kavka.management.instances import login, zookeeper
-from kavka.management.instances.home import own_name, write_whole
+from kavka.management.instances.home import own_name
 from kavka.management.instances.instance import BYTES, Instance, Node, Size
 from kavka.management.instances.keeper import Program
+from kavka.storage.fs import PRIVATE, write_file
 
 ZOOKEEPER: Final = "zookeeper"
 OWN: Final = "KAVKA_INSTANCE"
@@ -77,7 +78,7 @@ def write_broker(folder: Path, instance: Instance, node: Node, size: Size) -> No
         **({} if instance.user is None else login.broker_settings(folder, instance)),
         **instance.settings,
     }
-    write_whole(path, render(settings).encode())
+    write_file(path, render(settings).encode(), PRIVATE)
 
 
 def place_settings(instance: Instance, node: Node, brokers: int) -> dict[str, str]:
@@ -114,7 +115,7 @@ def write_membership(folder: Path, instance: Instance, node: Node, size: Size) -
     }
     if changed:
         text = f"{text.rstrip()}\n\n# Since there are several brokers:\n{render(changed)}"
-        write_whole(path, text.encode())
+        write_file(path, text.encode(), PRIVATE)
 
 
 def is_alone(folder: Path, node: Node) -> bool:
@@ -166,8 +167,7 @@ def write_service(folder: Path, instance: Instance) -> None:
     """Write a unit file of systemd that runs the instance. Nobody installs it but people."""
     run = [sys.executable, "-m", "kavka", "instance", "run", instance.id, "--home", folder.parent]
     command = " ".join('"' + str(each).replace("%", "%%") + '"' for each in run)
-    (folder / f"kavka-{instance.id}.service").write_text(
-        f"""\
+    unit = f"""\
 [Unit]
 Description=Kavka instance {instance.id}
 After=network-online.target
@@ -185,4 +185,4 @@ LimitNOFILE=100000
 [Install]
 WantedBy=multi-user.target
 """
-    )
+    write_file(folder / f"kavka-{instance.id}.service", unit.encode())

@@ -21,6 +21,7 @@ from kavka.config.limits import INSTANCE_LOG_BYTES_MAX
 from kavka.management.instances.failures import InstanceError, NoInstance
 from kavka.management.instances.instance import Instance
 from kavka.management.instances.states import State
+from kavka.storage.fs import PRIVATE, write_file
 
 HOME: Final = "KAVKA_INSTANCES"
 """Environment variable with the path."""
@@ -33,8 +34,7 @@ JOURNAL: Final = "requests.log"
 SUPERVISOR: Final = "supervisor"
 """Of the files in a folder that belong to its supervisor."""
 
-_PRIVATE: Final = 0o700
-_SECRET: Final = 0o600  # files may have keys and passwords
+_DIRECTORY_MODE: Final = 0o700
 
 
 def own_name() -> str:
@@ -43,17 +43,6 @@ def own_name() -> str:
         return getpass.getuser()
     except (KeyError, OSError):
         return str(os.getuid())
-
-
-def write_whole(path: Path, data: bytes) -> None:
-    """Write a file for this user alone; after a crash it is this one or the one before."""
-    draft = path.with_suffix(".new")
-    draft.touch(_SECRET)
-    with draft.open("wb") as file:
-        file.write(data)
-        file.flush()
-        os.fsync(file.fileno())
-    draft.replace(path)
 
 
 class Home:
@@ -77,7 +66,7 @@ class Home:
     @contextmanager
     def locked(self) -> Iterator[None]:
         """Nobody else changes anything meanwhile."""
-        self.path.mkdir(_PRIVATE, parents=True, exist_ok=True)
+        self.path.mkdir(_DIRECTORY_MODE, parents=True, exist_ok=True)
         with (self.path / _LOCK).open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             yield
@@ -145,9 +134,10 @@ class Folder:
         return changed
 
     def write(self, instance: Instance) -> None:
-        """Keep an instance, which the caller has locked."""
-        self.path.mkdir(_PRIVATE, exist_ok=True)
-        write_whole(self.path / _FILE, msgspec.json.format(msgspec.json.encode(instance)) + b"\n")
+        """Store an instance. The caller holds the lock."""
+        self.path.mkdir(_DIRECTORY_MODE, exist_ok=True)
+        data = msgspec.json.format(msgspec.json.encode(instance)) + b"\n"
+        write_file(self.path / _FILE, data, PRIVATE)
 
     def clear(self) -> None:
         """Delete all but what is known of the instance, and what its supervisor has open.

@@ -14,11 +14,11 @@ from kavka.broker.cluster.zookeeper import open_store
 from kavka.config.load import load
 from kavka.management.cluster.addresses import LISTENING, is_uploaded
 from kavka.management.instances.failures import InstanceError
-from kavka.management.instances.home import write_whole
 from kavka.management.instances.instance import Node
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.store.base import StoreError
 from kavka.storage.clock import SystemClock
+from kavka.storage.fs import PRIVATE, write_file
 
 
 async def inherit(folder: Path, first: Node, new: Node, listeners: Mapping[str, str]) -> None:
@@ -60,5 +60,5 @@ def _inherited(settings: dict[str, str]) -> dict[str, str]:
 
 def _copied(source: Path, directory: Path) -> str:
     directory.mkdir(exist_ok=True)
-    write_whole(directory / source.name, source.read_bytes())
+    write_file(directory / source.name, source.read_bytes(), PRIVATE)
     return str(directory / source.name)

@@ -15,13 +15,13 @@ from kavka.broker.security import password_rules
 from kavka.config.properties import decode, parse, render
 from kavka.management.instances.failures import InstanceError
 from kavka.management.instances.instance import Instance
+from kavka.storage.fs import PRIVATE, write_file
 
 CERTIFICATES: Final = "certs"
 _OWN: Final = "own.properties"
 _PASSWORD: Final = "first-password"
 _OWN_USER: Final = "instance"
 _PLAIN: Final = "org.apache.kafka.common.security.plain.PlainLoginModule required"
-_PRIVATE: Final = 0o600
 
 
 class Login(msgspec.Struct, forbid_unknown_fields=True):
@@ -51,9 +51,7 @@ def keep(folder: Path, login: Login) -> None:
         "sasl.jaas.config": f'{_PLAIN} username="{_OWN_USER}" password="{own}";',
     }
     for name, text in ((_OWN, render(client)), (_PASSWORD, f"{login.password}\n")):
-        path = folder / name
-        path.touch(_PRIVATE)
-        path.write_text(text)
+        write_file(folder / name, text.encode(), PRIVATE)
 
 
 def client_settings(folder: Path, instance: Instance) -> dict[str, str]:
@@ -83,7 +81,8 @@ async def make_certificates(folder: Path, instance: Instance) -> None:
     """Make certificates, and settings for clients. Raises InstanceError."""
     assert instance.user is not None
     draft = folder / "listeners.properties"
-    draft.write_text(f"listeners=SASL_SSL://{instance.host}:{instance.nodes[0].clients}\n")
+    listener = f"SASL_SSL://{instance.host}:{instance.nodes[0].clients}"
+    write_file(draft, f"listeners={listener}\n".encode())
     await _kavka(
         *("certs", "generate", "--dir", str(folder / CERTIFICATES), "--host", instance.host),
         *("--config", str(draft), "--user", instance.user, "--overwrite"),

@@ -12,6 +12,8 @@ from typing import Final
 
 import psutil
 
+from kavka.storage.fs import write_file
+
 _DEBIAN: Final = Path("/usr/share/java")
 _DEBIAN_JARS: Final = (
     *("zookeeper.jar", "zookeeper-jute.jar", "slf4j-api.jar", "slf4j-nop.jar"),
@@ -73,7 +75,7 @@ def write_config(path: Path, data: Path, port: int, lines: Sequence[str] = ()) -
         "autopurge.purgeInterval=1",
         *lines,
     ]
-    path.write_text("\n".join(text) + "\n")
+    write_file(path, ("\n".join(text) + "\n").encode())
 
 
 def answers(port: int) -> bool:

@@ -7,7 +7,6 @@ which would have it. Those that no setting names any more go when others come.
 
 import base64
 import json
-import os
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from hashlib import sha256
@@ -23,6 +22,7 @@ from kavka.broker.security.tls.seal import Seal
 from kavka.broker.security.tls.stores import read_store
 from kavka.config.option import ConfigError
 from kavka.named import NamedTuple
+from kavka.storage.fs import PRIVATE, write_file
 
 PREFIX: Final = "tls-"
 _KEYS: Final = ".keystore.pem"
@@ -115,14 +115,7 @@ class Staging:
 
     def _write(self, name: str, data: bytes) -> str:
         path = Path(self.directory, PREFIX + name)
-        draft = path.with_suffix(".new")
-        draft.unlink(missing_ok=True)
-        descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-        with open(descriptor, "wb") as file:
-            file.write(data)
-            file.flush()
-            os.fsync(file.fileno())
-        draft.replace(path)
+        write_file(path, data, PRIVATE)
         return str(path)
 
     def _sweep(self, used: set[str]) -> None:
