@@ -21,6 +21,7 @@ from kavka.replication.controller.batch import RequestBatch
 from kavka.replication.controller.channels import ControlRequest, ControlResponse
 from kavka.replication.controller.cluster import LiveBroker, Partition, Topic
 from kavka.replication.controller.deletion import TopicDeletion
+from kavka.replication.controller.failed_replicas import FailedReplicas
 from kavka.replication.controller.leadership import Leadership
 from kavka.replication.controller.moves import Moves
 from kavka.replication.controller.notices import Notices
@@ -54,6 +55,7 @@ class Duties:
         self.leadership = Leadership(term)
         self._stale = StaleReplicas(term)
         self.deletion = TopicDeletion(term, self._stale, self._send)
+        self._failed = FailedReplicas(term, self.leadership, self._send)
         self.moves = Moves(term, self.leadership, self._stale)
         self.rebalance = Rebalance(term, self.leadership, self._send)
         self.notices = Notices(term, self.leadership, self.moves, self._send)
@@ -387,7 +389,7 @@ class Duties:
     async def leaders_applied(
         self, broker_id: int, request: LeaderAndIsrRequest, response: LeaderAndIsrResponse
     ) -> None:
-        """Replicas that their broker cannot open are offline, until it is started again."""
+        """Handle a LeaderAndIsr response, which names the replicas that a broker cannot open."""
         broker = self.cluster.brokers.get(broker_id)
         if broker is None or broker.epoch != request.broker_epoch:
             return  # it has gone since it answered
@@ -397,25 +399,7 @@ class Duties:
                 *(broker_id, error_name(response.error_code)),
             )
             return
-        names = {topic.topic_id: topic.topic_name for topic in request.topic_states}
-        failed: list[TopicPartition] = []
-        for topic in response.topics:
-            for error in topic.partition_errors:
-                if error.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
-                    failed.append(TopicPartition(names[topic.topic_id], error.partition_index))
-        failed = [tp for tp in failed if self.cluster.find(tp) is not None]
-        if not failed:
-            return
-        logger.error(
-            "Replicas are offline: their broker cannot use its disk broker=%d partitions=%s",
-            *(broker_id, ", ".join(map(str, failed))),
-        )
-        self.cluster.failed.update((broker_id, tp) for tp in failed)
-        batch = self._term.batch()
-        await self.leadership.restore(self._in_use(failed), batch)
-        await self.leadership.withdraw(dict.fromkeys(self._in_use(failed), broker_id), batch)
-        batch.add_metadata(failed)
-        await self._send(batch)
+        await self._failed.update(broker_id, request, response)
 
     # -- requests of administrators -----------------------------------------------------------
 

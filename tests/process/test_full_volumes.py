@@ -15,7 +15,7 @@ from confluent_kafka import Producer
 
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.records.batch import Record, build_batch
-from tests.broker_process import BrokerProcess, wait_for
+from tests.broker_process import BrokerProcess, running_broker, wait_for
 from tests.clients.test_confluent import create
 from tests.process.test_full_disk import is_alive, read
 from tests.volumes import fill, mounted
@@ -189,3 +189,19 @@ def test_a_broker_restarts_on_a_volume_that_it_filled(volume, broker, how):
     producer.flush()
     assert not producer.errors
     assert read(broker, "orders", commit=False) == {each: each for each in range(producer.sent)}
+
+
+def test_a_partition_that_did_not_fit_comes_online(tmp_path):
+    with mounted("ext4", tmp_path) as volume:  # there a directory needs a block
+        directories = f"{tmp_path / 'data'},{volume / 'data'}"
+        settings = {"log.dirs": directories, "capacity.threshold.percent": "100"}
+        with running_broker(tmp_path / "data", settings) as broker:
+            create(broker, "first")  # the next partition goes to the other directory
+            fill(volume / "ballast")
+            create(broker, "orders")
+            wait_for("the failure", lambda: "Replicas are offline" in broker.log())
+            (volume / "ballast").unlink()
+            with WireClient(broker.port) as client:
+                wait_for("a leader", lambda: produce_one(client, 0) == ErrorCode.NONE)
+            assert (volume / "data" / "orders-0").is_dir()
+            assert read(broker, "orders", commit=False) == {0: 0}

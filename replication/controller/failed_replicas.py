@@ -1,0 +1,110 @@
+"""Replicas whose broker responded to LeaderAndIsr with KAFKA_STORAGE_ERROR.
+
+The response does not say whether the disk has failed or is only full. So the controller repeats
+the request until it succeeds. A broker keeps rejecting replicas in a failed log directory.
+"""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import Final
+
+from kavka.protocol.errors import ErrorCode
+from kavka.protocol.messages.k04_leader_and_isr import LeaderAndIsrRequest, LeaderAndIsrResponse
+from kavka.protocol.topics import TopicPartition
+from kavka.replication.controller.batch import RequestBatch
+from kavka.replication.controller.leadership import Leadership
+from kavka.replication.controller.term import Term
+
+logger = logging.getLogger("kavka.controller")
+
+_RETRY_S: Final = 2.0
+_RETRY_S_PER_REPLICA: Final = 0.01  # a dead disk with thousands of them is retried less often
+# A broker checks the leader epoch only after it has opened the log.
+_OPENED: Final = frozenset({ErrorCode.NONE, ErrorCode.STALE_CONTROLLER_EPOCH})
+
+
+class FailedReplicas:
+    """Updates of ``Cluster.failed`` during one controller epoch."""
+
+    def __init__(
+        self, term: Term, leadership: Leadership, send: Callable[[RequestBatch], Awaitable[None]]
+    ) -> None:
+        self._term = term
+        self._cluster = term.cluster
+        self._leadership = leadership
+        self._send = send
+        self._retrying: set[int] = set()  # brokers with a scheduled retry
+
+    async def update(
+        self, broker_id: int, request: LeaderAndIsrRequest, response: LeaderAndIsrResponse
+    ) -> None:
+        """Take replicas offline or online according to a broker's response."""
+        names = {topic.topic_id: topic.topic_name for topic in request.topic_states}
+        known = self._cluster.failed
+        failed: list[TopicPartition] = []
+        recovered: list[TopicPartition] = []
+        for topic in response.topics:
+            for error in topic.partition_errors:
+                if not known and error.error_code != ErrorCode.KAFKA_STORAGE_ERROR:
+                    continue
+                tp = TopicPartition(names[topic.topic_id], error.partition_index)
+                if self._cluster.find(tp) is None:
+                    continue
+                if error.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
+                    self._schedule_retry(broker_id)
+                    if (broker_id, tp) not in known:
+                        failed.append(tp)
+                elif error.error_code in _OPENED and (broker_id, tp) in known:
+                    recovered.append(tp)
+        if failed:
+            await self._take_offline(broker_id, failed)
+        if recovered:
+            await self._bring_online(broker_id, recovered)
+
+    async def _take_offline(self, broker_id: int, partitions: Sequence[TopicPartition]) -> None:
+        logger.error(
+            "Replicas are offline: their broker cannot use its disk broker=%d partitions=%s",
+            *(broker_id, ", ".join(map(str, partitions))),
+        )
+        self._cluster.failed.update((broker_id, tp) for tp in partitions)
+        in_use = self._in_use(partitions)
+        batch = self._term.batch()
+        await self._leadership.restore(in_use, batch)
+        await self._leadership.withdraw(dict.fromkeys(in_use, broker_id), batch)
+        batch.add_metadata(partitions)
+        await self._send(batch)
+
+    async def _bring_online(self, broker_id: int, partitions: Sequence[TopicPartition]) -> None:
+        logger.warning(
+            "Replicas are online again broker=%d partitions=%s",
+            *(broker_id, ", ".join(map(str, partitions))),
+        )
+        self._cluster.failed.difference_update((broker_id, tp) for tp in partitions)
+        batch = self._term.batch()
+        await self._leadership.restore(self._in_use(partitions), batch)
+        batch.add_metadata(partitions)
+        await self._send(batch)
+
+    def _schedule_retry(self, broker_id: int) -> None:
+        """Schedule one retry. Only a response does this, so retries never pile up."""
+        if broker_id not in self._retrying:
+            delay = _RETRY_S + _RETRY_S_PER_REPLICA * len(self._cluster.failed)
+            asyncio.get_running_loop().call_later(
+                delay, self._term.enqueue, lambda: self._retry(broker_id)
+            )
+            self._retrying.add(broker_id)
+
+    async def _retry(self, broker_id: int) -> None:
+        self._retrying.discard(broker_id)
+        cluster = self._cluster
+        if broker_id in cluster.shutting_down:
+            return  # it has stopped its replicas
+        batch = self._term.batch()
+        for tp in self._in_use(sorted(tp for broker, tp in cluster.failed if broker == broker_id)):
+            if broker_id in cluster.get(tp).replicas:
+                batch.add_leader_and_isr([broker_id], tp)
+        await self._send(batch)
+
+    def _in_use(self, partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
+        return [tp for tp in partitions if tp.topic not in self._cluster.deleting]
