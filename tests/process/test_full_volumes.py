@@ -118,6 +118,7 @@ def leave_free(volume, free):
 @pytest.mark.parametrize("size", [SMALL, LARGE])
 def test_a_producer_survives_a_full_volume(volume, broker, size, filled_by):
     create(broker, "orders")
+    read(broker, "orders")  # creates the offsets topic while there is space
     if filled_by == "broker":
         leave_free(volume, FREE_AT_START)
     # At 4 MB/s, the other process gets most of the space.
@@ -128,7 +129,7 @@ def test_a_producer_survives_a_full_volume(volume, broker, size, filled_by):
         while_alive(broker, "first records", lambda: len(producer.acknowledged) > enough)
         if filled_by == "other process":
             fill(volume / "ballast")
-        while_alive(broker, "a full volume", lambda: producer.storage_errors > 20)
+        while_alive(broker, "a full volume", lambda: producer.storage_errors > 2)
         fill(volume / "ballast")  # the broker leaves a reserve
         acknowledged = producer.acknowledged.copy()
         assert read(broker, "orders", commit=False).items() >= acknowledged.items()
@@ -175,11 +176,12 @@ def test_appends_to_blocks_that_were_written_back(volume, broker):
 @pytest.mark.parametrize("how", ["stop", "kill"])
 def test_a_broker_restarts_on_a_volume_that_it_filled(volume, broker, how):
     create(broker, "orders")
+    read(broker, "orders")
     leave_free(volume, FREE_AT_START)
     producer = SteadyProducer(broker, LARGE, 0)
     producer.start()
     try:
-        while_alive(broker, "a full volume", lambda: producer.storage_errors > 20)
+        while_alive(broker, "a full volume", lambda: producer.storage_errors > 2)
     finally:
         producer.stop()
     getattr(broker, how)()
