@@ -80,6 +80,7 @@ class SegmentFile:
         "_open_files",
         "_reserve_step",
         "_reserved",
+        "_torn",
         "_window",
         "_window_end",
         "_window_start",
@@ -125,6 +126,7 @@ class SegmentFile:
         self._window_start = 0
         self._window_end = 0  # 0: there is no window
         self._appends = 0
+        self._torn = False  # bytes of a failed write may follow the data
         self._keys = keys
         self._key: Key | None = None  # what is written is encrypted with it
         self._key_id: bytes | None = None  # of the key of all its records; None: see the file
@@ -223,6 +225,8 @@ class SegmentFile:
             parts = encrypt(parts, self._keys, self._key)
             end = position + sum(map(len, parts))
         file = self.file()
+        if self._torn:
+            self._cut(file, position)
         if end > self._reserved:
             self._reserve(file, end, WRITES_AHEAD * (end - position))
         if self.mapped and end - position <= MAPPED_APPEND_LIMIT and position >= self._window_end:
@@ -245,7 +249,9 @@ class SegmentFile:
             else:
                 self._fs.pwritev(file, parts, position)
         except OSError:
-            # Whatever part of it was written must not be mistaken for a batch later.
+            # Whatever part of it was written must not be mistaken for a batch later. On a full
+            # copy-on-write volume the cut can fail too; the next write repeats it.
+            self._torn = True
             self._cut(file, position)
             raise
         return end - position
@@ -307,6 +313,7 @@ class SegmentFile:
         self._leave_window()
         self._fs.truncate(file, size)
         self._reserved = size
+        self._torn = False
 
     def _leave_window(self) -> None:
         """Write no more through the mapping: the file may be cut from now on."""

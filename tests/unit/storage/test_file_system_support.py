@@ -15,7 +15,9 @@ from kavka.management.figures.history import History
 from kavka.storage import fs as fs_module
 from kavka.storage.directories.meta import LOCK, DirectoryLock, LogDirectoryError
 from kavka.storage.fs import FileSystem
-from tests.unit.storage.log_support import Place, append, read_values
+from kavka.storage.log.segment_file import SegmentFile
+from kavka.storage.open_files import OpenFiles
+from tests.unit.storage.log_support import FaultyFileSystem, Place, append, read_values
 
 FS = FileSystem()
 
@@ -126,3 +128,17 @@ def test_a_metrics_history_that_cannot_be_written_is_not_deleted(tmp_path, caplo
         history.add(60, {})
     assert path.read_bytes() == before
     assert "in memory only" in caplog.text
+
+
+def test_a_failed_append_that_could_not_be_cut_off_does_not_return(tmp_path, monkeypatch):
+    """On a full Btrfs volume, shortening a file can fail too."""
+    fs = FaultyFileSystem()
+    segment = SegmentFile(fs, str(tmp_path), 0, OpenFiles())
+    segment.exists = False
+    segment.write([b"kept"], 0, 4)
+    fs.short_write = 6
+    with monkeypatch.context() as patch, pytest.raises(OSError, match="No space"):
+        patch.setattr(os, "ftruncate", failing(errno.ENOSPC))
+        segment.write([b"onetwothree"], 4, 15)
+    segment.write([b"new"], 4, 7)
+    assert Path(segment.path).read_bytes().rstrip(b"\0") == b"keptnew"
