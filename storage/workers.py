@@ -69,6 +69,7 @@ class Workers:
                 job()
             except Exception:
                 log.exception("A background job failed thread=%s", self._name)
+            del job  # an idle thread must not keep the job's files open, and with them their space
 
 
 NewWorkers: TypeAlias = Callable[[str, int], Workers]
