@@ -4,6 +4,7 @@ One writer, no threads, no watches of its own: it says which events a change cau
 ``local.py`` tells whom they concern.
 """
 
+import os
 import sqlite3
 from collections.abc import Sequence
 from typing import Final
@@ -122,9 +123,11 @@ class Tree:
         self._events: list[WatchEvent] = []
         self._path = path
         self._in_transaction = False
+        # unix-excl takes one write lock. The default upgrades a read lock, which SMB rejects.
+        uri = f"file:%{os.fsencode(path).hex('%')}?vfs=unix-excl"  # every byte percent-encoded
         try:
             self._connection = sqlite3.connect(
-                path, timeout=0, isolation_level=None, check_same_thread=False
+                uri, timeout=0, isolation_level=None, check_same_thread=False, uri=True
             )
         except sqlite3.Error as error:
             raise self._unavailable("opened", error) from error

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from kavka.management.figures.history import History
+from kavka.replication.store.tree import Tree
 from kavka.storage import fs as fs_module
 from kavka.storage.directories.meta import LOCK, DirectoryLock, LogDirectoryError
 from kavka.storage.fs import FileSystem
@@ -142,3 +143,15 @@ def test_a_failed_append_that_could_not_be_cut_off_does_not_return(tmp_path, mon
         segment.write([b"onetwothree"], 4, 15)
     segment.write([b"new"], 4, 7)
     assert Path(segment.path).read_bytes().rstrip(b"\0") == b"keptnew"
+
+
+def test_the_metadata_store_excludes_other_processes_under_any_name(tmp_path):
+    path = tmp_path / "a b?c#%41é.db"
+    code = "import sqlite3, sys; sqlite3.connect(sys.argv[1], 0).execute('SELECT * FROM node')"
+
+    def read_in_a_process():
+        return subprocess.run([sys.executable, "-Sc", code, path], capture_output=True).stderr
+
+    with closing(Tree(str(path))):
+        assert b"database is locked" in read_in_a_process()
+    assert read_in_a_process() == b""
