@@ -269,6 +269,8 @@ EXPECTED = {
             "bash tests/run": SUITE,
             ".venv/bin/python -m pytest tests/unit": SUITE,
             ".venv/bin/pip install -e '.[test,chromium]'": LONG,
+            ".venv/bin/python -m tests.differential 1 2000": LONG,
+            ".venv/bin/python -m pytest tests/soak --long -k full": LONG,
             "KAVKA_FUZZ_FRAMES=1000000 .venv/bin/python -m pytest tests/fuzz": LONG,
         }
     ),
