@@ -5,7 +5,6 @@ answer. Values in force come from ``BrokerConfig``; overrides live in the metada
 """
 
 import asyncio
-import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from enum import IntEnum
@@ -27,6 +26,7 @@ from kavka.config.options import (
     render,
     synonyms_of,
 )
+from kavka.loggers import get_logger
 from kavka.named import NamedTuple
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import require_topic_name
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from kavka.replication.znodes import EntityType
     from kavka.storage.directories.key_keeper import KeyKeeper
 
-log = logging.getLogger("kavka.configs")
+log = get_logger("kavka.configs")
 
 
 class Source(IntEnum):

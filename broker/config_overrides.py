@@ -1,16 +1,16 @@
 """The settings of this broker follow what the metadata store overrides of them."""
 
-import logging
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
+from kavka.loggers import get_logger
 from kavka.replication.znodes import DEFAULT_ENTITY
 
 if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
     from kavka.replication.controller.override_store import OverrideStore
 
-log = logging.getLogger("kavka.configs")
+log = get_logger("kavka.configs")
 
 
 class BrokerOverrides:

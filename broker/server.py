@@ -7,7 +7,6 @@ are recovered and its listeners are bound.
 import asyncio
 import contextlib
 import gc
-import logging
 import resource
 import signal
 import sys
@@ -24,6 +23,7 @@ from kavka.broker.network.network import UnsupportedProtocol
 from kavka.broker.statistics.collector import collections
 from kavka.broker.world import World, new_event_loop
 from kavka.config.option import ConfigError
+from kavka.loggers import get_logger
 from kavka.replication.registration import RegistrationError
 from kavka.replication.store.base import StoreError
 from kavka.storage.directories.meta import LogDirectoryError
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from kavka.storage.clock import Clock
     from kavka.storage.fs import FileSystem
 
-log = logging.getLogger("kavka.server")
+log = get_logger("kavka.server")
 
 _GC_THRESHOLDS: Final = (2_000, 5, 250)
 """The collector looks at few objects at a time, for everybody waits for it: at 2,000 for 0.1 ms."""

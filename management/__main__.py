@@ -4,7 +4,6 @@ It serves the console and its API on the socket that the broker has bound, and e
 """
 
 import asyncio
-import logging
 import os
 import signal
 import socket
@@ -15,9 +14,10 @@ from concurrent.futures import Future
 from kavka.broker.logging import log_lines
 from kavka.broker.logging.audit_file import OF_CONSOLE, keep_audit
 from kavka.config.option import ConfigError
+from kavka.loggers import get_logger
 from kavka.management import birth
 
-log = logging.getLogger("kavka.management")
+log = get_logger("kavka.management")
 
 
 def main() -> int:

@@ -10,7 +10,6 @@ A handler is called when somebody has come in: ``call.person`` says who, and ``c
 brokers in that person's name. Whoever has not is sent to the login page, or told 401 by the API.
 """
 
-import logging
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
@@ -21,6 +20,7 @@ from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route as Path
 from starlette.routing import Router
 
+from kavka.loggers import get_logger
 from kavka.management.api.resources import BASE, all_routes, path_of
 from kavka.management.api.shapes import Results
 from kavka.management.cluster.people import ANYBODY, Person
@@ -35,7 +35,7 @@ from kavka.management.web.page import problem_page
 if TYPE_CHECKING:
     from starlette.types import ASGIApp, Receive, Scope, Send
 
-log = logging.getLogger("kavka.management")
+log = get_logger("kavka.management")
 
 PAGES: Final = (
     "page",

@@ -5,7 +5,6 @@ the first byte is read: a handful of slow clients must not keep an operator out.
 """
 
 import asyncio
-import logging
 import os
 import socket
 import ssl
@@ -24,6 +23,7 @@ from kavka.config.limits import (
     TLS_HANDSHAKE_SECONDS_MAX,
 )
 from kavka.config.listeners import MANAGEMENT
+from kavka.loggers import get_logger
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from kavka.config.sources import SourceRules
     from kavka.management.birth import Birth
 
-log = logging.getLogger("kavka.management")
+log = get_logger("kavka.management")
 
 _NICE: Final = 5  # Kafka clients come first where there is not a core for each
 _SWEEP_SECONDS: Final = 2.0

@@ -9,13 +9,13 @@ done nevertheless.
 """
 
 import asyncio
-import logging
 from collections import deque
 from collections.abc import Awaitable, Callable
 from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from kavka.config.limits import ANSWER_BYTES_MAX, CALLS_UNDER_WAY_MAX
+from kavka.loggers import get_logger
 from kavka.named import NamedTuple
 from kavka.protocol import codec
 from kavka.protocol.errors import MalformedFrame
@@ -25,7 +25,7 @@ from kavka.protocol.schema import Message
 if TYPE_CHECKING:
     from ssl import SSLContext
 
-log = logging.getLogger("kavka.replication")
+log = get_logger("kavka.replication")
 
 R = TypeVar("R", bound=Message)
 

@@ -5,11 +5,11 @@ metadata store at a time for each partition.
 """
 
 import asyncio
-import logging
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
+from kavka.loggers import get_logger
 from kavka.replication.in_sync_set import FoundState, IsrChange
 from kavka.replication.isr_changes import IsrOutcome, IsrWriter
 from kavka.replication.partition import Partition
@@ -17,7 +17,7 @@ from kavka.replication.partition import Partition
 if TYPE_CHECKING:
     from kavka.replication.metadata import PartitionState
 
-log = logging.getLogger("kavka.replication")
+log = get_logger("kavka.replication")
 
 REFUSED_PAUSE: Final = 1.0  # seconds until the next try after a change was refused
 

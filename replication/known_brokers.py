@@ -5,15 +5,14 @@ persistent copy of each, the counterpart of a fenced broker's registration in KR
 may get replicas on such a broker until UnregisterBroker removes the copy.
 """
 
-import logging
-
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication import znodes
 from kavka.replication.store.asking import ask_all
 from kavka.replication.store.base import MetadataStore, NoNode
 from kavka.replication.znodes import BadNode, Registration
 
-log = logging.getLogger("kavka.controller")
+log = get_logger("kavka.controller")
 
 
 async def read(store: MetadataStore) -> dict[int, Registration]:

@@ -5,10 +5,10 @@ what" reads. It changes by UpdateMetadata. Its parts are replaced, never changed
 whoever keeps a ``TopicMetadata`` can tell by identity whether the topic has changed.
 """
 
-import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
+from kavka.loggers import get_logger
 from kavka.named import NamedTuple
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
@@ -18,7 +18,7 @@ from kavka.replication.signal import Signal
 if TYPE_CHECKING:
     from kavka.protocol.messages.k06_update_metadata import UpdateMetadataRequest
 
-logger = logging.getLogger("kavka.metadata")
+logger = get_logger("kavka.metadata")
 
 NO_LEADER: Final = -1
 LEADER_DURING_DELETE: Final = -2  # an UpdateMetadata with this leader takes the partition away

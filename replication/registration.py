@@ -2,11 +2,11 @@
 
 import asyncio
 import contextlib
-import logging
 from collections.abc import AsyncIterator, Iterator
 from random import Random
 from typing import Final
 
+from kavka.loggers import get_logger
 from kavka.replication import znodes
 from kavka.replication.store.base import (
     Create,
@@ -19,7 +19,7 @@ from kavka.replication.store.base import (
 )
 from kavka.replication.znodes import Registration
 
-logger = logging.getLogger("kavka.registration")
+logger = get_logger("kavka.registration")
 
 
 class RegistrationError(Exception):

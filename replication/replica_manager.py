@@ -14,6 +14,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.config.topic import TopicConfig
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k04_leader_and_isr import (
     LeaderAndIsrPartitionError,
@@ -51,7 +52,7 @@ if TYPE_CHECKING:
     from kavka.replication.metadata import PartitionState
     from kavka.replication.throttling import ReplicationThrottle
 
-log = logging.getLogger("kavka.replication")
+log = get_logger("kavka.replication")
 
 
 _CLIENT: Final = AppendOrigin.CLIENT

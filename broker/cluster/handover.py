@@ -2,9 +2,9 @@
 
 import asyncio
 import contextlib
-import logging
 from typing import TYPE_CHECKING, Final
 
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError, MalformedFrame
 from kavka.protocol.messages.k07_controlled_shutdown import (
     ControlledShutdownRequest,
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from kavka.replication.replica_manager import ReplicaManager
     from kavka.replication.store.base import MetadataStore
 
-log = logging.getLogger("kavka.cluster")
+log = get_logger("kavka.cluster")
 
 _TELL_SECONDS: Final = 2.0
 # What may come of a try to hand over leaderships.

@@ -1,10 +1,10 @@
 """Connections to the other brokers, as the settings want them."""
 
-import logging
 import re
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from kavka.loggers import get_logger
 from kavka.replication.client import PLAINTEXT, BrokerAddress, BrokerClient, ClientSecurity
 from kavka.replication.controller.network import (
     NetworkChannel,
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from kavka.replication.metadata import MetadataCache
     from kavka.replication.znodes import Registration
 
-log = logging.getLogger("kavka.cluster")
+log = get_logger("kavka.cluster")
 
 CONNECT_SECONDS: Final = 10.0
 

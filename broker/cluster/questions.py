@@ -1,9 +1,9 @@
 """Questions to other brokers: one connection to each, made when it is needed and kept."""
 
 import asyncio
-import logging
 from typing import TYPE_CHECKING, TypeVar
 
+from kavka.loggers import get_logger
 from kavka.protocol.errors import MalformedFrame
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
 from kavka.protocol.schema import Message
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 R = TypeVar("R", bound=Message)
 
-log = logging.getLogger("kavka.cluster")
+log = get_logger("kavka.cluster")
 
 
 class Questions:

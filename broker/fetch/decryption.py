@@ -4,9 +4,9 @@ The kernel cannot send them from the file. They are decrypted into memory: a few
 more in a thread.
 """
 
-import logging
 from typing import TYPE_CHECKING, Final
 
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.log.fetch_slice import EncryptedSlice
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     from kavka.broker.fetch.partition_read import PartitionRead
 
-log = logging.getLogger("kavka.fetch")
+log = get_logger("kavka.fetch")
 
 _ON_THE_LOOP_MAX: Final = 1 << 14  # bytes; half a millisecond if the batches are tiny
 

@@ -1,6 +1,5 @@
 """Runs the consumer groups (KIP-848) of a coordinator: heartbeats, deadlines, descriptions."""
 
-import logging
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
@@ -22,9 +21,10 @@ from kavka.broker.groups.migration import becomes_classic, to_classic, to_consum
 from kavka.broker.groups.records import group_key, group_value
 from kavka.broker.groups.registry import GroupRegistry
 from kavka.broker.groups.state import GroupState
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 
-log = logging.getLogger("kavka.groups")
+log = get_logger("kavka.groups")
 
 _RETRY_SECONDS: Final = 1.0  # until a deadline that could not be acted on is looked at again
 

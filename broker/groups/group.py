@@ -37,7 +37,6 @@ returns then starts a new rebalance (2.4+); a static member's new id is stored b
 (2.4+); SyncGroup has a time limit (3.1+).
 """
 
-import logging
 import math
 from collections.abc import Callable, Sequence
 
@@ -65,9 +64,10 @@ from kavka.broker.groups.state import GroupState
 from kavka.broker.groups.static_return import StaticReturn
 from kavka.broker.groups.subscription import CONSUMER_PROTOCOL, subscribed_topics
 from kavka.config import limits
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode
 
-log = logging.getLogger("kavka.groups")
+log = get_logger("kavka.groups")
 
 
 class Group:

@@ -3,7 +3,6 @@
 See the head of ``group.py`` for the whole.
 """
 
-import logging
 import math
 from functools import partial
 from typing import Final
@@ -16,9 +15,10 @@ from kavka.broker.groups.members import Members
 from kavka.broker.groups.messages import JoinResult, Moment, Sync, SyncResult, SyncWaiter
 from kavka.broker.groups.settings import GroupSettings
 from kavka.broker.groups.state import ALLOWED_FROM, GroupState
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode
 
-log = logging.getLogger("kavka.groups")
+log = get_logger("kavka.groups")
 
 # Between two looks whether an absent static member has returned, should the members' own
 # rebalance time-out be nothing.

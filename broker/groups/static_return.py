@@ -4,8 +4,6 @@ Who joins by the instance id of a member takes its place, and whoever has the ol
 Stable group nobody else notices, unless the protocol changes by it.
 """
 
-import logging
-
 from kavka.broker.groups.effects import Effects
 from kavka.broker.groups.history import with_reason
 from kavka.broker.groups.member import Member
@@ -13,9 +11,10 @@ from kavka.broker.groups.members import Members
 from kavka.broker.groups.messages import Join, JoinResult, JoinWaiter, Moment
 from kavka.broker.groups.rebalancer import Rebalancer
 from kavka.broker.groups.state import GroupState
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode
 
-log = logging.getLogger("kavka.groups")
+log = get_logger("kavka.groups")
 
 
 class StaticReturn:

@@ -12,7 +12,6 @@ describe is left out where all were asked for, and refused where it was named, w
 not. An id is no secret: who may not describe its topic is told so, but not the topic's name.
 """
 
-import logging
 from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -32,6 +31,7 @@ from kavka.broker.security.authorization import (
     is_allowed,
     would_allow,
 )
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k03_metadata import (
     MetadataRequest,
@@ -50,7 +50,7 @@ KEY: Final = 3
 _NULL_MEANS_ALL_SINCE: Final = 1
 _TOPIC_IDS_SINCE: Final = 12
 
-log = logging.getLogger("kavka.metadata")
+log = get_logger("kavka.metadata")
 
 _answers: "WeakKeyDictionary[MetadataCache, MetadataAnswers]" = WeakKeyDictionary()
 

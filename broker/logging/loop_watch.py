@@ -7,17 +7,18 @@ off unless somebody asks for it.
 """
 
 import asyncio
-import logging
 import os
 import re
 import time
 from threading import Event, Thread, get_ident
 from typing import IO, TYPE_CHECKING, Final
 
+from kavka.loggers import get_logger
+
 if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
 
-log = logging.getLogger("kavka.loop")
+log = get_logger("kavka.loop")
 
 SETTING: Final = "event.loop.pause.log.ms"
 _MOST: Final = 6  # calls that are told, the innermost ones

@@ -9,7 +9,6 @@ and no password that could be stolen.
 import asyncio
 import contextlib
 import json
-import logging
 import os
 import socket
 import subprocess
@@ -22,6 +21,7 @@ from kavka.broker.network.connection import Connection
 from kavka.broker.security.opening import ITSELF
 from kavka.config.limits import FRAME_BYTES_MAX_BEFORE_AUTHENTICATION
 from kavka.config.listeners import MANAGEMENT, Endpoint
+from kavka.loggers import get_logger
 
 if TYPE_CHECKING:
     from kavka.broker.network.hub import Hub
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
     from kavka.replication.store.base import MetadataStore
 
-log = logging.getLogger("kavka.management")
+log = get_logger("kavka.management")
 
 REQUESTS: Final = "requests"
 LOGIN: Final = "login"

@@ -11,7 +11,6 @@ what is needed once there is a process is in :mod:`kavka.broker.management.child
 
 import asyncio
 import contextlib
-import logging
 import socket
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -20,6 +19,7 @@ from kavka.broker.network.listeners import ListenError, families
 from kavka.config.listeners import MANAGEMENT, Endpoint
 from kavka.config.option import ConfigError
 from kavka.config.options import base_name
+from kavka.loggers import get_logger
 from kavka.protocol.errors import KafkaError
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from kavka.broker.network.hub import Hub
     from kavka.config.broker import BrokerConfig
 
-log = logging.getLogger("kavka.management")
+log = get_logger("kavka.management")
 
 SETTING: Final = "management.listener"
 _BACKLOG: Final = 64

@@ -24,6 +24,7 @@ from kavka.broker.network.pauses import MUTED, TURN
 from kavka.broker.network.receiving import Receiving
 from kavka.broker.network.transport import PLAIN, Transport
 from kavka.config.limits import CLIENT_ID_CHARACTERS_LOGGED, FRAME_BYTES_MIN
+from kavka.loggers import get_logger
 from kavka.protocol.errors import MalformedFrame
 
 if TYPE_CHECKING:
@@ -34,7 +35,7 @@ if TYPE_CHECKING:
     from kavka.broker.network.output import Answer
     from kavka.config.listeners import Endpoint
 
-log = logging.getLogger("kavka.network")
+log = get_logger("kavka.network")
 
 _PEER_LEFT: Final = (
     errno.ECONNABORTED,

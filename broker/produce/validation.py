@@ -12,13 +12,13 @@ accepted by header and checksum once it has shown that its client encodes them c
 """
 
 import asyncio
-import logging
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.produce.write import Write
 from kavka.config.limits import RECORDS_PARSED_PER_TURN_MAX
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.append_rules import ANY_COUNT
 from kavka.protocol.records.compression import TooLargeToParse
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from kavka.broker.network.connection import Connection
     from kavka.broker.requests.conversions import Conversions
 
-log = logging.getLogger("kavka.produce")
+log = get_logger("kavka.produce")
 
 DISTRUSTED: Final = -1
 

@@ -4,7 +4,6 @@ Loaded with every broker, so it imports what counts and limits only once somebod
 then ``broker.quotas`` is None and requests pay nothing.
 """
 
-import logging
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -16,6 +15,7 @@ from kavka.broker.quotas.entities import (
 )
 from kavka.config.flavours import flavour_of
 from kavka.config.profiles import PUBLIC
+from kavka.loggers import get_logger
 
 if TYPE_CHECKING:
     from kavka.broker.network.admission import Admission
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from kavka.replication.znodes import EntityType
     from kavka.storage.clock import Clock
 
-log = logging.getLogger("kavka.quotas")
+log = get_logger("kavka.quotas")
 
 _UNLIMITED: Final = 2**63 - 1
 _BANDWIDTH_SETTINGS: Final = (

@@ -5,19 +5,19 @@ drains, so that a broker that stops loses no answer it has begun to work for.
 """
 
 import asyncio
-import logging
 from collections.abc import Coroutine
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
 from kavka.broker.requests.request import Disconnect, Pending
+from kavka.loggers import get_logger
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.keys import api_name
 
 if TYPE_CHECKING:
     from kavka.broker.requests.request import Response
 
-log = logging.getLogger("kavka.dispatch")
+log = get_logger("kavka.dispatch")
 
 
 class Busy(Protocol):

@@ -1,11 +1,11 @@
 """The authorizer that a broker's settings ask for; where they ask for none, nothing is loaded."""
 
-import logging
 from contextlib import AsyncExitStack
 from random import Random
 from typing import TYPE_CHECKING, Final
 
 from kavka.config.listeners import MANAGEMENT
+from kavka.loggers import get_logger
 
 if TYPE_CHECKING:
     from kavka.broker.security.authorization import Guarded
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from kavka.replication.store.base import MetadataStore
     from kavka.storage.clock import Clock
 
-log = logging.getLogger("kavka.acl")
+log = get_logger("kavka.acl")
 
 STANDARD_AUTHORIZER: Final = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 SUPER_USERS: Final = "super.users"

@@ -1,17 +1,17 @@
 """Overrides of a broker as they are stored: secrets among them are encrypted."""
 
-import logging
 import os
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from kavka.config.dynamic import dynamic_option
 from kavka.config.option import ConfigError
+from kavka.loggers import get_logger
 
 if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
 
-log = logging.getLogger("kavka.config")
+log = get_logger("kavka.config")
 
 
 def is_secret(name: str) -> bool:

@@ -5,17 +5,17 @@ here follows the store by its change notifications, and is only ever read by the
 """
 
 import hmac
-import logging
 import os
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
+from kavka.loggers import get_logger
 from kavka.protocol.sasl import scram
 from kavka.protocol.sasl.scram import MECHANISMS, ScramCredential, ScramError, ScramMechanism
 from kavka.replication.znodes import desanitize
 
-log = logging.getLogger("kavka.security")
+log = get_logger("kavka.security")
 
 _BASE_36: Final = "0123456789abcdefghijklmnopqrstuvwxyz"
 _SALT_CHARACTERS: Final = 26  # of 130 bits, as Kafka's tools write their salts

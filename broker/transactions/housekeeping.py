@@ -1,6 +1,5 @@
 """What happens to transactions by time alone: they are aborted, and forgotten."""
 
-import logging
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Final
@@ -12,10 +11,11 @@ from kavka.broker.transactions.messages import Effect
 from kavka.broker.transactions.partition import TransactionPartition
 from kavka.broker.transactions.settings import TransactionSettings
 from kavka.broker.transactions.transaction import Transaction
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode
 from kavka.storage.clock import Clock
 
-log = logging.getLogger("kavka.transactions")
+log = get_logger("kavka.transactions")
 
 TOMBSTONES_PER_BATCH: Final = 1_000
 KEY_BYTES_PER_BATCH: Final = 256 * 1024

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.broker.coordination.timers import CallLater
 from kavka.broker.transactions.marker_writer import MarkerResults, MarkerWriter, TxnMarker
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import TopicPartition
 from kavka.storage.clock import Clock
@@ -19,7 +20,7 @@ from kavka.storage.clock import Clock
 if TYPE_CHECKING:
     from kavka.replication.metadata import PartitionState
 
-log = logging.getLogger("kavka.transactions")
+log = get_logger("kavka.transactions")
 
 RETRY_SECONDS: Final = 0.2
 METADATA_SECONDS: Final = 10.0

@@ -8,7 +8,6 @@ are still to be told is part of it: a console that dies leaves that to the next.
 
 import asyncio
 import hashlib
-import logging
 import time
 from collections.abc import Callable, Mapping
 from datetime import datetime
@@ -16,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from kavka.loggers import get_logger
 from kavka.management.alarms.channels import Channel
 from kavka.management.alarms.facts import WATCHED, Troubles, ask_for_trouble, facts
 from kavka.management.alarms.judge import PAST_MAX, Alarm, Minutes, judge
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from kavka.management.cluster.reading import Reading
     from kavka.management.figures.values import Values
 
-log = logging.getLogger("kavka.alarms")
+log = get_logger("kavka.alarms")
 
 _NAME: Final = "now"
 _SILENCE_SECONDS: Final = 150.0

@@ -1,7 +1,6 @@
 """Hands a message to a channel, and raises NotSent where that fails."""
 
 import asyncio
-import logging
 import smtplib
 import ssl
 from email.message import EmailMessage
@@ -11,9 +10,10 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from kavka.loggers import get_logger
 from kavka.management.alarms.channels import Channel, Command, Log, Mail, Webhook
 
-log = logging.getLogger("kavka.alarms")
+log = get_logger("kavka.alarms")
 
 _SECONDS: Final = 5.0
 _COMMAND_SECONDS: Final = 30.0

@@ -7,11 +7,11 @@ and the audit log hold as if the person had asked with a client of their own. To
 
 import asyncio
 import ipaddress
-import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from kavka.loggers import get_logger
 from kavka.management.cluster.connection import Absent, Cluster
 from kavka.management.cluster.presence import Presence
 from kavka.management.own_broker import CLIENT_ID, REQUEST_SECONDS, OwnBroker
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
     from kavka.management.cluster.people import Person
 
-log = logging.getLogger("kavka.management")
+log = get_logger("kavka.management")
 
 R = TypeVar("R", bound=Message)
 

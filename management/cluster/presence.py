@@ -6,15 +6,15 @@ broker is greeted before it is asked: a greeting may be given little time, a que
 """
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+from kavka.loggers import get_logger
 from kavka.named import NamedTuple
 from kavka.protocol.errors import KafkaError
 from kavka.replication.client import BrokerUnavailable
 
-log = logging.getLogger("kavka.management")
+log = get_logger("kavka.management")
 
 _SECONDS: Final = 5.0  # a dead process refuses at once, a dead machine says nothing
 

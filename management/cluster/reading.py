@@ -5,11 +5,11 @@ does not answer is missing in the reading, and so are its partitions; nothing is
 """
 
 import asyncio
-import logging
 import time
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
+from kavka.loggers import get_logger
 from kavka.management.cluster.groups import committed_offsets, list_groups
 from kavka.management.cluster.topics import Topic, list_topics
 from kavka.named import NamedTuple
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from kavka.management.cluster.connection import Asker, Cluster
     from kavka.management.cluster.delegate import Brokers
 
-log = logging.getLogger("kavka.management")
+log = get_logger("kavka.management")
 
 _SECONDS: Final = 5.0  # for a broker to answer; a sweep should end before the next one
 _GROUPS_AHEAD_SECONDS: Final = 0.5

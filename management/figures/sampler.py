@@ -5,11 +5,11 @@ kept. Who asks gets a reading that is at most :data:`FRESH_SECONDS` old, however
 """
 
 import asyncio
-import logging
 import time
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final
 
+from kavka.loggers import get_logger
 from kavka.management.cluster.reading import Reading, read
 from kavka.management.figures.values import Values, values
 from kavka.named import NamedTuple
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from kavka.management.cluster.connection import Cluster
     from kavka.management.cluster.delegate import Brokers
 
-log = logging.getLogger("kavka.management")
+log = get_logger("kavka.management")
 
 FRESH_SECONDS: Final = 10.0
 PERIOD_SECONDS: Final = 60

@@ -4,7 +4,6 @@ A piece is asked for when the client has taken the one before, so a download tak
 whatever its size. One that is cut off goes on at any console: the file's tag is the same there.
 """
 
-import logging
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
@@ -13,6 +12,7 @@ from urllib.parse import quote
 
 from starlette.responses import Response, StreamingResponse
 
+from kavka.loggers import get_logger
 from kavka.protocol.errors import KafkaError
 from kavka.replication.client import BrokerUnavailable
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.types import Receive, Scope, Send
 
-log = logging.getLogger("kavka.management")
+log = get_logger("kavka.management")
 
 Read = Callable[[int], Awaitable[tuple[bytes, int]]]
 """What stands in a file from a byte on, as much as is convenient, and the size of the file."""

@@ -6,18 +6,18 @@ that is replaced is taken over for new connections, without a restart.
 """
 
 import asyncio
-import logging
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from kavka.config.listeners import MANAGEMENT
 from kavka.config.option import ConfigError
+from kavka.loggers import get_logger
 
 if TYPE_CHECKING:
     from kavka.broker.security.tls.settings import LiveContext
     from kavka.config.broker import BrokerConfig
 
-log = logging.getLogger("kavka.management")
+log = get_logger("kavka.management")
 
 _KEYS: Final = ("ssl.keystore.location", "ssl.keystore.key")
 _LOOK_SECONDS: Final = 3.0

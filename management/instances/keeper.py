@@ -1,18 +1,18 @@
 """Keeps the processes of an instance running: one that ends is started again."""
 
 import asyncio
-import logging
 import os
 import signal
 from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
 
+from kavka.loggers import get_logger
 from kavka.management.instances.failures import NotUp
 from kavka.management.instances.process import Life, find, spawn_or_find
 from kavka.named import NamedTuple
 
-log = logging.getLogger("kavka.instances")
+log = get_logger("kavka.instances")
 
 READY_SECONDS: Final = 120.0
 STOP_SECONDS: Final = 60.0

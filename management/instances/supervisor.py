@@ -15,6 +15,7 @@ from typing import IO, Final
 
 from msgspec.structs import replace
 
+from kavka.loggers import get_logger
 from kavka.management.instances.failures import InstanceError, NoInstance
 from kavka.management.instances.files import bound_logs
 from kavka.management.instances.home import SUPERVISOR, Folder
@@ -28,7 +29,7 @@ from kavka.management.instances.watching import HAND_OVER, WAKE, is_run, start
 from kavka.protocol.errors import KafkaError
 from kavka.replication.client import BrokerUnavailable
 
-log = logging.getLogger("kavka.instances")
+log = get_logger("kavka.instances")
 
 _FAILURES: Final = (InstanceError, KafkaError, BrokerUnavailable, OSError)
 _RUNS: Final = frozenset((State.RUNNING, State.ERROR, State.EXTENDEDFAILED))

@@ -7,7 +7,6 @@ last version, so there is never more than one who does.
 """
 
 import asyncio
-import logging
 import secrets
 import time
 from collections.abc import Callable
@@ -17,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from kavka.config.limits import TASKS_EXECUTING_MAX, TASKS_KEPT_MAX
+from kavka.loggers import get_logger
 from kavka.management.cluster.connection import PASSING
 from kavka.management.cluster.people import Person
 from kavka.management.problems import Problem
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from kavka.management.cluster.connection import Cluster
     from kavka.management.cluster.delegate import Brokers
 
-log = logging.getLogger("kavka.management")
+log = get_logger("kavka.management")
 
 STORED_AS: Final = "tasks"
 _HEARTBEAT_SECONDS: Final = 10.0

@@ -1,8 +1,8 @@
 """Gives partitions their leaders: when they are new, when a broker comes or goes, on request."""
 
-import logging
 from collections.abc import Iterable, Mapping, Set
 
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.controller import elections
@@ -12,7 +12,7 @@ from kavka.replication.controller.elections import NO_LEADER, Choice
 from kavka.replication.controller.operations import ElectionType, Outcome
 from kavka.replication.controller.term import Decision, Term
 
-logger = logging.getLogger("kavka.controller")
+logger = get_logger("kavka.controller")
 
 
 class Leadership:

@@ -5,11 +5,11 @@ reached is tried again until the controller gives it up, because it has lost its
 """
 
 import asyncio
-import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
+from kavka.loggers import get_logger
 from kavka.protocol import keys
 from kavka.protocol.errors import ErrorCode, MalformedFrame, error_name
 from kavka.protocol.messages.k04_leader_and_isr import LeaderAndIsrRequest, LeaderAndIsrResponse
@@ -24,7 +24,7 @@ from kavka.replication.client import BrokerClient, BrokerUnavailable
 from kavka.replication.controller import request_versions
 from kavka.replication.controller.channels import ControlRequest, ControlResponse
 
-logger = logging.getLogger("kavka.controller")
+logger = get_logger("kavka.controller")
 
 BACKOFF_S: Final = 0.1
 

@@ -7,11 +7,11 @@ for those the cap is not exact.
 """
 
 import asyncio
-import logging
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from kavka.config.flavours import flavour_of
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import INTERNAL_TOPICS
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
     from kavka.replication.metadata import MetadataCache, TopicMetadata
 
-logger = logging.getLogger("kavka.controller")
+logger = get_logger("kavka.controller")
 
 _SHOWN_WITHIN_S: Final = 60.0  # a created topic that the cache does not show by then is given up
 

@@ -1,15 +1,15 @@
 """Producer ids: handed out once in the life of a cluster."""
 
 import asyncio
-import logging
 from collections.abc import Callable
 from typing import Final
 
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication import znodes
 from kavka.replication.store.base import BadVersion, MetadataStore, NoNode, StoreError
 
-logger = logging.getLogger("kavka.producers")
+logger = get_logger("kavka.producers")
 
 BLOCK_SIZE: Final = 1000
 PATIENCE_S: Final = 20.0  # for a store that is out of reach

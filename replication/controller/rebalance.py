@@ -5,11 +5,11 @@ its share for ever.
 """
 
 import asyncio
-import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+from kavka.loggers import get_logger
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.controller.batch import RequestBatch
 from kavka.replication.controller.cluster import Cluster
@@ -17,7 +17,7 @@ from kavka.replication.controller.leadership import Leadership
 from kavka.replication.controller.operations import ElectionType
 from kavka.replication.controller.term import Term
 
-logger = logging.getLogger("kavka.controller")
+logger = get_logger("kavka.controller")
 
 FIRST_CHECK_S: Final = 5.0
 

@@ -15,6 +15,7 @@ import logging
 from functools import partial
 from typing import Final
 
+from kavka.loggers import get_logger
 from kavka.protocol import codec
 from kavka.protocol.errors import ErrorCode, KafkaError, error_name
 from kavka.protocol.messages.k01_fetch import FetchRequest, FetchResponse
@@ -27,7 +28,7 @@ from kavka.replication.fetching.reconciliation import Reconciliation, TakeIn
 from kavka.replication.fetching.session import ClientSession
 from kavka.storage.turns import Turns, take_turn
 
-log = logging.getLogger("kavka.replication.fetching")
+log = get_logger("kavka.replication.fetching")
 
 # As with inter.broker.protocol.version=2.3: what a leader of that release understands.
 FETCH_VERSION: Final = 11

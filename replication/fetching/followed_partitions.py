@@ -12,6 +12,7 @@ from functools import partial
 from itertools import count
 from typing import Final
 
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError, error_name
 from kavka.protocol.messages.k01_fetch import FetchResponse, PartitionData
 from kavka.protocol.records.batch import HEADER_SIZE, BatchHeader, read_header
@@ -23,7 +24,7 @@ from kavka.replication.throttling import ReplicationThrottle
 from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import begin_anew
 
-log = logging.getLogger("kavka.replication.fetching")
+log = get_logger("kavka.replication.fetching")
 
 _THROTTLED_PAUSE: Final = (0.05, 1.0)  # seconds between looks at whether it is over
 

@@ -1,11 +1,11 @@
 """All that this broker follows: which partition is fetched from whom."""
 
 import asyncio
-import logging
 from collections.abc import Callable, Iterable
 from typing import Protocol
 from zlib import crc32
 
+from kavka.loggers import get_logger
 from kavka.protocol.messages.k04_leader_and_isr import LeaderAndIsrLiveLeader
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.client import BrokerAddress
@@ -21,7 +21,7 @@ from kavka.replication.partition import Partition
 from kavka.replication.throttling import ReplicationThrottle
 from kavka.storage.clock import Clock
 
-log = logging.getLogger("kavka.replication.fetching")
+log = get_logger("kavka.replication.fetching")
 
 
 class Settings(Protocol):

@@ -9,6 +9,7 @@ import logging
 from collections.abc import Callable
 from functools import partial
 
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k23_offset_for_leader_epoch import EpochEndOffset as EpochAnswer
 from kavka.protocol.schema import Message
@@ -30,7 +31,7 @@ from kavka.storage.log.epochs import EpochEndOffset
 from kavka.storage.log.truncation import begin_anew, prepare_truncation, truncate
 from kavka.storage.turns import Turns
 
-log = logging.getLogger("kavka.replication.fetching")
+log = get_logger("kavka.replication.fetching")
 
 TakeIn = Callable[[memoryview], Turns[None]]
 """Takes in the body of an answer, which it has to read in its first step."""

@@ -30,12 +30,12 @@ setting changed, the broker stops) leaves what it has put in place, and the next
 
 import asyncio
 import contextlib
-import logging
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from kavka.config.broker import BrokerConfig
+from kavka.loggers import get_logger
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.storage.clock import Clock
@@ -55,7 +55,7 @@ if TYPE_CHECKING:  # what a pass needs is imported for the first one
     from kavka.storage.compaction.job import CleanedLog
     from kavka.storage.compaction.workers import Worker
 
-log = logging.getLogger("kavka.storage.compaction.cleaner")
+log = get_logger("kavka.storage.compaction.cleaner")
 
 SETTINGS: Final = frozenset(
     {

@@ -9,11 +9,11 @@ producer cannot run past the threshold between two measurements.
 
 import asyncio
 import contextlib
-import logging
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from kavka.config.broker import BrokerConfig
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import INTERNAL_TOPICS, TopicPartition
 from kavka.storage.directories.capacity import (
@@ -37,7 +37,7 @@ from kavka.storage.log.log import Log
 from kavka.storage.log.segment_file import KEPT_FREE
 from kavka.storage.turns import in_turns
 
-log = logging.getLogger("kavka.storage.directories.capacity")
+log = get_logger("kavka.storage.directories.capacity")
 
 SETTINGS: Final = frozenset(
     {"capacity.threshold.percent", "capacity.policy", "capacity.budget.bytes"}

@@ -6,7 +6,6 @@ longer given may not be needed any more: only then all segments are asked.
 """
 
 import asyncio
-import logging
 import os
 import random
 from collections.abc import Callable
@@ -15,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from kavka.config.broker import BrokerConfig
 from kavka.config.option import ConfigError
+from kavka.loggers import get_logger
 from kavka.storage.clock import Clock
 from kavka.storage.directories.log_directories import LogDirectories
 from kavka.storage.directories.log_directory import LogDirectory
@@ -25,7 +25,7 @@ from kavka.storage.fs import FileSystem, is_passing
 if TYPE_CHECKING:
     from kavka.storage.directories.key_use import KeyUse
 
-log = logging.getLogger("kavka.storage.encryption")
+log = get_logger("kavka.storage.encryption")
 
 ENABLE: Final = "log.encryption.enable"
 

@@ -5,12 +5,12 @@ What is in a single one of them, and in its files, is known by ``log_directory.p
 
 import asyncio
 import errno
-import logging
 import os
 from collections.abc import Callable, Iterator
 from typing import Final
 
 from kavka.config.broker import BrokerConfig
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.storage.checkpoints import HIGH_WATERMARKS, LOG_START_OFFSETS, RECOVERY_POINTS
@@ -22,7 +22,7 @@ from kavka.storage.fs import FileSystem, is_passing
 from kavka.storage.log.log import Log
 from kavka.storage.workers import Workers
 
-log = logging.getLogger("kavka.storage.directories.log_directories")
+log = get_logger("kavka.storage.directories.log_directories")
 
 CLOSE_THREADS: Final = 4  # for each directory; they wait for the disk
 _WISHES: Final = 10_000  # directories remembered for partitions that are not there yet

@@ -1,11 +1,11 @@
 """One log directory: its lock and owner, the partitions in it, its checkpoint files."""
 
-import logging
 import os
 from collections.abc import Iterable, Mapping
 from threading import Lock
 from typing import Final
 
+from kavka.loggers import get_logger
 from kavka.protocol.topics import TopicPartition
 from kavka.storage import checkpoints
 from kavka.storage.checkpoints import (
@@ -20,7 +20,7 @@ from kavka.storage.fs import FileSystem
 from kavka.storage.log.log import Log
 from kavka.storage.names import parse_directory
 
-log = logging.getLogger("kavka.storage.directories.log_directory")
+log = get_logger("kavka.storage.directories.log_directory")
 
 CHECKPOINTS: Final = (RECOVERY_POINTS, LOG_START_OFFSETS, HIGH_WATERMARKS, CLEANER_OFFSETS)
 _LOST: Final = b"lost"  # noted for a run of the machine whose loss has not been dealt with

@@ -3,11 +3,11 @@
 Which ones retention covers no longer is decided in ``retention.py``.
 """
 
-import logging
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
+from kavka.loggers import get_logger
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.records.batch import NO_TIMESTAMP
 from kavka.storage.log.files import SegmentDeletion
@@ -15,7 +15,7 @@ from kavka.storage.log.log import Log
 from kavka.storage.log.retention import LogBounds, RetentionRules, committed, deletable
 from kavka.storage.log.segment import MAX_RELATIVE_OFFSET, Segment
 
-logger = logging.getLogger("kavka.storage.log.log")
+logger = get_logger("kavka.storage.log.log")
 
 SEGMENTS_AT_ONCE: Final = 4  # deleted before yielding to the event loop: 1 to 3 ms of renaming
 _SNAPSHOTS_AT_ONCE: Final = 32  # one deletion takes the snapshots of so many segments at most

@@ -5,12 +5,12 @@ What that means for offsets, producers and leader epochs is for :class:`~kavka.s
 to know.
 """
 
-import logging
 import os
 import random
 from typing import Final
 
 from kavka.config.topic import TopicConfig
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.clock import Clock
 from kavka.storage.encryption.keys import Key, Keyring, id_of
@@ -22,7 +22,7 @@ from kavka.storage.log.unsynced import Unsynced
 from kavka.storage.names import DELETED_SUFFIX
 from kavka.storage.open_files import OpenFiles
 
-log = logging.getLogger("kavka.storage.log.log")
+log = get_logger("kavka.storage.log.log")
 
 _ALWAYS: Final = -2  # no timestamp is below it
 _SYNCED_OFTEN_MESSAGES: Final = 10_000

@@ -7,13 +7,13 @@ loss could still take, ``trouble`` whether the disk can be believed. Loading and
 it is asked by time and for aborted transactions in ``queries.py``.
 """
 
-import logging
 import random
 from collections.abc import Callable, Sequence
 from struct import Struct
 from typing import Final, Protocol
 
 from kavka.config.topic import TopicConfig
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import CONTROL_MASK, TIMESTAMP_TYPE_MASK, BatchHeader
 from kavka.protocol.topics import TopicPartition
@@ -43,7 +43,7 @@ from kavka.storage.producers.producers import ProducerStateManager
 
 __all__ = ["AppendInfo", "AppendOrigin", "FetchSlice", "Log", "SegmentDeletion"]
 
-log = logging.getLogger("kavka.storage.log.log")
+log = get_logger("kavka.storage.log.log")
 
 # Offset, length (as it is) and leader epoch: one call instead of batch.stamp()'s two.
 _stamp: Final = Struct(">qii").pack_into

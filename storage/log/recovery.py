@@ -8,10 +8,10 @@ cut without a word. What was found is then synced, so that the recovery point is
 """
 
 import errno
-import logging
 import random
 
 from kavka.config.topic import TopicConfig
+from kavka.loggers import get_logger
 from kavka.named import NamedTuple
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
@@ -34,7 +34,7 @@ from kavka.storage.names import LOG_SUFFIX, SNAPSHOT_SUFFIX
 from kavka.storage.open_files import OpenFiles
 from kavka.storage.producers.producers import ProducerStateManager
 
-log = logging.getLogger("kavka.storage.log.recovery")
+log = get_logger("kavka.storage.log.recovery")
 
 
 class Recovery(NamedTuple):

@@ -4,12 +4,12 @@ half-way: leftovers of interrupted work, lost indexes, segments whose end is dam
 In which order, and what it means for the log, is said in :mod:`kavka.storage.log.recovery`.
 """
 
-import logging
 import os
 from collections.abc import Collection
 from typing import Final
 
 from kavka.config.topic import TopicConfig
+from kavka.loggers import get_logger
 from kavka.protocol.topics import TopicPartition
 from kavka.storage.checkpoints import LEADER_EPOCHS, CorruptCheckpoint
 from kavka.storage.clock import Clock
@@ -37,7 +37,7 @@ from kavka.storage.names import (
 from kavka.storage.open_files import OpenFiles
 from kavka.storage.producers.producers import ProducerStateManager
 
-log = logging.getLogger("kavka.storage.log.recovery")
+log = get_logger("kavka.storage.log.recovery")
 
 NEVER: Final = 2**63 - 1  # an offset that no record has
 

@@ -1,8 +1,8 @@
 """What batches mean for the producers of a log: before an append, after one, and read again."""
 
-import logging
 from collections.abc import Sequence
 
+from kavka.loggers import get_logger
 from kavka.named import NamedTuple
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.records.batch import CONTROL_MASK, BatchHeader, read_header
@@ -12,7 +12,7 @@ from kavka.storage.log.segments import Segments
 from kavka.storage.producers.entry import AppendOrigin, CompletedTxn, Duplicate
 from kavka.storage.producers.producers import ProducerStateManager
 
-log = logging.getLogger("kavka.storage.log.recovery")
+log = get_logger("kavka.storage.log.recovery")
 
 
 class EndMarker(NamedTuple):

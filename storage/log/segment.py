@@ -1,11 +1,11 @@
 """One segment of a log: a ``.log`` file, its indexes, and what is known of them."""
 
-import logging
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
+from kavka.loggers import get_logger
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.records.batch import NO_TIMESTAMP
 from kavka.storage.encryption.batches import ENCRYPTED, decrypt
@@ -18,7 +18,7 @@ from kavka.storage.log.txn_index import TransactionIndex
 from kavka.storage.names import INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX, segment_file
 from kavka.storage.open_files import OpenFiles
 
-log = logging.getLogger("kavka.storage.log.log")
+log = get_logger("kavka.storage.log.log")
 
 MAX_RELATIVE_OFFSET: Final = 2**31 - 1
 

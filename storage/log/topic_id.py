@@ -4,13 +4,13 @@
 """
 
 import base64
-import logging
 import os
 from typing import Final
 
+from kavka.loggers import get_logger
 from kavka.storage.fs import FileSystem
 
-log = logging.getLogger("kavka.storage.log.topic_id")
+log = get_logger("kavka.storage.log.topic_id")
 
 PARTITION_METADATA: Final = "partition.metadata"
 ZERO_TOPIC_ID: Final = bytes(16)  # none

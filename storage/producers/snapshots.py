@@ -7,19 +7,19 @@ entry is of the last batch or marker (2.3: of the batch; then what is known by a
 expire at once).
 """
 
-import logging
 import os
 from collections.abc import Iterable
 from struct import Struct
 from typing import Final
 
+from kavka.loggers import get_logger
 from kavka.protocol.records.batch import NO_SEQUENCE
 from kavka.protocol.records.crc import crc32c
 from kavka.storage.fs import FileSystem
 from kavka.storage.names import DELETED_SUFFIX, SNAPSHOT_SUFFIX, parse_segment_file, segment_file
 from kavka.storage.producers.entry import BatchMetadata, ProducerEntry
 
-log = logging.getLogger("kavka.storage.producers.producers")
+log = get_logger("kavka.storage.producers.producers")
 
 _VERSION: Final = 1
 _HEADER: Final = Struct(">hI")

@@ -13,11 +13,11 @@ exception: see :meth:`ProducerState.note_first_sequence`.
 Only v2 batches with a producer id come here.
 """
 
-import logging
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import (
     CONTROL_MASK,
@@ -35,7 +35,7 @@ from kavka.storage.producers.entry import (
     ProducerEntry,
 )
 
-log = logging.getLogger("kavka.storage.producers.producers")
+log = get_logger("kavka.storage.producers.producers")
 
 FIRST_SEQUENCES_MAX: Final = 1_000
 """Unknown producers per partition whose first sequence is kept; beyond it the oldest goes."""

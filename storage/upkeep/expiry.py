@@ -4,10 +4,10 @@ What may go is decided in :mod:`kavka.storage.log.retention`.
 """
 
 import asyncio
-import logging
 from collections.abc import Callable
 from typing import Protocol
 
+from kavka.loggers import get_logger
 from kavka.protocol.errors import KafkaError
 from kavka.storage.clock import Clock
 from kavka.storage.log.deletion import (
@@ -19,7 +19,7 @@ from kavka.storage.log.deletion import (
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.log import Log
 
-log = logging.getLogger("kavka.storage.upkeep.expiry")
+log = get_logger("kavka.storage.upkeep.expiry")
 
 
 class Owner(Protocol):

@@ -1,12 +1,12 @@
 """What is done to logs from time to time: retention, flush.ms, checkpoints, producer expiry."""
 
 import asyncio
-import logging
 from collections.abc import Callable, Iterator
 from typing import Final, Protocol
 
 from kavka.config.broker import BrokerConfig
 from kavka.config.option import LONG_MAX
+from kavka.loggers import get_logger
 from kavka.storage.checkpoints import HIGH_WATERMARKS, LOG_START_OFFSETS, RECOVERY_POINTS
 from kavka.storage.clock import Clock
 from kavka.storage.log.flush import Flusher
@@ -14,7 +14,7 @@ from kavka.storage.log.log import Log
 from kavka.storage.turns import in_turns
 from kavka.storage.upkeep.expiry import Owner, expire
 
-log = logging.getLogger("kavka.storage.upkeep.upkeep")
+log = get_logger("kavka.storage.upkeep.upkeep")
 
 PRODUCER_EXPIRY_INTERVAL: Final = 600.0  # seconds
 FLUSH_CHECK: Final = 1.0  # seconds

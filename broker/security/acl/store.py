@@ -6,7 +6,6 @@ there.
 """
 
 import asyncio
-import logging
 import random
 from collections.abc import Callable, Collection
 from typing import Final
@@ -21,6 +20,7 @@ from kavka.broker.security.acl.model import (
     PatternType,
 )
 from kavka.config.limits import ACL_NODE_BYTES_MAX
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication.controller.store_timeouts import in_time, store_failure
 from kavka.replication.store.base import (
@@ -40,7 +40,7 @@ from kavka.replication.store.outlasting import OutlastingStore
 from kavka.replication.znodes import BadNode
 from kavka.storage.clock import Clock
 
-log = logging.getLogger("kavka.acl")
+log = get_logger("kavka.acl")
 
 UPDATE_ATTEMPTS: Final = 11  # one, and Kafka's ten retries
 _BACK_OFF_SECONDS: Final = (0.1, 0.15)

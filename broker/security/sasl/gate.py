@@ -28,6 +28,7 @@ from kavka.broker.security.sasl.exchange import (
 )
 from kavka.broker.security.sasl.mechanism import AuthenticationFailed, Mechanism, Reply, Work
 from kavka.config.limits import FRAME_BYTES_MIN
+from kavka.loggers import get_logger
 from kavka.named import NamedTuple
 from kavka.protocol import codec, headers, keys
 from kavka.protocol.errors import ErrorCode, MalformedFrame
@@ -45,7 +46,7 @@ if TYPE_CHECKING:
     from kavka.broker.network.output import Answer
     from kavka.storage.clock import Clock
 
-log = logging.getLogger("kavka.security")
+log = get_logger("kavka.security")
 
 HANDSHAKE: Final = 17
 AUTHENTICATE: Final = 36

@@ -4,7 +4,6 @@ What a listener asks of its clients is made of the settings when it is first nee
 they change; who is being asked right then ends under the old ones.
 """
 
-import logging
 import secrets
 from collections.abc import Callable, Mapping
 from concurrent.futures import Executor, ThreadPoolExecutor
@@ -18,6 +17,7 @@ from kavka.broker.security.sasl.plain import PlainMechanism
 from kavka.broker.security.sasl.scram_server import ScramServer
 from kavka.broker.security.users import base_36
 from kavka.config.option import ConfigError
+from kavka.loggers import get_logger
 from kavka.protocol.sasl.scram import MECHANISMS
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from kavka.config.listeners import Endpoint
     from kavka.storage.clock import Clock
 
-log = logging.getLogger("kavka.security")
+log = get_logger("kavka.security")
 
 _THREADS: Final = 2  # for derivations of keys; more would only take the loop's time
 _NONCE_BITS: Final = 130

@@ -1,18 +1,18 @@
 """The public keys that tokens are checked with: a JWKS document, read anew from time to time."""
 
 import asyncio
-import logging
 from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote, urlsplit
 
 from kavka.broker.security.sasl.jwt import Key, KeysError, parse_keys
+from kavka.loggers import get_logger
 
 if TYPE_CHECKING:
     from concurrent.futures import Executor
 
     from kavka.storage.clock import Clock
 
-log = logging.getLogger("kavka.security")
+log = get_logger("kavka.security")
 
 _DOCUMENT_BYTES_MAX: Final = 1 << 20
 _FETCH_SECONDS: Final = 10.0

@@ -6,7 +6,6 @@ their turn; each turn of the event loop takes a few, one from every peer address
 one from any.
 """
 
-import logging
 import socket
 import ssl
 from collections import deque
@@ -18,13 +17,14 @@ from kavka.broker.security.tls.failures import foreign_bytes, handshake_failure
 from kavka.broker.security.tls.principal import NoPrincipal
 from kavka.broker.security.tls.stream import Scratch, TlsOutput, TlsStream
 from kavka.config.limits import TLS_HANDSHAKE_SECONDS_MAX
+from kavka.loggers import get_logger
 
 if TYPE_CHECKING:
     from kavka.broker.network.connection import Connection
     from kavka.broker.network.hub import Hub
     from kavka.broker.network.receiving import Receiving
 
-log = logging.getLogger("kavka.network")
+log = get_logger("kavka.network")
 
 _PEEK: Final = 16  # bytes that tell what a peer speaks
 _TURN_SECONDS: Final = 0.001

@@ -1,12 +1,12 @@
 """TLS of one broker: what each listener needs to know of it, kept fresh while the broker runs."""
 
 import asyncio
-import logging
 from collections.abc import Collection
 from threading import Lock
 from typing import TYPE_CHECKING, Final
 
 from kavka.config.option import ConfigError
+from kavka.loggers import get_logger
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from kavka.config.listeners import Endpoint
     from kavka.storage.clock import Clock
 
-log = logging.getLogger("kavka.tls")
+log = get_logger("kavka.tls")
 
 _WARN_BEFORE_DAYS: Final = 30
 

@@ -7,7 +7,6 @@ encrypted and not sent yet is at most one piece of output.
 """
 
 import contextlib
-import logging
 import socket
 import ssl
 from collections.abc import Callable
@@ -16,6 +15,7 @@ from typing import TYPE_CHECKING, Final, cast
 from kavka.broker.network.output import Output, in_memory
 from kavka.broker.requests.request import Disconnect
 from kavka.broker.security.tls.failures import session_failure
+from kavka.loggers import get_logger
 
 if TYPE_CHECKING:
     from kavka.broker.network.connection import Connection
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from kavka.broker.statistics.listeners import ListenerTraffic
     from kavka.protocol.schema import Buffer
 
-log = logging.getLogger("kavka.network")
+log = get_logger("kavka.network")
 
 CIPHERTEXT_BYTES: Final = 1 << 17
 """What one session receives at a time, and keeps while its connection is paused."""
