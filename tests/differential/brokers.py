@@ -26,7 +26,10 @@ SHARED_SETTINGS = {
     "default.replication.factor": "1",
     "message.max.bytes": "1048588",
 }
+# Producers must not expire, although their records' timestamps are years old. Each broker has its
+# own way to put off that check.
 KAFKA_SETTINGS = {
+    "producer.id.expiration.check.interval.ms": "86400000",
     "controller.quorum.append.linger.ms": "0",
     "group.coordinator.append.linger.ms": "0",
     # By default a new assignment reaches the members a second later, from another thread.
@@ -34,6 +37,7 @@ KAFKA_SETTINGS = {
     "group.consumer.assignor.offload.enable": "false",
 }
 KAVKA_SETTINGS = {
+    "log.initial.task.delay.ms": "86400000",
     "broker.id": "1",
     "log.validate.all.batches": "true",  # as Kafka always does
 }

@@ -8,8 +8,9 @@ from kavka.protocol.messages import k01_fetch as k01
 from kavka.protocol.messages import k02_list_offsets as k02
 from kavka.protocol.messages import k23_offset_for_leader_epoch as k23
 from kavka.protocol.messages import k61_describe_producers as k61
-from tests.differential.accepted import Situation
+from tests.differential.accepted import Situation, find_accepted
 from tests.differential.batches import EPOCH_MS, FUTURE_MS
+from tests.differential.findings import Difference
 from tests.differential.pair import leaves
 from tests.differential.partitions import by_topic, draw_partitions
 
@@ -150,17 +151,18 @@ class Reader:
         request, sizes = self._draw_fetch(partitions)
         request.min_bytes = self._draw_budget(sizes)
         version = pair.version(k01.FetchRequest)
+        unknown = not set(partitions) <= set(self.partitions)
         for request.max_wait_ms in WAITS_MS:
-            responses = self._timed_fetch(request, version)
-            if responses[0]["waited"] == responses[1]["waited"]:
-                break
-        with (
-            pair.during(
-                Situation.ABOVE_STABLE_OFFSET, _is_beyond_end(request, version, responses[0])
-            ),
-            pair.during(Situation.UNKNOWN_PARTITION, not set(partitions) <= set(self.partitions)),
-        ):
-            pair.compare(request, version, *responses, reads=True)
+            kafka, kavka = self._timed_fetch(request, version)
+            with (
+                pair.during(Situation.ABOVE_STABLE_OFFSET, _is_beyond_end(request, version, kafka)),
+                pair.during(Situation.UNKNOWN_PARTITION, unknown),
+            ):
+                waited = Difference("Fetch.waited", kafka["waited"], kavka["waited"])
+                agreed = waited.kafka == waited.kavka or find_accepted(waited, pair.situations)
+                if agreed or request.max_wait_ms == WAITS_MS[-1]:
+                    pair.compare(request, version, kafka, kavka, reads=True)
+                    return
 
     def _timed_fetch(self, request, version):
         sides = self.pair.sides
