@@ -25,7 +25,7 @@ from kavka.storage.checkpoints import (
 )
 from kavka.storage.clock import Clock
 from kavka.storage.compaction.cleaner import Cleaner
-from kavka.storage.directories.departures import Departures
+from kavka.storage.directories.departures import Departures, rename_log
 from kavka.storage.directories.key_keeper import KeyKeeper
 from kavka.storage.directories.loading import Found, load_all, refuse_twins
 from kavka.storage.directories.log_directories import LogDirectories
@@ -319,7 +319,7 @@ class LogManager:
         directory = self._homes[topic_partition]
         target = os.path.join(directory.path, deletion_directory(topic_partition, self._random))
         try:
-            self._fs.rename(gone.directory, target)
+            rename_log(self._fs, gone, target)
         except OSError as error:
             self.directories.note_error(directory, error)
             raise storage_error(error, f"delete {topic_partition} in {directory.path}") from error

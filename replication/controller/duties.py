@@ -373,6 +373,7 @@ class Duties:
     ) -> None:
         """Go on with deletions, and start the replicas that waited for a stale log to go."""
         cleared = await self.deletion.replicas_stopped(broker_id, request, response)
+        self._failed.retry_deletion(broker_id, response, self.deletion.resume)
         waiting = self._in_use(
             tp
             for _, tp in cleared

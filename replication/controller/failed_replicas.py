@@ -1,4 +1,4 @@
-"""Replicas whose broker responded to LeaderAndIsr with KAFKA_STORAGE_ERROR.
+"""Replicas whose broker responded to LeaderAndIsr or StopReplica with KAFKA_STORAGE_ERROR.
 
 The response does not say whether the disk has failed or is only full. So the controller repeats
 the request until it succeeds. A broker keeps rejecting replicas in a failed log directory.
@@ -11,6 +11,7 @@ from typing import Final
 
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k04_leader_and_isr import LeaderAndIsrRequest, LeaderAndIsrResponse
+from kavka.protocol.messages.k05_stop_replica import StopReplicaResponse
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.controller.batch import RequestBatch
 from kavka.replication.controller.leadership import Leadership
@@ -20,6 +21,7 @@ logger = logging.getLogger("kavka.controller")
 
 _RETRY_S: Final = 2.0
 _RETRY_S_PER_REPLICA: Final = 0.01  # a dead disk with thousands of them is retried less often
+_DELETION_RETRY_S: Final = 10.0
 # A broker checks the leader epoch only after it has opened the log.
 _OPENED: Final = frozenset({ErrorCode.NONE, ErrorCode.STALE_CONTROLLER_EPOCH})
 
@@ -35,6 +37,7 @@ class FailedReplicas:
         self._leadership = leadership
         self._send = send
         self._retrying: set[int] = set()  # brokers with a scheduled retry
+        self._deletion_is_scheduled = False
 
     async def update(
         self, broker_id: int, request: LeaderAndIsrRequest, response: LeaderAndIsrResponse
@@ -105,6 +108,25 @@ class FailedReplicas:
             if broker_id in cluster.get(tp).replicas:
                 batch.add_leader_and_isr([broker_id], tp)
         await self._send(batch)
+
+    def retry_deletion(
+        self, broker_id: int, response: StopReplicaResponse, resume: Callable[[], Awaitable[None]]
+    ) -> None:
+        """Schedule ``resume`` if a replica that is not offline could not be deleted."""
+        if self._deletion_is_scheduled or not any(
+            each.error_code == ErrorCode.KAFKA_STORAGE_ERROR
+            and (broker_id, TopicPartition(each.topic_name, each.partition_index))
+            not in self._cluster.failed
+            for each in response.partition_errors
+        ):
+            return
+
+        async def retry() -> None:
+            self._deletion_is_scheduled = False
+            await resume()
+
+        self._deletion_is_scheduled = True
+        asyncio.get_running_loop().call_later(_DELETION_RETRY_S, self._term.enqueue, retry)
 
     def _in_use(self, partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
         return [tp for tp in partitions if tp.topic not in self._cluster.deleting]

@@ -5,14 +5,34 @@ old one was.
 """
 
 import asyncio
+import errno
 from functools import partial
 from typing import Final
 
 from kavka.protocol.topics import TopicPartition
 from kavka.storage.directories.log_directories import LogDirectories
 from kavka.storage.directories.log_directory import CHECKPOINTS, LogDirectory
+from kavka.storage.fs import FileSystem
+from kavka.storage.log.log import Log
 
 _WRITE_SECONDS: Final = 0.5
+
+
+def rename_log(fs: FileSystem, leaving: Log, target: str) -> None:
+    """Rename the directory of a log that is deleted or moved. Raises OSError.
+
+    SMB rejects that while a file in it is open. If a reader, a flush or the cleaner still has one
+    after the log has closed its own, the error is EAGAIN: the disk has not failed.
+    """
+    try:
+        fs.rename(leaving.directory, target)
+    except PermissionError:
+        for segment in leaving.segments:
+            segment.let_go()
+        try:
+            fs.rename(leaving.directory, target)
+        except PermissionError as error:
+            raise OSError(errno.EAGAIN, error.strerror, leaving.directory) from error
 
 
 class Departures:

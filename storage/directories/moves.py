@@ -20,6 +20,7 @@ from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.storage.clock import Clock
+from kavka.storage.directories.departures import rename_log
 from kavka.storage.directories.log_directory import LogDirectory
 from kavka.storage.directories.logs import Logs
 from kavka.storage.fs import FileSystem, storage_error
@@ -257,7 +258,7 @@ class Mover:
         fs.rename(future.directory, final)
         try:
             fs.sync_dir(target.path)
-            fs.rename(current.directory, gone)
+            rename_log(fs, current, gone)
         except OSError:
             fs.rename(final, future.directory)
             raise

@@ -6,26 +6,33 @@ the end is found by its name (``.deleted``, ``-delete``) at the next start.
 """
 
 import asyncio
+import errno
 import logging
 from collections.abc import Callable, Iterable
+from typing import Final
 
-from kavka.storage.fs import FileSystem
+from kavka.storage.fs import FileSystem, is_passing
 from kavka.storage.log.log import SegmentDeletion
 from kavka.storage.workers import Workers
 
 log = logging.getLogger("kavka.storage.upkeep.removal")
 
+_RETRY_S: Final = 5.0
+# NFS keeps a removed file as .nfsXXXX until its last reader closes it.
+_STILL_OPEN: Final = frozenset({errno.EBUSY, errno.ENOTEMPTY})
+
 
 class Remover:
     """Removes files and directories after a delay. Used from the loop only."""
 
-    __slots__ = ("_fs", "_jobs", "_loop", "_workers")
+    __slots__ = ("_fs", "_jobs", "_loop", "_stopped", "_workers")
 
     def __init__(self, fs: FileSystem, loop: asyncio.AbstractEventLoop, workers: Workers) -> None:
         self._fs = fs
         self._loop = loop
         self._workers = workers
         self._jobs: dict[asyncio.TimerHandle, Callable[[], None]] = {}  # that wait
+        self._stopped = False
 
     def remove_segments(self, deletions: Iterable[SegmentDeletion]) -> None:
         """Remove the files of segments, each after its delay."""
@@ -42,6 +49,10 @@ class Remover:
 
     def cancel(self) -> None:
         """Leave the rest to the next start."""
+        self._stopped = True
+        self._clear()
+
+    def _clear(self) -> None:
         for timer in self._jobs:
             timer.cancel()
         self._jobs.clear()
@@ -50,16 +61,26 @@ class Remover:
         """Remove at once what waits for its delay: space is short, and who reads a file that is
         gone holds it open."""
         jobs = list(self._jobs.values())
-        self.cancel()
+        self._clear()
         for job in jobs:
             self._workers.submit(job)
 
-    def _later(self, delay: float, remove: Callable[[], None], what: str) -> None:
+    def _later(
+        self, delay: float, remove: Callable[[], None], what: str, is_retry: bool = False
+    ) -> None:
+        if is_retry and self._stopped:
+            return
+
         def job() -> None:
             try:
                 remove()
             except OSError as error:
-                log.warning("Not removed, the next start tries again: %s what=%s", error, what)
+                if not is_passing(error) and error.errno not in _STILL_OPEN:
+                    log.warning("Not removed, the next start tries again: %s what=%s", error, what)
+                    return
+                if not is_retry:
+                    log.info("Not removed yet: %s what=%s", error, what)
+                self._loop.call_soon_threadsafe(self._later, _RETRY_S, remove, what, True)
 
         def due() -> None:
             del self._jobs[timer]

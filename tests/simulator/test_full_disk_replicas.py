@@ -7,6 +7,7 @@ import pytest
 
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import TopicPartition
+from kavka.replication import znodes
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.test_brokers_down import create, delete
 
@@ -15,7 +16,7 @@ pytestmark = pytest.mark.simulator
 NEW = TopicPartition("new", 0)
 
 
-def no_space(path, *, parents=False):
+def no_space(path, *arguments, **options):
     raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), path)
 
 
@@ -39,6 +40,7 @@ def test_a_follower_catches_up_and_joins_the_isr(monkeypatch, caplog):
     cluster.world.run(cluster.world.now + 60)
     assert cluster.isr(NEW) == {1, 3}
     assert caplog.text.count("Replicas are offline") == 1
+    assert caplog.text.count("LeaderAndIsr not applied") == 1
     monkeypatch.undo()
     cluster.wait(lambda: cluster.isr(NEW) == {1, 2, 3})
     assert cluster.log(2, NEW).log_end_offset == 2
@@ -76,3 +78,14 @@ def test_a_replica_in_a_failed_directory_stays_offline():
     cluster.world.run(cluster.world.now + 30)
     assert offline_replicas(cluster, TP) == {2}
     assert cluster.isr() == {1, 3}
+
+
+def test_a_deletion_that_lacked_space_is_repeated(monkeypatch):
+    """On a full copy-on-write volume, even a rename can fail."""
+    cluster = Cluster()
+    monkeypatch.setattr(cluster.nodes[2].fs, "rename", no_space)
+    delete(cluster, "t")
+    assert cluster.nodes[2].log(TP) is not None
+    monkeypatch.undo()
+    cluster.wait(lambda: cluster.zookeeper.tree.exists(znodes.topic_path("t")) is None)
+    assert cluster.nodes[2].log(TP) is None
