@@ -21,8 +21,10 @@ from collections.abc import Callable, Collection
 
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
+from kavka.replication.isr_changes import notify_controller
 from kavka.replication.store.asking import ask_all
 from kavka.replication.store.base import BadVersion, MetadataStore, NoNode
+from kavka.replication.store.outlasting import OutlastingStore
 from kavka.replication.znodes import BadNode, StateNode
 
 log = logging.getLogger("kavka.replication")
@@ -58,14 +60,14 @@ async def leave_in_sync_sets(
 
     Raises StoreError.
     """
+    store = OutlastingStore(store)
     left = [
         tp
         for tp in await _replicas_of(store, broker_id)
         if may_lack(tp) and await _leave(store, broker_id, tp, tp in whole)
     ]
     if left:
-        body = znodes.encode_partitions(left)
-        await store.create(f"{znodes.ISR_CHANGES}/isr_change_", body, sequence=True)
+        await notify_controller(store, left)
         log.warning(
             "Records may be gone, with the power or with their directory: this broker steps back "
             "until it has them again or is elected anew partitions=%d first=%s",
@@ -94,15 +96,17 @@ async def _replicas_of(store: MetadataStore, broker_id: int) -> list[TopicPartit
 
 async def _leave(store: MetadataStore, broker_id: int, tp: TopicPartition, whole: bool) -> bool:
     path = znodes.state_path(*tp)
+    attempted = False  # a write whose response was lost conflicts with itself when it is resent
     while True:
         try:
             data, stat = await store.get(path)
             state = without(znodes.decode_state(path, data), broker_id, whole=whole)
             if state is None:
-                return False
+                return attempted
+            attempted = True
             await store.set(path, znodes.encode_state(state), stat.version)
         except (NoNode, BadNode):
             return False
         except BadVersion:
-            continue  # somebody else's write, or our own that nobody told us the end of
+            continue
         return True
