@@ -17,6 +17,7 @@ from kavka.replication.store.base import (
     SetData,
     Stat,
 )
+from kavka.replication.store.outlasting import OutlastingStore
 from kavka.replication.znodes import Registration
 
 logger = get_logger("kavka.registration")
@@ -28,6 +29,7 @@ class RegistrationError(Exception):
 
 async def prepare_store(store: MetadataStore) -> None:
     """Create the paths every cluster has, where they do not exist. Raises StoreError."""
+    store = OutlastingStore(store)
     wanted = dict.fromkeys(
         path for whole in znodes.PERSISTENT_PATHS for path in _with_parents(whole)
     )
@@ -46,6 +48,7 @@ def _with_parents(path: str) -> Iterator[str]:
 
 async def cluster_id(store: MetadataStore, random: Random) -> str:
     """The cluster's id: 22 characters; the first broker makes it up. Raises StoreError."""
+    store = OutlastingStore(store)
     while True:
         try:
             data, _ = await store.get(znodes.CLUSTER_ID)
@@ -172,5 +175,5 @@ async def generated_broker_id(store: MetadataStore, reserved_max: int) -> int:
 
     Raises StoreError.
     """
-    stat = await store.set(znodes.BROKER_SEQUENCE, b"")
+    stat = await OutlastingStore(store).set(znodes.BROKER_SEQUENCE, b"")
     return reserved_max + stat.version

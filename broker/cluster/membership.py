@@ -16,6 +16,7 @@ from kavka.replication import registration, znodes
 from kavka.replication.controller_inbox import FencedChannel
 from kavka.replication.registration import RegistrationError
 from kavka.replication.store.base import SessionEvent, StoreError
+from kavka.replication.store.outlasting import across_sessions
 
 if TYPE_CHECKING:
     from kavka.broker.cluster.handover import Handover
@@ -66,6 +67,7 @@ class Membership:
         self._registered = registered
         self._override_store = override_store
         self._handover = handover
+        self._joined = False
         self._expired = False
         self._leaving = False
         self._rejoining: asyncio.Task[None] | None = None
@@ -82,10 +84,13 @@ class Membership:
 
         Raises RegistrationError and StoreError.
         """
-        await self._wait_for_previous_session()
+        await across_sessions(self._wait_for_previous_session)
         listen()
-        await self._register()
+        await across_sessions(self._register)
+        self._joined = True
         await self._controller.start()
+        if self._override_store.first_session != self._store.session_id:
+            await across_sessions(self._override_store.resume)  # its watch has expired
         while not await self._metadata.wait_until(self._is_initialized, _PATIENCE_SECONDS):
             log.warning("No controller has told this broker anything yet: waiting for one")
 
@@ -139,7 +144,8 @@ class Membership:
             self._expired = False
             if self._rejoining is not None:
                 self._rejoining.cancel()
-            self._rejoining = self._loop.create_task(self._rejoin())
+            if self._joined:  # before that, the broker may not be fit to be elected
+                self._rejoining = self._loop.create_task(self._rejoin())
 
     async def _rejoin(self) -> None:
         """Set up again what went with the old session."""

@@ -18,6 +18,7 @@ from kavka.broker.security.token_store import CHANGES as TOKEN_CHANGES
 from kavka.replication import znodes
 from kavka.replication.store.base import MetadataStore, NodeExists, NoNode, StoreUnavailable
 from kavka.replication.store.local import LocalStore
+from kavka.replication.store.outlasting import across_sessions
 
 if TYPE_CHECKING:
     from kavka.storage.clock import Clock
@@ -43,6 +44,10 @@ async def move_in(path: Path, target: MetadataStore, clock: "Clock") -> None:
 
     Raises StoreError; then the file is as it was.
     """
+    await across_sessions(lambda: _move_in(path, target, clock))
+
+
+async def _move_in(path: Path, target: MetadataStore, clock: "Clock") -> None:
     source = await LocalStore.open(str(path), clock)
     try:
         cluster_id, _ = await source.get(znodes.CLUSTER_ID)

@@ -38,6 +38,7 @@ from kavka.replication.controller.term import ControllerMoved, Event, OpenChanne
 from kavka.replication.metadata import MetadataCache
 from kavka.replication.signal import Signal
 from kavka.replication.store.base import (
+    BadVersion,
     Create,
     MetadataStore,
     MultiFailed,
@@ -46,6 +47,7 @@ from kavka.replication.store.base import (
     SessionEvent,
     SessionExpired,
     SetData,
+    StoreClosed,
     StoreError,
     WatchEvent,
 )
@@ -126,11 +128,19 @@ class Controller:
         """Stand for election; return when this broker knows of all partitions, as the
         controller itself, or as soon as another broker turns out to be it.
 
+        It also returns if the first term ends in a conflict or with its session: another attempt
+        follows by itself.
         The broker must be registered. Raises StoreError.
         """
         assert self._task is None, "a controller is started once"
         self._task = asyncio.get_running_loop().create_task(self._work(), name="kavka-controller")
-        await self._do(self._stand)
+        self._registered = True
+        try:
+            await self._do(self._stand)
+        except StoreClosed:
+            raise
+        except (ControllerMoved, BadVersion, NodeExists, NoNode, SessionExpired):
+            return
 
     def stand_again(self) -> None:
         """The broker is registered again, in a new session: stand for election in it."""

@@ -17,8 +17,9 @@ from kavka.replication.controller.cluster import Cluster, Partition
 from kavka.replication.controller.leadership import Leadership
 from kavka.replication.controller.operations import Outcome, Reassignment
 from kavka.replication.controller.stale_replicas import StaleReplicas
+from kavka.replication.controller.store_timeouts import store_failure
 from kavka.replication.controller.term import Term
-from kavka.replication.store.base import WatchEvent
+from kavka.replication.store.base import TooLarge, WatchEvent
 
 logger = logging.getLogger("kavka.controller")
 
@@ -64,6 +65,8 @@ class Moves:
                 await self._move(tp, self._checked(tp, target, known, keep_factor), batch)
             except KafkaError as error:
                 outcomes[tp] = error
+            except TooLarge as error:  # the topic's node has no space for another reassignment
+                outcomes[tp] = store_failure(error)
             else:
                 outcomes[tp] = None
         return outcomes
@@ -130,7 +133,10 @@ class Moves:
             await self._watch(tp)
             return False
         if partition.being_reassigned:
-            await self._set_replicas(tp, target, (), ())
+            try:
+                await self._set_replicas(tp, target, (), ())
+            except TooLarge:
+                return False  # begun under a higher limit; the store has logged what to change
         await self._delete_replicas(tp, removing, batch)
         batch.add_metadata([tp])
         logger.info("Partition has been moved partition=%s replicas=%s", tp, list(target))

@@ -17,7 +17,7 @@ from kavka.replication.controller.leadership import Leadership
 from kavka.replication.controller.moves import Moves
 from kavka.replication.controller.operations import ElectionType
 from kavka.replication.controller.term import Term
-from kavka.replication.store.base import Delete, NoNode, SetData, WatchEvent
+from kavka.replication.store.base import Delete, NoNode, SetData, TooLarge, WatchEvent
 from kavka.replication.znodes import BadNode
 
 logger = logging.getLogger("kavka.controller")
@@ -82,7 +82,7 @@ class Notices:
         if not found:
             return
         await self._states_changed(changed)
-        await self._term.write([Delete(path) for path, _ in found])
+        await self._term.write_in_parts([Delete(path) for path, _ in found])
 
     def _on_progress(self, tp: TopicPartition) -> None:
         async def look() -> None:
@@ -128,7 +128,7 @@ class Notices:
                 if tp.topic not in self._cluster.deleting:
                     batch.add_leader_and_isr([broker], tp)
         await self._send(batch)  # the answers name what cannot be opened
-        await self._term.write([Delete(path) for path, _ in found])
+        await self._term.write_in_parts([Delete(path) for path, _ in found])
 
     # -- moves ----------------------------------------------------------------------------------
 
@@ -177,6 +177,8 @@ class Notices:
                 await self._term.write([SetData(path, body) if left else Delete(path)])
             except NoNode:
                 self._by_node.clear()  # somebody has taken the request back
+            except TooLarge:
+                return  # it stays as the tool wrote it, until less or nothing is left
 
     # -- elections ------------------------------------------------------------------------------
 

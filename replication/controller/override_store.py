@@ -23,6 +23,7 @@ from kavka.replication.store.base import (
     SetData,
     WatchEvent,
 )
+from kavka.replication.store.outlasting import across_sessions
 from kavka.replication.znodes import BadNode, EntityType
 from kavka.storage.clock import Clock
 
@@ -48,13 +49,18 @@ class OverrideStore:
         self._processing: asyncio.Task[None] | None = None
         self._changed_again = False
         self._closed = False
+        self.first_session = 0
+        """The session in which ``start`` began to watch. Any later one needs ``resume``."""
 
     async def start(self) -> None:
         """Load what is there and watch for changes.
 
         Subscribers from before this call hear of everything loaded. Raises StoreError.
         """
-        changes = await self._store.children(znodes.CONFIG_CHANGES, self._on_change)
+        changes = await across_sessions(
+            lambda: self._store.children(znodes.CONFIG_CHANGES, self._on_change)
+        )
+        self.first_session = self._store.session_id
         self._last_change = max(map(znodes.sequence_number, changes), default=-1)
         loaded = await asyncio.gather(*(self.read_all(kind) for kind in _ENTITY_TYPES))
         for kind, entities in zip(_ENTITY_TYPES, loaded, strict=True):

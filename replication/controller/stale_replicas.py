@@ -62,7 +62,11 @@ class StaleReplicas:
         ]
 
     async def add(self, replicas: Iterable[Replica], along: Iterable[Operation] = ()) -> None:
-        """Record replicas as stale, in one transaction with the operations ``along``."""
+        """Record replicas as stale, then apply the operations ``along``.
+
+        If they take several transactions, the records come first: the next controller could not
+        tell from a half-deleted topic which brokers have logs of it.
+        """
         changes = {key: self._of(*key) | new for key, new in _grouped(replicas).items()}
         await self._write(changes, along)
 
@@ -77,7 +81,7 @@ class StaleReplicas:
         return self._stale.get(broker, {}).get(topic, frozenset())
 
     async def _write(self, changes: _Changes, along: Iterable[Operation] = ()) -> None:
-        operations = list(along)
+        operations: list[Operation] = []
         for (broker, topic), partitions in changes.items():
             path = znodes.stale_replicas_path(broker, topic)
             body = znodes.encode_stale_replicas(broker, topic, partitions)
@@ -85,8 +89,7 @@ class StaleReplicas:
                 operations.append(Delete(path))
             else:
                 operations.append((SetData if self._of(broker, topic) else Create)(path, body))
-        if operations:
-            await self._term.write(operations)
+        await self._term.write_in_parts([*operations, *along])
         for (broker, topic), partitions in changes.items():
             topics = self._stale.setdefault(broker, {})
             if partitions:

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.replication.store.base import StoreError
+from kavka.replication.store.base import StoreError, TooLarge
 
 STORE_PATIENCE_S: Final = 20.0  # for a store that is out of reach, where nobody says how long
 
@@ -28,5 +28,7 @@ async def in_time(timeout_ms: int = 0) -> AsyncIterator[None]:
 
 
 def store_failure(error: StoreError) -> KafkaError:
-    """What a client is told when the metadata store fails."""
+    """Return the client's error for a failure of the store: retriable, unless that is futile."""
+    if isinstance(error, TooLarge):
+        return KafkaError(ErrorCode.POLICY_VIOLATION, f"{error}.")
     return KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"The metadata store failed: {error}")

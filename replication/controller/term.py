@@ -24,7 +24,7 @@ from kavka.replication.controller.elections import NO_LEADER, Choice
 from kavka.replication.controller.operations import Outcome
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.eligible import eligible_beside
-from kavka.replication.store.asking import ask_all
+from kavka.replication.store.asking import ask_all, is_applied
 from kavka.replication.store.base import (
     BadVersion,
     Check,
@@ -39,6 +39,7 @@ from kavka.replication.store.base import (
     SetData,
     StoreError,
 )
+from kavka.replication.store.sizes import split
 from kavka.replication.znodes import BadNode, Registration, StateNode
 from kavka.storage.turns import in_turns
 
@@ -52,7 +53,7 @@ Decision = Callable[[TopicPartition, Partition], Choice | None]
 
 TOGETHER: Final = 50
 """Partitions that are dealt with before others have their turn. Written in one transaction, their
-states are far from the largest request that ZooKeeper takes (1 MB)."""
+states stay below the lowest ``zookeeper.max.request.bytes``."""
 
 
 class ControllerMoved(Exception):
@@ -150,16 +151,28 @@ class Term:
 
     # -- writing ------------------------------------------------------------------------------
 
-    async def write(self, operations: Sequence[Operation]) -> list[MultiResult]:
-        """Do all of it or nothing, if this is still the controller.
+    async def write(self, operations: Sequence[Operation]) -> None:
+        """Apply operations in one transaction, if this is still the controller.
 
+        A transaction that is resent after a lost response conflicts with itself; that is a success.
         Raises ControllerMoved; or the StoreError of the operation that was impossible.
         """
         self._require_office()
         try:
-            return (await self.store.multi([self._epoch_check, *operations]))[1:]
+            await self.store.multi([self._epoch_check, *operations])
         except MultiFailed as failure:
-            raise self._explain(failure) from None
+            error = self._explain(failure)
+            conflict = isinstance(error, BadVersion | NodeExists | NoNode)
+            if not conflict or not await is_applied(self.store, operations):
+                raise error from None
+
+    async def write_in_parts(self, operations: Sequence[Operation]) -> None:
+        """Apply any number of operations in order, in as many transactions as their size needs.
+
+        The next controller must be able to go on after any of them. Raises as ``write`` does.
+        """
+        for part in split(operations):
+            await self.write(part)
 
     def _require_office(self) -> None:
         if self.over:  # the session has ended, in which nobody else could be controller

@@ -36,6 +36,7 @@ from kavka.replication.store.base import (
     StoreUnavailable,
     WatchEvent,
 )
+from kavka.replication.store.sizes import JUTE_MAXBUFFER
 
 if TYPE_CHECKING:
     import ssl
@@ -54,7 +55,7 @@ class ZooKeeperSettings(NamedTuple):
 
     ``servers`` are ``host:port`` separated by commas; ``chroot`` is "" or the path under which
     everything lies; ``digest`` is ``user:password``; ``tls`` makes the context for an encrypted
-    connection.
+    connection; ``max_request_bytes`` is the servers' ``jute.maxbuffer``.
     """
 
     servers: str
@@ -65,6 +66,7 @@ class ZooKeeperSettings(NamedTuple):
     digest: str | None = None
     set_acl: bool = False
     tls: "Callable[[], ssl.SSLContext] | None" = None
+    max_request_bytes: int = JUTE_MAXBUFFER
 
 
 class Get(NamedTuple):

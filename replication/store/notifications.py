@@ -18,6 +18,7 @@ from kavka.replication.store.base import (
     StoreError,
     WatchEvent,
 )
+from kavka.replication.store.outlasting import across_sessions
 from kavka.storage.clock import Clock
 
 logger = logging.getLogger("kavka.store")
@@ -66,7 +67,7 @@ class Notifications:
 
         Raises StoreError.
         """
-        names = await self._store.children(self.path, self._on_change)
+        names = await across_sessions(lambda: self._store.children(self.path, self._on_change))
         self._last = max(map(_number, names), default=-1)
 
     async def stop(self) -> None:

@@ -10,7 +10,7 @@ doing, as after any lost connection.
 
 import asyncio
 from asyncio import Future
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
 from kavka.replication.store.base import (
@@ -81,6 +81,16 @@ class OutlastingStore:
 
     async def close(self) -> None:
         await self._store.close()
+
+
+async def across_sessions(step: Callable[[], Awaitable[T]]) -> T:
+    """Run a repeatable step, and again in the next session whenever one expires during it."""
+    while True:
+        try:
+            return await step()
+        except SessionExpired as error:
+            if isinstance(error, StoreClosed):
+                raise
 
 
 def _outlast(ask: Callable[[], Future[T]]) -> Future[T]:

@@ -15,6 +15,8 @@ from kavka.replication.store.base import Create, Operation, SetData, TooLarge
 
 logger = logging.getLogger("kavka.store")
 
+JUTE_MAXBUFFER: Final = 0xFFFFF  # ZooKeeper's default
+
 PART_BYTES_MAX: Final = 64 * 1024
 PART_OPERATIONS_MAX: Final = 200
 """Bounds of one part. With a chroot of 256 bytes in each path it stays below the lowest
@@ -34,6 +36,12 @@ def write_bytes(operation: Operation) -> int:
     """Return ``operation_bytes`` of a write."""
     data = operation.data if isinstance(operation, Create | SetData) else b""
     return operation_bytes(operation.path, data)
+
+
+def measure(operations: Sequence[Operation]) -> tuple[str, int]:
+    """Return the path of the largest of some writes, and the size of a request with all."""
+    largest = max(operations, key=write_bytes).path if operations else "/"
+    return largest, sum(map(write_bytes, operations))
 
 
 def split(operations: Sequence[Operation]) -> list[Sequence[Operation]]:

@@ -6,6 +6,11 @@ an operation whose answer was lost may be done twice, and may then find its own 
 ``NodeExists``, ``BadVersion`` or ``NoNode`` need not be somebody else's work. Callers look at
 what is there before they conclude anything, and a sequence node may exist twice.
 
+A server closes the connection on a request above its ``jute.maxbuffer``. One above the configured
+limit is therefore never sent. As the server's limit may be lower, a large request that was in
+flight when the connection broke is resent alone, and fails with ``TooLarge`` if that keeps
+breaking the connection.
+
 Reads that stand one behind the other go to the server together, as a controller that begins reads
 the state of every partition. Servers before ZooKeeper 3.6 refuse that, and close the connection;
 they are asked for one node at a time from then on.
@@ -60,18 +65,23 @@ from kavka.replication.store.link import (
     Request,
     ZooKeeperSettings,
 )
+from kavka.replication.store.outlasting import across_sessions
+from kavka.replication.store.sizes import SizeLimit, measure, operation_bytes
 from kavka.replication.store.watches import Watches
 
 logger = logging.getLogger("kavka.store")
 
 _NOT_THERE: Final = -1  # instead of a transaction number: the node does not exist
 _READ_TOGETHER: Final = 100  # nodes at a time
+_JOINED_PATH_MAX: Final = 512  # characters of a path that is read together with others
+_LARGE_BYTES: Final = 4096  # a request above this may be what has broken a connection
+_LOSSES_MAX: Final = 4  # of the connection during one large request
 
 
 class _Asked:
     """A request, and who waits for its outcome."""
 
-    __slots__ = ("finish", "future", "request")
+    __slots__ = ("finish", "future", "losses", "path", "request", "size")
 
     def __init__(
         self, request: Request, future: "asyncio.Future[Any]", finish: Callable[[Any], None]
@@ -79,6 +89,8 @@ class _Asked:
         self.request = request
         self.future = future
         self.finish = finish  # gets the result or the exception
+        self.path, self.size = _measure(request)
+        self.losses = 0  # of the connection while it was in flight; counted only if it is large
 
 
 class ZooKeeperStore:
@@ -97,6 +109,7 @@ class ZooKeeperStore:
         self._sending: asyncio.Handle | None = None
         self._read_together = _READ_TOGETHER
         self._connection = 0  # counts connections: an outcome from an earlier one means nothing
+        self._limit = SizeLimit(settings.max_request_bytes)
         self._watches = Watches()
         # By path: the last transaction that a watch on data or children has seen.
         self._data_seen: dict[str, int] = {}
@@ -120,20 +133,29 @@ class ZooKeeperStore:
                     f"ZooKeeper does not answer at {settings.servers}: check zookeeper.connect, or "
                     "that it runs there"
                 ) from None
-            await store._make_chroot()
+            await across_sessions(store._make_chroot)
         except BaseException:
             await store.close()
             raise
         return store
 
     async def _make_chroot(self) -> None:
-        path, whole = "", self._chroot
+        """Create the missing nodes of the chroot.
+
+        ZooKeeper checks permissions before existence, so creating a node that exists fails under a
+        read-only parent (KAFKA-12866). Reading such a parent may be denied too: hence the search
+        goes upwards from the chroot.
+        """
+        path = self._settings.chroot
         self._chroot = ""
-        for name in filter(None, whole.split("/")):
-            path += f"/{name}"
+        missing: list[str] = []
+        while path and await self.exists(path) is None:
+            missing.append(path)
+            path = path.rpartition("/")[0]
+        for path in reversed(missing):
             with contextlib.suppress(NodeExists):
                 await self.create(path)
-        self._chroot = whole
+        self._chroot = self._settings.chroot
 
     @property
     def session_id(self) -> int:
@@ -233,7 +255,11 @@ class ZooKeeperStore:
             if not future.done():
                 future.set_result(result)
 
-        self._waiting.append(_Asked(request, future, finish))
+        asked = _Asked(request, future, finish)
+        if (error := self._limit.check(asked.path, asked.size)) is not None:
+            future.set_exception(error)
+            return future
+        self._waiting.append(asked)
         if not _can_be_joined(request):
             self._send()
         elif self._sending is None:
@@ -245,6 +271,8 @@ class ZooKeeperStore:
             self._sending.cancel()
             self._sending = None
         while self._connected and len(self._under_way) < self._settings.max_in_flight:
+            if self._under_way and self._must_wait():
+                return
             group = self._next()
             if not group:
                 return
@@ -254,6 +282,10 @@ class ZooKeeperStore:
                 request = GetMany([each.path for each in reads if isinstance(each, Get)])
             self._under_way.append(group)
             self._link.submit(request, partial(self._done, group, self._connection))
+
+    def _must_wait(self) -> bool:
+        """Return whether the request in flight, or the next one, has to be alone on the wire."""
+        return bool(self._under_way[0][0].losses or (self._waiting and self._waiting[0].losses))
 
     def _next(self) -> list[_Asked]:
         """What is to be sent now: one request, or several reads."""
@@ -391,12 +423,20 @@ class ZooKeeperStore:
         self._announce(SessionEvent.CONNECTED)
 
     def _disconnected(self) -> None:
-        """Put back what was under way: its outcome is not known."""
+        """Queue again what was in flight, except a request that keeps breaking the connection."""
         self._connected = False
         self._connection += 1
+        if not any(group[0].size > _LARGE_BYTES for group in self._under_way):
+            self._limit.reset()  # the server may have been restarted with another limit
         for group in reversed(self._under_way):
+            first = group[0]
             if len(group) > 1:
                 self._read_together = 1  # an old server hangs up on who asks so
+            elif first.size > _LARGE_BYTES:
+                first.losses += 1
+                if first.losses == _LOSSES_MAX:
+                    first.finish(self._limit.dropped(first.path, first.size))
+                    continue
             self._waiting.extendleft(reversed(group))
         self._under_way.clear()
 
@@ -422,7 +462,20 @@ class ZooKeeperStore:
 
 def _can_be_joined(request: Request) -> bool:
     """Whether it can go to the server together with others of its kind."""
-    return isinstance(request, Get) and not request.watch
+    return isinstance(request, Get) and not request.watch and len(request.path) <= _JOINED_PATH_MAX
+
+
+def _measure(request: Request) -> tuple[str, int]:
+    """Return the path by which to report a request, and its size."""
+    match request:
+        case Multi():
+            return measure(request.operations)
+        case Create() | SetData() | Delete():
+            return measure([request])
+        case GetMany():
+            return request.paths[0], sum(map(operation_bytes, request.paths))
+        case _:
+            return request.path, operation_bytes(request.path)
 
 
 def parse_connect(text: str) -> tuple[str, str]:

@@ -27,6 +27,7 @@ from kavka.replication.store.base import (
     Watch,
     WatchEvent,
 )
+from kavka.replication.store.sizes import JUTE_MAXBUFFER, SizeLimit, measure, operation_bytes
 from kavka.replication.store.tree import Tree
 from kavka.replication.store.watches import Watches
 from kavka.replication.znodes import StateNode
@@ -44,6 +45,7 @@ class ZooKeeper:
         self.loop = loop
         self.tree = Tree(":memory:")
         self.sessions: dict[int, SimStore] = {}
+        self.limit = SizeLimit(JUTE_MAXBUFFER)
         self.cut: set[int] = set()  # brokers that cannot reach it
         self.on_write: Callable[[int], None] = lambda broker_id: None  # before it is answered
         self._states: dict[TopicPartition, StateNode] = {}
@@ -188,17 +190,18 @@ class SimStore:
         self, path: str, data: bytes = b"", *, ephemeral: bool = False, sequence: bool = False
     ) -> "asyncio.Future[str]":
         operation = Create(path, data, ephemeral, sequence)
-        return self._ask(lambda tree: tree.create(operation, self._zookeeper.now_ms()))
+        return self._write(lambda tree: tree.create(operation, self._zookeeper.now_ms()), operation)
 
     def get(self, path: str, watch: Watch | None = None) -> "asyncio.Future[tuple[bytes, Stat]]":
         return self._ask(lambda tree: tree.get(path), path, watch)
 
     def set(self, path: str, data: bytes, version: int = ANY_VERSION) -> "asyncio.Future[Stat]":
         operation = SetData(path, data, version)
-        return self._ask(lambda tree: tree.set(operation, self._zookeeper.now_ms()))
+        return self._write(lambda tree: tree.set(operation, self._zookeeper.now_ms()), operation)
 
     def delete(self, path: str, version: int = ANY_VERSION) -> "asyncio.Future[None]":
-        return self._ask(lambda tree: tree.delete(Delete(path, version)))
+        operation = Delete(path, version)
+        return self._write(lambda tree: tree.delete(operation), operation)
 
     def exists(self, path: str, watch: Watch | None = None) -> "asyncio.Future[Stat | None]":
         return self._ask(lambda tree: tree.exists(path), path, watch)
@@ -208,7 +211,7 @@ class SimStore:
 
     def multi(self, operations: Sequence[Operation]) -> "asyncio.Future[list[Any]]":
         wanted = list(operations)
-        return self._ask(lambda tree: tree.multi(wanted, self._zookeeper.now_ms()))
+        return self._write(lambda tree: tree.multi(wanted, self._zookeeper.now_ms()), *wanted)
 
     def on_session_event(self, callback: Callable[[SessionEvent], None]) -> None:
         self._callbacks.append(callback)
@@ -217,16 +220,24 @@ class SimStore:
         self._closed = True
         self._zookeeper.expire(self._session_id)
 
+    def _write(self, run: Callable[[Tree], Any], *operations: Operation) -> "asyncio.Future[Any]":
+        path, size = measure(operations)
+        return self._ask(run, path, size=size)
+
     def _ask(
         self,
         run: Callable[[Tree], Any],
-        path: str = "",
+        path: str,
         watch: Watch | None = None,
         of_children: bool = False,
+        size: int = 0,
     ) -> "asyncio.Future[Any]":
         future: asyncio.Future[Any] = self.loop.create_future()
         if self._closed:
             future.set_exception(StoreClosed("closed"))
+            return future
+        if error := self._zookeeper.limit.check(path, size or operation_bytes(path)):
+            future.set_exception(error)
             return future
         asked = _Asked(run, future, path, watch, of_children)
         self._asked.append(asked)
