@@ -35,6 +35,7 @@ class Situation(Enum):
     AFTER_UNWRITTEN_LOW_SEQUENCE = auto()
     CREATION_BY_METADATA = auto()
     EMPTY_STREAM = auto()
+    EMPTY_TOPIC_NAME = auto()
     INIT_WITH_WRONG_EPOCH = auto()
     NEGATIVE_RECORD_LENGTH = auto()
     NEGATIVE_TIMESTAMP = auto()
@@ -167,6 +168,13 @@ ACCEPTED = (
         " are deleted or that has no timestamps. Kavka searches all records that remain. The same"
         " for a deleted offset as the last stable one.",
     ),
+    Accepted(
+        "ListOffsets.topics[*].partitions[*].*",
+        lambda case: (
+            case.kavka == case.beside["timestamp"] == -1 and case.beside.get("searched_from") == 0
+        ),
+        "In a log without timestamps, Kafka reports an offset for the largest one; Kavka none.",
+    ),
     # Groups
     Accepted(
         "OffsetFetch.groups[*].error_code",
@@ -206,6 +214,12 @@ ACCEPTED = (
         diverges=True,
     ),
     # Topics and their configs
+    Accepted(
+        "DescribeTopicPartitions.topics[*].error_code",
+        lambda case: case.kafka == INTERNAL_ERROR,
+        "An empty topic name can fail Kafka's whole request with an internal error.",
+        Situation.EMPTY_TOPIC_NAME,
+    ),
     Accepted(
         "IncrementalAlterConfigs.responses[*].error_code",
         lambda case: case.kafka in (INTERNAL_ERROR, ErrorCode.INVALID_CONFIG),

@@ -233,7 +233,8 @@ class Admin:
             response_partition_limit=pair.pick(0, 1, 2, 2000),
             cursor=pair.pick(None, cursor),
         )
-        pair.read(request)
+        with pair.during(Situation.EMPTY_TOPIC_NAME, "" in names):
+            pair.read(request)
 
     def alter_configs(self):
         resources = [

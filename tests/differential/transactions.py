@@ -157,9 +157,10 @@ class TransactionalProducer:
         transactional_id = pair.mostly(self.id, None, f"{self.id}-none", rate=self.error_rate / 4)
         version = self._draw_version(ProduceRequest)
         self._last_request = (writes.produce_request(data, -1, transactional_id), version)
-        for partition in writes.produce(pair, data, version, transactional_id=transactional_id):
+        accepted = writes.produce(pair, data, version, transactional_id=transactional_id)
+        for partition in accepted:
             self._sequences[identity, partition] = next_sequences[partition]
-        if epoch > self._epoch or repeats_sequence:
+        if repeats_sequence or len(accepted) < len(data):
             pair.situations.append(Situation.AFTER_UNWRITTEN_LOW_SEQUENCE)
 
     def commit_offsets(self):
