@@ -114,7 +114,12 @@ def stored(client: WireClient, topic: str) -> list[BatchHeader]:
 
 @pytest.mark.parametrize("codec", [NONE, GZIP, ZSTD])
 @pytest.mark.parametrize(
-    ("records", "wrong"), [(1, -1), (3, -1), (500, -1), (3, 0), (3, NOW - 1), (1, NOW + 5)]
+    ("records", "wrong"),
+    [
+        *((1, -1), (3, -1), (500, -1), (3, 0)),
+        pytest.param(3, NOW - 1, id="before-the-first"),
+        pytest.param(1, NOW + 5, id="after-the-only"),
+    ],
 )
 def test_an_implausible_max_timestamp_is_recomputed(client, topic, codec, records, wrong) -> None:
     for _ in range(2):  # so that the connection is trusted and on the fast path
