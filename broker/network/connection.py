@@ -229,7 +229,8 @@ class Connection:
         transport.close(self)
         self.closed = True
         if reason is not None:
-            log.log(level, "closing connection: %s %s", reason, self.facts())
+            source = {"source": (self.address[0], reason)}
+            log.log(level, "closing connection: %s %s", reason, self.facts(), extra=source)
         self.receiving.unwatch(self)
         self.answering.stop_writing(self)
         self.socket.close()

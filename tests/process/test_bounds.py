@@ -8,6 +8,7 @@ import re
 import select
 import socket
 import struct
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -15,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from kavka.config.limits import REQUEST_BYTES_MAX
+from kavka.loggers import SOURCE_BURST, SOURCE_LINES_PER_SECOND
 from kavka.protocol import headers
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k03_metadata import MetadataRequest, MetadataRequestTopic
@@ -97,6 +99,17 @@ def test_what_is_no_request_is_refused_with_a_reason(
     broker: BrokerProcess, data: bytes, reason: str
 ) -> None:
     assert reason in refused(broker, data)
+
+
+def test_a_client_with_an_unsupported_version_cannot_flood_the_log(broker: BrokerProcess) -> None:
+    began = time.monotonic()
+    for _ in range(2000):
+        with socket.create_connection(("127.0.0.1", broker.port), timeout=60) as connection:
+            connection.sendall(request_head(3, 98, 0))
+            assert connection.recv(1) == b""
+    allowed = SOURCE_BURST + (time.monotonic() - began) * SOURCE_LINES_PER_SECOND
+    assert 0 < broker.log().count("Metadata version 98 is not supported") <= allowed
+    assert "version 97" in refused(broker, request_head(3, 97, 0))
 
 
 def test_large_requests_but_produce_are_not_even_decoded(
