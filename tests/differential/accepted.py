@@ -33,6 +33,7 @@ class Situation(Enum):
     ABOVE_STABLE_OFFSET = auto()
     AFTER_REJECTED_GROUP_REQUEST = auto()
     AFTER_UNWRITTEN_LOW_SEQUENCE = auto()
+    APPEND_TIME_FLAG = auto()
     CREATION_BY_METADATA = auto()
     EMPTY_STREAM = auto()
     EMPTY_TOPIC_NAME = auto()
@@ -94,7 +95,7 @@ ACCEPTED = (
     ),
     Accepted(
         PRODUCE_ERROR,
-        _values(ErrorCode.NONE, ErrorCode.INVALID_RECORD),
+        lambda case: case.kavka == ErrorCode.INVALID_RECORD,
         "Kafka does not check a compressed record's length, and stores a negative one.",
         Situation.NEGATIVE_RECORD_LENGTH,
         diverges=True,
@@ -134,6 +135,12 @@ ACCEPTED = (
         "In Kafka a fenced producer aborts its successor's transaction before it is rejected.",
         Situation.INIT_WITH_WRONG_EPOCH,
         diverges=True,
+    ),
+    Accepted(
+        "Produce.responses[*].partition_responses[*].record_errors[*]",
+        lambda case: case.kavka == MISSING,
+        "Both reject a client's LogAppendTime batch; Kavka by its header, without listing records.",
+        Situation.APPEND_TIME_FLAG,
     ),
     # Reading
     Accepted(
@@ -269,6 +276,11 @@ ACCEPTED = (
         lambda case: case.beside["config_source"] == TOPIC_CONFIG,
         "Kafka echoes the request's spelling; Kavka's is that of DescribeConfigs in both.",
         Situation.UNUSUAL_SPELLING,
+    ),
+    Accepted(
+        "*[*].configs[*.throttled.replicas].value",
+        lambda case: case.kafka.strip(",") == case.kavka,
+        "Appending an empty value leaves an empty element in Kafka's list.",
     ),
 )
 _PATTERNS = [re.compile(re.escape(row.path).replace(r"\*", r"[^\[]*")) for row in ACCEPTED]

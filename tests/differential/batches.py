@@ -83,6 +83,8 @@ def draw_odd(pair, records, codec):
         return with_last(timestamp=-2), Situation.NEGATIVE_TIMESTAMP
     if pair.chance(0.02):
         return changed(payload=b""), Situation.EMPTY_STREAM
+    if pair.chance(0.02):
+        return changed(flags=batch.TIMESTAMP_TYPE_MASK), Situation.APPEND_TIME_FLAG
     # Null is not among them: Kafka 4.3 never responds to it.
     draw = pair.pick(
         lambda: b"",
@@ -99,7 +101,7 @@ def draw_odd(pair, records, codec):
         lambda: changed(records_count=count + 1, last_offset_delta=count),
         lambda: changed(records_count=count - 1, last_offset_delta=count - 2),
         lambda: changed(attributes=pair.pick(5, 7)),
-        lambda: changed(flags=pair.pick(0x08, 0x10, 0x20, 0x40, 0x80)),
+        lambda: changed(flags=pair.pick(0x10, 0x20, 0x40, 0x80)),
         lambda: changed(producer_id=2**41, producer_epoch=pair.pick(-1, 0), base_sequence=-1),
         lambda: changed(producer_epoch=3, base_sequence=5),
         lambda: changed(payload=b"\xff" * 20),
