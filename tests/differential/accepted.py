@@ -38,6 +38,7 @@ class Situation(Enum):
     EMPTY_STREAM = auto()
     EMPTY_TOPIC_NAME = auto()
     INIT_WITH_WRONG_EPOCH = auto()
+    MALFORMED_BATCH = auto()
     NEGATIVE_RECORD_LENGTH = auto()
     NEGATIVE_TIMESTAMP = auto()
     NO_PRODUCER_EPOCH = auto()
@@ -141,6 +142,12 @@ ACCEPTED = (
         lambda case: case.kavka == MISSING,
         "Both reject a client's LogAppendTime batch; Kavka by its header, without listing records.",
         Situation.APPEND_TIME_FLAG,
+    ),
+    Accepted(
+        PRODUCE_ERROR,
+        _values(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, ErrorCode.CORRUPT_MESSAGE),
+        "Kavka checks a batch's length before it checks that the request's version allows zstd.",
+        Situation.MALFORMED_BATCH,
     ),
     # Reading
     Accepted(

@@ -59,7 +59,7 @@ def build_sized(records, size):
 def draw_odd(pair, records, codec):
     """Draw record data with one fault or oddity, which a broker must reject or correct.
 
-    Return the data, and the situation if the brokers treat it differently on purpose.
+    Return the data, and the situation by which accepted differences know it.
     """
     count, last = len(records), records[-1]
     good, plain = build(records, codec), encode_records(records)
@@ -109,4 +109,4 @@ def draw_odd(pair, records, codec):
         lambda: with_last(timestamp=FUTURE_MS),
         lambda: with_last(key=None),
     )
-    return draw(), None
+    return draw(), Situation.MALFORMED_BATCH
