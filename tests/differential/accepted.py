@@ -149,6 +149,13 @@ ACCEPTED = (
         "Kavka checks a batch's length before it checks that the request's version allows zstd.",
         Situation.MALFORMED_BATCH,
     ),
+    Accepted(
+        "Fetch.responses[*].partitions[*].records[*].payload",
+        lambda case: True,
+        "If Kafka recompresses a client's LogAppendTime batch, all records get the batch's time.",
+        Situation.APPEND_TIME_FLAG,
+        diverges=True,
+    ),
     # Reading
     Accepted(
         "Fetch.responses[*].partitions[*].aborted_transactions",

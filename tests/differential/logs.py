@@ -80,7 +80,9 @@ class Writer:
             self.pair, self._draw_records(partition), self._draw_codec()
         )
         with self.pair.during(situation):
-            writes.produce(self.pair, {partition: odd})
+            accepted = writes.produce(self.pair, {partition: odd})
+            if accepted and situation is Situation.APPEND_TIME_FLAG:
+                Reader(self.pair, accepted).fetch_everything()  # the logs may differ from here on
 
     def produce_wrong_offset_delta(self):
         """Produce a batch after which the logs differ. Only a reading of whole logs may follow."""
