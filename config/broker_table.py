@@ -475,6 +475,8 @@ _THROTTLE_ROWS: Final[tuple[_Row, ...]] = (
 _OWN_ROWS: Final[tuple[_Row, ...]] = (
     ("zookeeper.digest", PASSWORD, None, None, MEDIUM, FIXED,
      "Who this broker is to ZooKeeper, as user:password of its digest scheme."),
+    ("zookeeper.max.request.bytes", INT, 1048575, Range(131072), LOW, FIXED,
+     "The jute.maxbuffer of the ZooKeeper servers; larger requests are not sent to them."),
     ("compatibility", STRING, "latest", COMPATIBILITY_LEVELS, HIGH, FIXED,
      "Kafka release whose API versions are offered; latest offers all that work."),
     ("profile", STRING, "default", PROFILES, HIGH, FIXED,

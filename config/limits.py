@@ -245,3 +245,9 @@ EXPORT_PIECE_BYTES: Final = 256 * KIB
 
 INSTANCE_LOG_BYTES_MAX: Final = 64 * MIB
 """Size at which the log of an instance's process is put aside; the one before it goes then."""
+
+# -- the metadata store --------------------------------------------------------------------
+
+STORE_CHILDREN_MAX: Final = 100_000
+"""Nodes that clients can create below one parent: topics, the ACL patterns of one resource type,
+users, client ids, tokens, groups with offsets of version 0. Brokers list them in one response."""

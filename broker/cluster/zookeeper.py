@@ -24,6 +24,7 @@ def settings(config: "BrokerConfig") -> ZooKeeperSettings:
         digest=config.get_optional_str("zookeeper.digest"),
         set_acl=config.get_bool("zookeeper.set.acl"),
         tls=partial(_context, config) if config.get_bool("zookeeper.ssl.client.enable") else None,
+        max_request_bytes=config.get_int("zookeeper.max.request.bytes"),
     )
 
 

@@ -7,7 +7,8 @@ text, no metadata.
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
-from kavka.replication.store.base import MetadataStore, NodeExists, NoNode, StoreError
+from kavka.replication.store.base import MetadataStore, NodeExists, NoNode, StoreError, TooLarge
+from kavka.replication.store.sizes import check_child_limit
 
 
 def _path(group_id: str, partition: TopicPartition) -> str:
@@ -19,14 +20,17 @@ def _path(group_id: str, partition: TopicPartition) -> str:
 async def write(
     store: MetadataStore, group_id: str, partition: TopicPartition, offset: int
 ) -> None:
-    """Keep an offset. Raises KafkaError INVALID_GROUP_ID, or what became of the store."""
+    """Store an offset. Raises KafkaError for an invalid group id, a limit or a store failure."""
     path = _path(group_id, partition)
     data = str(offset).encode()
     try:
         try:
             await store.set(path, data)
         except NoNode:
+            await check_child_limit(store, f"/consumers/{group_id}")
             await _create(store, path, data)
+    except TooLarge as error:
+        raise KafkaError(ErrorCode.INVALID_COMMIT_OFFSET_SIZE, str(error)) from error
     except StoreError as error:
         raise KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, str(error)) from error
 

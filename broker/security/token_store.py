@@ -28,6 +28,7 @@ from kavka.replication.store.base import (
 )
 from kavka.replication.store.notifications import Notifications
 from kavka.replication.store.outlasting import OutlastingStore
+from kavka.replication.store.sizes import check_child_limit
 from kavka.replication.znodes import BadNode, desanitize, sanitize
 from kavka.storage.clock import Clock
 
@@ -112,6 +113,8 @@ class TokenStore:
         announcement = self._changes.announcement(token_id.encode())
         try:
             async with in_time():
+                if isinstance(operation, Create):
+                    await check_child_limit(self._store, operation.path)
                 await self._store.multi([operation, announcement])
         except MultiFailed as failure:
             if failure.index == 0 and isinstance(failure.error, (NoNode, NodeExists)):

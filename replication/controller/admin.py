@@ -11,7 +11,7 @@ from itertools import chain
 from random import Random
 
 from kavka.config.broker import BrokerConfig
-from kavka.config.limits import PARTITIONS_PER_TOPIC_MAX
+from kavka.config.limits import PARTITIONS_PER_TOPIC_MAX, STORE_CHILDREN_MAX
 from kavka.config.option import ConfigError
 from kavka.config.topic import asks_for_encryption, validate
 from kavka.named import NamedTuple
@@ -150,6 +150,11 @@ class TopicAdmin:
         if topic.name in self._metadata.topics:
             raise _exists(topic.name)
         self._check_name(topic.name)
+        if len(self._metadata.topics) >= STORE_CHILDREN_MAX:
+            raise KafkaError(
+                ErrorCode.POLICY_VIOLATION,
+                f"The cluster has {STORE_CHILDREN_MAX} topics, which is the limit: delete some.",
+            )
         try:
             validate(topic.configs)
         except ConfigError as error:

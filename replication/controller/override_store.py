@@ -24,6 +24,7 @@ from kavka.replication.store.base import (
     WatchEvent,
 )
 from kavka.replication.store.outlasting import across_sessions
+from kavka.replication.store.sizes import check_child_limit
 from kavka.replication.znodes import BadNode, EntityType
 from kavka.storage.clock import Clock
 
@@ -210,6 +211,7 @@ class OverrideStore:
                         raise failure.error from None
                     if not isinstance(failure.error, NoNode):
                         raise failure.error from None
+            await check_child_limit(self._store, path)
             try:
                 await self._store.multi([Create(path, body), announcement])
                 return
@@ -225,8 +227,10 @@ class OverrideStore:
         """Make the nodes above that of a user's client, as Kafka does: without a body."""
         parts = path.split("/")
         for end in range(3, len(parts)):
+            parent = "/".join(parts[:end])
+            await check_child_limit(self._store, parent)
             with contextlib.suppress(NodeExists):
-                await self._store.create("/".join(parts[:end]), b"")
+                await self._store.create(parent, b"")
 
     # -- changes ------------------------------------------------------------------------------
 

@@ -4,14 +4,16 @@ A server closes the connection, without a response, when a request exceeds its `
 Clients cannot query that limit. Writes that can be split therefore go in parts far below any
 usable limit, and the others are checked against ``zookeeper.max.request.bytes``.
 
-Responses have no such limit: the server sends, and kazoo reads, any size.
+Responses have no such limit: the server sends, and kazoo reads, any size. Child lists are bounded
+for the sake of memory and time.
 """
 
 import logging
 from collections.abc import Sequence
 from typing import Final
 
-from kavka.replication.store.base import Create, Operation, SetData, TooLarge
+from kavka.config.limits import STORE_CHILDREN_MAX
+from kavka.replication.store.base import Create, MetadataStore, Operation, SetData, TooLarge
 
 logger = logging.getLogger("kavka.store")
 
@@ -23,6 +25,7 @@ PART_OPERATIONS_MAX: Final = 200
 ``zookeeper.max.request.bytes``."""
 
 _OVERHEAD_BYTES: Final = 128  # of one operation, at most: headers, lengths, ACLs
+_NAME_CHARACTERS: Final = 256  # a longer name counts as several children
 _REPORTED_MAX: Final = 1_000
 _PATH_CHARACTERS_SHOWN: Final = 300
 
@@ -61,6 +64,18 @@ def split(operations: Sequence[Operation]) -> list[Sequence[Operation]]:
     if end:
         parts.append(operations[:end])
     return parts[::-1]
+
+
+async def check_child_limit(store: MetadataStore, path: str) -> None:
+    """Raise TooLarge if the parent of a new node has too many children. Raises StoreError."""
+    parent, _, name = path.rpartition("/")
+    stat = await store.exists(parent or "/")
+    limit = max(STORE_CHILDREN_MAX // (len(name) // _NAME_CHARACTERS + 1), 1)
+    if stat is not None and stat.num_children >= limit and await store.exists(path) is None:
+        raise TooLarge(
+            f"{parent[:_PATH_CHARACTERS_SHOWN]} in the metadata store has {stat.num_children} "
+            f"entries, and the limit for a name of this length is {limit}: remove some first"
+        )
 
 
 class SizeLimit:

@@ -135,6 +135,7 @@ LATER_OR_OWN = {
     "ssl.truststore.certificates",
     "super.users",
     "zookeeper.digest",
+    "zookeeper.max.request.bytes",
     "zookeeper.ssl.cipher.suites",
     "zookeeper.ssl.client.enable",
     "zookeeper.ssl.enabled.protocols",

@@ -11,6 +11,7 @@ from kavka.broker.security.token_store import TokenStore, decode_token, encode_t
 from kavka.broker.security.tokens import Principal, Token, Tokens, principal
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.sasl.scram import ScramMechanism
+from kavka.replication.store import sizes
 from kavka.replication.store.local import LocalStore
 from kavka.replication.znodes import BadNode
 from kavka.storage.clock import ManualClock
@@ -264,3 +265,18 @@ def test_a_node_of_nonsense_is_no_token(tmp_path: Path, caplog: pytest.LogCaptur
 
     with_two_brokers(tmp_path, scenario)
     assert "ignored" in caplog.text
+
+
+def test_the_number_of_tokens_is_bounded(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(sizes, "STORE_CHILDREN_MAX", 1)
+
+    async def scenario(one: Broker, other: Broker, store: LocalStore, clock: ManualClock) -> None:
+        first, second = (one.tokens.issue(name, ALICE, ALICE, [], -1) for name in "ab")
+        await one.store.put(first)
+        with pytest.raises(KafkaError) as raised:
+            await one.store.put(second)
+        assert raised.value.code is ErrorCode.POLICY_VIOLATION
+        await one.store.put(first)  # a renewal
+        assert one.ids() == ["a"]
+
+    with_two_brokers(tmp_path, scenario)
