@@ -37,6 +37,7 @@ from kavka.replication.store.base import (
     NodeExists,
     NoNode,
     SetData,
+    TooLarge,
     WatchEvent,
 )
 from kavka.replication.znodes import BadNode
@@ -296,7 +297,8 @@ class Duties:
         for name in without_id:  # made, or written again, by a tool or broker that knows no ids
             topic_id = self._term.known_topic_id(name) or new_topic_id(self._term.random)
             self.cluster.topics[name].topic_id = topic_id
-            await self._term.write_topic(name)
+            with contextlib.suppress(TooLarge):  # the brokers' logs remember the id
+                await self._term.write_topic(name)
         return added
 
     async def topic_changed(self, name: str) -> None:
@@ -323,7 +325,8 @@ class Duties:
         for tp in added:
             topic.partitions[tp.partition] = Partition(body.partitions[tp.partition])
         if body.topic_id == ZERO_UUID:  # written by a tool that knows no ids
-            with contextlib.suppress(BadVersion):  # written once more: the watch tells
+            # BadVersion: it was written once more, and the watch fires again.
+            with contextlib.suppress(BadVersion, TooLarge):
                 await self._term.write_topic(name)
         if added:
             await self._term.read_states(added)
@@ -344,7 +347,7 @@ class Duties:
         names = await self._store.children(znodes.DELETE_TOPICS, self._on_deletions)
         unknown = [name for name in names if name not in self.cluster.topics]
         if unknown:
-            await self._term.write([Delete(znodes.delete_topic_path(name)) for name in unknown])
+            await self._term.write_in_parts([Delete(znodes.delete_topic_path(n)) for n in unknown])
         new = [
             name
             for name in names
@@ -352,7 +355,7 @@ class Duties:
         ]
         if new and not self._term.config.get_bool("delete.topic.enable"):
             logger.warning("Topics are not deleted: delete.topic.enable is false topics=%s", new)
-            await self._term.write([Delete(znodes.delete_topic_path(name)) for name in new])
+            await self._term.write_in_parts([Delete(znodes.delete_topic_path(n)) for n in new])
             return False
         for name in new:
             self.deletion.mark(name)

@@ -37,6 +37,7 @@ from kavka.replication.store.base import (
 )
 from kavka.replication.store.notifications import Notifications
 from kavka.replication.store.outlasting import OutlastingStore
+from kavka.replication.store.sizes import check_child_limit
 from kavka.replication.znodes import BadNode
 from kavka.storage.clock import Clock
 
@@ -163,6 +164,7 @@ class AclStore:
             write = Delete(path, version)
         elif version == _ABSENT:
             await self._ensure_type(pattern)
+            await check_child_limit(self._store, path)
             write = Create(path, body)
         else:
             write = SetData(path, body, version)

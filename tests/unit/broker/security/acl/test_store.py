@@ -22,6 +22,7 @@ from kavka.broker.security.acl.model import (
 from kavka.broker.security.acl.store import AclStore
 from kavka.config import limits
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.replication.store import sizes
 from kavka.replication.store.base import (
     Create,
     MetadataStore,
@@ -277,3 +278,20 @@ def test_other_bodies_are_refused(body: bytes) -> None:
         nodes.decode_change("/kafka-acl-extended-changes/acl_changes_0", body)
     with pytest.raises(BadNode):
         nodes.decode_change("/kafka-acl-changes/acl_changes_0", body)
+
+
+def test_the_number_of_patterns_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sizes, "STORE_CHILDREN_MAX", 1)
+
+    async def scenario(store: LocalStore) -> None:
+        acls = Member(store, CLOCK).acls
+        await acls.start()
+        await acls.add(ORDERS, [ALICE_READS])
+        with pytest.raises(KafkaError) as raised:
+            await acls.add(ORDERS._replace(name="other"), [ALICE_READS])
+        assert raised.value.code is ErrorCode.POLICY_VIOLATION
+        await acls.add(ORDERS, [BOB_DESCRIBES])
+        assert acls.table.entries(ORDERS) == {ALICE_READS, BOB_DESCRIBES}
+        await acls.stop()
+
+    run(tmp_path, scenario)
