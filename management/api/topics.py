@@ -10,6 +10,7 @@ from kavka.management.api.brokers import Changes, Settings, change, changes_of, 
 from kavka.management.api.shapes import Attempt, Listing, Page, Results, only, page_of, results_of
 from kavka.management.cluster.configs import Kind, alter_configs
 from kavka.management.cluster.failures import known
+from kavka.management.cluster.internal_topics import Action, refusals
 from kavka.management.cluster.topics import (
     NewTopic,
     Topic,
@@ -22,7 +23,6 @@ from kavka.management.cluster.topics import (
 from kavka.management.http.routes import Call, delete, get, patch, post
 from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.topics import INTERNAL_TOPICS
 
 _HOUR_MS: Final = 3_600_000
 _AT_ONCE_MAX: Final = 1_000
@@ -168,8 +168,10 @@ async def update(call: Call, body: Update, query: Attempt) -> Results:
         configs["retention.ms"] = str(body.retention_hours * _HOUR_MS)
     refusal = _refusal(call, "", body.partitions, retention_hours=body.retention_hours, grown=True)
     found: dict[str, KafkaError | None] = dict.fromkeys(body.topics, refusal)
-    if configs and refusal is None:
-        changes = dict.fromkeys(body.topics, changes_of(configs))
+    if body.partitions is not None:  # before the settings: a refused topic stays unchanged
+        found |= refusals(body.topics, Action.ADD_PARTITIONS)
+    if configs:
+        changes = {name: changes_of(configs) for name, error in found.items() if error is None}
         found |= await alter_configs(call.cluster, Kind.TOPIC, changes, dry_run=query.dry_run)
     left = [name for name, error in found.items() if error is None]
     if body.partitions is not None and left:
@@ -187,14 +189,7 @@ class Deletion(msgspec.Struct, forbid_unknown_fields=True):
 @post("/topics:delete")
 async def delete_several(call: Call, body: Deletion) -> Results:
     """Delete topics with all their records."""
-    internal = {name: _internal(name) for name in body.topics if name in INTERNAL_TOPICS}
-    others = [name for name in body.topics if name not in internal]
-    deleted = await delete_topics(call.cluster, others) if others else {}
-    return results_of({**internal, **deleted})
-
-
-def _internal(name: str) -> KafkaError:
-    return KafkaError(ErrorCode.INVALID_REQUEST, f"{name} belongs to the brokers")
+    return results_of(await delete_topics(call.cluster, body.topics))
 
 
 @get("/topics/{topic}")
@@ -206,8 +201,6 @@ async def describe(call: Call, topic: str) -> Topic:
 @delete("/topics/{topic}")
 async def delete_one(call: Call, topic: str) -> None:
     """Delete a topic with all its records."""
-    if topic in INTERNAL_TOPICS:
-        raise _internal(topic)
     only(await delete_topics(call.cluster, [topic]))
 
 

@@ -9,6 +9,7 @@ import msgspec
 from kavka.config.option import ConfigType
 from kavka.management.cluster.connection import Cluster
 from kavka.management.cluster.failures import failure, outcome
+from kavka.management.cluster.internal_topics import settings_refusal
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages import k33_alter_configs as replacing
 from kavka.protocol.messages import k44_incremental_alter_configs as incremental
@@ -191,6 +192,11 @@ async def _alter(
     dry_run: bool,
     node: int | None,
 ) -> KafkaError | None:
+    if kind is Kind.TOPIC:
+        for each in changes:
+            value = each.value if each.operation is Operation.SET else None
+            if refusal := settings_refusal(name, {each.name: value}):
+                return refusal
     if await cluster.version(incremental.IncrementalAlterConfigsRequest, node) is None:
         return await _replace(cluster, kind, name, changes, dry_run, node)
     resource = incremental.AlterConfigsResource(

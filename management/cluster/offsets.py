@@ -6,6 +6,7 @@ from typing import Final
 
 from kavka.management.cluster.connection import Cluster
 from kavka.management.cluster.failures import failure
+from kavka.management.cluster.internal_topics import Action, require_allowed
 from kavka.management.cluster.spreading import of_leaders
 from kavka.named import NamedTuple
 from kavka.protocol.errors import KafkaError
@@ -88,7 +89,11 @@ async def ends(
 async def delete_records(
     cluster: Cluster, before: Mapping[TopicPartition, int]
 ) -> dict[TopicPartition, int | KafkaError]:
-    """Delete what is older than an offset (-1: everything); each partition's new beginning."""
+    """Delete the records before an offset (-1: all); return each partition's new start offset.
+
+    Raises KafkaError, and deletes nothing, if one of the topics is internal.
+    """
+    require_allowed((place.topic for place in before), Action.DELETE)
 
     async def ask(
         node: int, places: list[TopicPartition]

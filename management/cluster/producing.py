@@ -12,6 +12,7 @@ from typing import Final
 
 from kavka.management.cluster.connection import AnswerLost, Cluster
 from kavka.management.cluster.failures import check, failure
+from kavka.management.cluster.internal_topics import Action, require_allowed
 from kavka.management.cluster.partitioning import Partitioner
 from kavka.management.cluster.spreading import TO_WRITE, of_leaders
 from kavka.named import NamedTuple
@@ -75,7 +76,11 @@ class Producer:
     async def write(
         self, messages: Mapping[TopicPartition, Sequence[Message]]
     ) -> dict[TopicPartition, int | KafkaError]:
-        """One batch for each partition; the offset of its first record, or what went wrong."""
+        """Write one batch to each partition; return its base offset or its error.
+
+        Raises KafkaError, and writes nothing, if one of the topics is internal.
+        """
+        require_allowed((place.topic for place in messages), Action.PRODUCE)
         if not self._asked:
             self._asked = True
             self._id = await self._new_id()
@@ -175,6 +180,7 @@ async def partitions_to_write(cluster: Cluster, topic: str) -> list[int]:
 
     Raises KafkaError.
     """
+    require_allowed([topic], Action.PRODUCE)
     loop = asyncio.get_running_loop()
     deadline = loop.time() + min(_CREATION_SECONDS, cluster.timeout)
     request = MetadataRequest(

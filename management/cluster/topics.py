@@ -12,6 +12,7 @@ import msgspec
 
 from kavka.management.cluster.connection import Cluster
 from kavka.management.cluster.failures import check, failure, outcome
+from kavka.management.cluster.internal_topics import Action, refusals, settings_refusal
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k03_metadata import (
     MetadataRequest,
@@ -160,6 +161,11 @@ async def create_topics(
 ) -> Results:
     """Create topics; of a dry run None says that it would be done."""
     topics = {topic.name: topic for topic in wanted}
+    refused = {
+        name: error
+        for name, topic in topics.items()
+        if (error := settings_refusal(name, {"cleanup.policy": None, **topic.configs}))
+    }
 
     async def attempt(page: list[str]) -> Results:
         node = await cluster.controller()
@@ -172,7 +178,7 @@ async def create_topics(
         answer = await cluster.ask(request, CreateTopicsResponse, node, at_least=int(dry_run))
         return _results((e.name, e.error_code, e.error_message) for e in answer.topics)
 
-    return await _in_pages(cluster, topics, attempt)
+    return await _in_pages(cluster, topics, attempt, refused)
 
 
 async def _creatable(cluster: Cluster, topic: NewTopic, version: int) -> CreatableTopic:
@@ -219,7 +225,7 @@ async def delete_topics(cluster: Cluster, names: Sequence[str]) -> Results:
         answer = await cluster.ask_controller(request, DeleteTopicsResponse)
         return _results((e.name or "", e.error_code, e.error_message) for e in answer.responses)
 
-    return await _in_pages(cluster, names, attempt)
+    return await _in_pages(cluster, names, attempt, refusals(names, Action.DELETE))
 
 
 async def add_partitions(
@@ -248,7 +254,7 @@ async def add_partitions(
         answer = await cluster.ask_controller(request, CreatePartitionsResponse)
         return _results((e.name, e.error_code, e.error_message) for e in answer.results)
 
-    return await _in_pages(cluster, counts, attempt)
+    return await _in_pages(cluster, counts, attempt, refusals(counts, Action.ADD_PARTITIONS))
 
 
 def _brokers(assignment: list[list[int]] | None) -> list[CreatePartitionsAssignment] | None:
@@ -258,10 +264,16 @@ def _brokers(assignment: list[list[int]] | None) -> list[CreatePartitionsAssignm
 
 
 async def _in_pages(
-    cluster: Cluster, names: Iterable[str], attempt: Callable[[list[str]], Awaitable[Results]]
+    cluster: Cluster,
+    names: Iterable[str],
+    attempt: Callable[[list[str]], Awaitable[Results]],
+    refused: Mapping[str, KafkaError],
 ) -> Results:
-    """Change some topics at a time. What keeps later ones from being tried is their result."""
-    left = list(dict.fromkeys(names))
+    """Change the topics that are not ``refused``, a page at a time.
+
+    An error after the first page becomes the result of all remaining topics.
+    """
+    left = [name for name in dict.fromkeys(names) if name not in refused]
     results: Results = {}
     while left:
         page = left[:_CHANGES_PER_REQUEST]
@@ -271,9 +283,10 @@ async def _in_pages(
             if not results:
                 raise
             known = error if isinstance(error, KafkaError) else _lost(error)
-            return results | dict.fromkeys(left, known)
+            results |= dict.fromkeys(left, known)
+            break
         left = left[_CHANGES_PER_REQUEST:]
-    return results
+    return {**refused, **results}
 
 
 def _lost(error: BrokerUnavailable) -> KafkaError:

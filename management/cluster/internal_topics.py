@@ -1,0 +1,83 @@
+"""The rule that keeps the API, the console and the CLI from breaking an internal topic.
+
+Brokers accept most of these operations, as Kafka's do. Every function of this package that changes
+a topic therefore checks here first. Reading, reassigning and tuning stay possible.
+"""
+
+from collections.abc import Iterable, Mapping
+from enum import Enum
+from typing import Final
+
+from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.topics import INTERNAL_TOPICS
+
+_MINIMUMS: Final = {
+    # A group's assignment is one record, which must fit into a batch and a segment.
+    "max.message.bytes": 1_000_000,
+    "segment.bytes": 1_000_000,
+    "internal.segment.bytes": 1_000_000,
+    # Tombstones and transaction markers must outlast the loading of a partition.
+    "delete.retention.ms": 3_600_000,
+}
+
+
+class Action(Enum):
+    """An operation that is never allowed on an internal topic; the value is the reason."""
+
+    ADD_PARTITIONS = "its partition count decides where offsets and transactions are looked up"
+    DELETE = "deleting it or its records would lose committed offsets or transactions"
+    PRODUCE = "records from other writers would corrupt offsets or transactions"
+
+
+def refusals(topics: Iterable[str], action: Action) -> dict[str, KafkaError]:
+    """Return an error for each internal topic among ``topics``."""
+    # Produce keeps the code with which brokers reject it.
+    code = (
+        ErrorCode.INVALID_TOPIC_EXCEPTION if action is Action.PRODUCE else ErrorCode.INVALID_REQUEST
+    )
+    return {name: _error(name, action.value, code) for name in topics if name in INTERNAL_TOPICS}
+
+
+def require_allowed(topics: Iterable[str], action: Action) -> None:
+    """Raise KafkaError if one of ``topics`` is internal."""
+    for error in refusals(topics, action).values():
+        raise error
+
+
+def settings_refusal(topic: str, settings: Mapping[str, str | None]) -> KafkaError | None:
+    """Return the error for settings that would break ``topic``; None if they are harmless.
+
+    A value of None stands for any change other than setting a value, such as removing the override.
+    """
+    if topic in INTERNAL_TOPICS:
+        for name, value in settings.items():
+            reason = _harm(name, None if value is None else value.strip())
+            if reason is not None:
+                return _error(topic, reason, ErrorCode.INVALID_REQUEST)
+    return None
+
+
+def _harm(name: str, value: str | None) -> str | None:
+    if name == "cleanup.policy" and value != "compact":
+        return "cleanup.policy must be set to compact, or retention would delete state in use"
+    if value is None:
+        return None
+    if name in ("retention.ms", "retention.bytes") and _number(value) != -1:
+        return f"{name} does not apply, because the coordinators expire its records"
+    if name == "unclean.leader.election.enable" and value.lower() == "true":
+        return "an unclean leader election would lose committed offsets or transactions"
+    number = _number(value)
+    if name in _MINIMUMS and number is not None and number < _MINIMUMS[name]:
+        return f"{name} must be at least {_MINIMUMS[name]} for the coordinators to work"
+    return None
+
+
+def _number(text: str) -> int | None:
+    try:
+        return int(text)
+    except ValueError:
+        return None  # the broker reports it
+
+
+def _error(topic: str, reason: str, code: ErrorCode) -> KafkaError:
+    return KafkaError(code, f"{topic} is an internal topic: {reason}")
