@@ -31,6 +31,7 @@ from kavka.config.option import ConfigError
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import (
     GROUP_METADATA_TOPIC,
+    INTERNAL_TOPICS,
     TRANSACTION_STATE_TOPIC,
     TopicPartition,
 )
@@ -46,6 +47,7 @@ from kavka.replication.controller_inbox import (
     SyncedDeletions,
 )
 from kavka.replication.metadata import MetadataCache
+from kavka.replication.pinned_counts import PinnedCounts
 from kavka.replication.replica_manager import ReplicaManager
 from kavka.replication.store.base import MetadataStore, StoreError
 from kavka.replication.store.outlasting import OutlastingStore
@@ -271,8 +273,9 @@ class Assembly:
             LocalChannel(broker.replicas, broker.metadata), broker.replicas, broker.metadata
         )
         directories = broker.logs.directories
+        counts = PinnedCounts(OutlastingStore(broker.store), broker.metadata)
         inbox = broker.inbox = SyncedDeletions(
-            ConfiguredChannel(fenced, override_store), directories.sync_names
+            ConfiguredChannel(fenced, override_store, counts), directories.sync_names
         )
         assert self._listeners is not None
         self._listeners.meet(broker.metadata)
@@ -368,6 +371,8 @@ class Assembly:
         replicas, metadata = self.broker.replicas, self.broker.metadata
 
         def topic_changed(topic: str, overrides: Mapping[str, str]) -> None:
+            if topic in INTERNAL_TOPICS and overrides.get("cleanup.policy", "compact") != "compact":
+                log.warning("cleanup.policy is ignored, the topic stays compacted topic=%s", topic)
             replicas.update_topic_config(topic, topic_config(topic))
 
         def defaults_changed(names: frozenset[str]) -> None:
@@ -465,9 +470,11 @@ def _topic_id_on_disk(logs: LogManager, topic: str) -> bytes | None:
 
 
 def _resolve(topic: str, overrides: Mapping[str, str], config: "BrokerConfig") -> "TopicConfig":
+    # Retention would delete offsets and transactions that are in use, whatever a client has set.
+    fixed = {"cleanup.policy": "compact"} if topic in INTERNAL_TOPICS else {}
     try:
-        return topic_settings.resolve(overrides, config)
+        return topic_settings.resolve({**overrides, **fixed}, config)
     except ConfigError as error:
         # Written past our checks by another tool; the topic must live on nevertheless.
         log.error("a topic's overrides are ignored: %s topic=%s", error.message, topic)
-        return topic_settings.resolve({}, config)
+        return topic_settings.resolve(fixed, config)

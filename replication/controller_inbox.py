@@ -26,6 +26,7 @@ from kavka.replication.store.base import StoreError
 if TYPE_CHECKING:
     from kavka.replication.controller.override_store import OverrideStore
     from kavka.replication.metadata import MetadataCache
+    from kavka.replication.pinned_counts import PinnedCounts
 
 log = logging.getLogger("kavka.server")
 
@@ -41,13 +42,19 @@ class ControllerEpoch(Protocol):
 
 
 class ConfiguredChannel:
-    """Reads the overrides of topics that are new here before their logs are opened with them, and
-    has what concerns many partitions carried out in parts.
+    """Loads the overrides and pinned partition counts of new topics before a request uses them,
+    and splits requests with many partitions.
 
     A ``BrokerChannel`` in front of another one; requests keep their order.
     """
 
-    def __init__(self, channel: BrokerChannel, override_store: "OverrideStore") -> None:
+    def __init__(
+        self,
+        channel: BrokerChannel,
+        override_store: "OverrideStore",
+        counts: "PinnedCounts | None" = None,
+    ) -> None:
+        self._counts = counts
         self._channel = channel
         self._override_store = override_store
         self._waiting: deque[tuple[ControlRequest, OnResponse]] = deque()
@@ -56,6 +63,8 @@ class ConfiguredChannel:
     def send(self, request: ControlRequest, on_response: OnResponse) -> None:
         """Send a request when all before it are done; ``on_response`` is called on the loop."""
         at_once = not isinstance(request, LeaderAndIsrRequest) and not is_large(request)
+        if self._counts is not None and self._counts.missing(request):
+            at_once = False
         if self._working is None and at_once:
             self._channel.send(request, on_response)
             return
@@ -86,6 +95,8 @@ class ConfiguredChannel:
                 except StoreError as error:
                     # A log with the broker's defaults is better than none.
                     log.error("overrides of topics could not be read: %s", error)
+            if self._counts is not None:
+                await self._counts.load(request)
             request, on_response = self._waiting.popleft()
             if is_large(request):
                 await send_in_parts(self._channel, request, on_response)

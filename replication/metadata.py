@@ -82,6 +82,7 @@ class MetadataCache:
         self.controller_id = -1
         self.brokers: Mapping[int, BrokerInfo] = {}
         self.topics: Mapping[str, TopicMetadata] = {}
+        self.pinned_counts: dict[str, int] = {}  # by internal topic; see pinned_counts.py
         self.version = 0
         self.brokers_version = 0
         self._names: dict[bytes, str] = {}
@@ -105,6 +106,11 @@ class MetadataCache:
 
     def has_partition(self, name: str, index: int) -> bool:
         return self.partition(name, index) is not None
+
+    def hashed_partitions(self, name: str) -> int | None:
+        """Return over how many partitions an internal topic's keys are hashed, if that is known."""
+        topic = self.topics.get(name)
+        return self.pinned_counts.get(name, None if topic is None else len(topic.partitions))
 
     def is_alive(self, broker_id: int) -> bool:
         return broker_id in self.brokers

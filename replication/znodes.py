@@ -31,8 +31,9 @@ LOG_DIR_EVENTS: Final = "/log_dir_event_notification"
 CONFIG: Final = "/config"
 CONFIG_CHANGES: Final = "/config/changes"
 PRODUCER_ID_BLOCK: Final = "/latest_producer_id_block"
-KNOWN_BROKERS: Final = "/kavka/brokers"  # Kafka has neither this nor the next
+KNOWN_BROKERS: Final = "/kavka/brokers"  # Kafka has nothing under /kavka
 STALE_REPLICAS: Final = "/kavka/stale_replicas"
+PINNED_COUNTS: Final = "/kavka/pinned_counts"
 
 PERSISTENT_PATHS: Final = (
     "/consumers",
@@ -71,6 +72,10 @@ def known_broker_path(broker_id: int) -> str:
 
 def stale_replicas_path(broker_id: int, topic: str) -> str:
     return f"{STALE_REPLICAS}/{broker_id}-{topic}"
+
+
+def pinned_count_path(topic: str) -> str:
+    return f"{PINNED_COUNTS}/{topic}"
 
 
 def topic_path(topic: str) -> str:
@@ -377,6 +382,22 @@ def decode_stale_replicas(path: str, data: bytes) -> tuple[int, str, frozenset[i
         return int(body["broker"]), str(body["topic"]), frozenset(map(int, body["partitions"]))
     except (KeyError, TypeError, ValueError) as error:
         raise BadNode(f"{path} does not list replicas: {error!r}") from None
+
+
+def encode_pinned_count(topic_id: bytes, count: int) -> bytes:
+    return dump_body({"version": 1, "topic_id": encode_uuid(topic_id), "partitions": count})
+
+
+def decode_pinned_count(path: str, data: bytes) -> tuple[bytes, int]:
+    """Return the topic id and the partition count. Raises BadNode."""
+    body = load_body(path, data)
+    try:
+        topic_id, count = decode_uuid(body["topic_id"]), int(body["partitions"])
+    except (AttributeError, KeyError, TypeError, ValueError) as error:
+        raise BadNode(f"{path} does not hold a partition count: {error!r}") from None
+    if count < 1:
+        raise BadNode(f"{path} holds a partition count of {count}")
+    return topic_id, count
 
 
 def encode_log_dir_event(broker_id: int) -> bytes:

@@ -62,14 +62,13 @@ def layout(topic: str, config: "BrokerConfig") -> InternalTopic:
 async def partition_count(
     topic: str, config: "BrokerConfig", metadata: "MetadataCache", controller: "Controller"
 ) -> int | None:
-    """The number of partitions of an internal topic, which is created if need be.
+    """Return the partition count that keys are hashed by; create the topic if it is missing.
 
     None when it does not exist and cannot be created now; the log says why.
     """
-    known = metadata.topics.get(topic)
-    if known is None and await _create(topic, config, metadata, controller):
-        known = metadata.topics.get(topic)
-    return None if known is None else len(known.partitions)
+    if topic in metadata.topics or await _create(topic, config, metadata, controller):
+        return metadata.hashed_partitions(topic)
+    return None
 
 
 async def _create(
@@ -86,9 +85,9 @@ async def _create(
         log.info("Internal topic created topic=%s partitions=%d", topic, wanted.partitions)
         return True
     if created.error.code is ErrorCode.TOPIC_ALREADY_EXISTS:
-        # Somebody else was first; leaders come with the metadata.
+        # Another broker was first, perhaps with another count in its settings.
         return await metadata.wait_until(
-            lambda: metadata.has_leaders(topic, range(wanted.partitions)),
+            lambda: metadata.has_leaders(topic, range(metadata.hashed_partitions(topic) or 1)),
             CREATION_TIMEOUT_MS / 1000,
         )
     log.error("Internal topic not created topic=%s error=%s", topic, created.error)

@@ -19,7 +19,7 @@ from kavka.broker.coordination.ownership import Offload, Ownership
 from kavka.broker.coordination.state_log import ReplicaStateLog, StateLog
 from kavka.broker.coordination.timers import CallLater, Deadlines
 from kavka.broker.coordination.workers import call_later_on, offload_from
-from kavka.broker.groups import records
+from kavka.broker.groups import records, strays
 from kavka.broker.groups.budget import MemberBudget
 from kavka.broker.groups.cleanup import Cleanup
 from kavka.broker.groups.consumer.group import ConsumerGroup
@@ -142,8 +142,7 @@ class GroupCoordinator:
         settings = GroupSettings.from_config(config)
 
         def partition_count() -> int:
-            topic = metadata.topics.get(GROUP_METADATA_TOPIC)
-            return settings.offsets_partitions if topic is None else len(topic.partitions)
+            return metadata.hashed_partitions(GROUP_METADATA_TOPIC) or settings.offsets_partitions
 
         coordinator = cls(
             settings,
@@ -197,6 +196,9 @@ class GroupCoordinator:
         for group_id, loaded in replay.groups.items():
             if not loaded.exists:
                 continue
+            if self.registry.partition_of(group_id) != owned.index:
+                owned.strays[group_id] = loaded
+                continue
             group: AnyGroup
             if loaded.consumer is not None:
                 loaded.consumer.loaded()
@@ -211,6 +213,13 @@ class GroupCoordinator:
                 owned.note_transaction(producer_id, group_id)
             self.registry.watch(group)
         self.cleanup.on_loaded(owned)
+        if owned.strays:
+            log.warning(
+                "Groups were stored under another partition count; their offsets move when one "
+                "broker leads their old and new partition partition=%d groups=%d example=%.128s",
+                *(owned.index, len(owned.strays), next(iter(owned.strays))),
+            )
+        strays.settle(self.registry, self._journal)
         if replay.unknown_records:
             log.warning(
                 "Records of no known kind were passed over partition=%d records=%d",

@@ -5,6 +5,7 @@ from typing import TypeAlias
 from kavka.broker.coordination.ownership import OwnedPartition
 from kavka.broker.groups.consumer.group import ConsumerGroup
 from kavka.broker.groups.group import Group
+from kavka.broker.groups.loading import LoadedGroup
 from kavka.protocol.topics import TopicPartition
 
 AnyGroup: TypeAlias = Group | ConsumerGroup
@@ -13,11 +14,12 @@ AnyGroup: TypeAlias = Group | ConsumerGroup
 class GroupPartition(OwnedPartition):
     """A partition led here, with its groups once it is loaded."""
 
-    __slots__ = ("_in_transactions", "deleted_while_loading", "groups")
+    __slots__ = ("_in_transactions", "deleted_while_loading", "groups", "strays")
 
     def __init__(self, index: int, leader_epoch: int) -> None:
         super().__init__(index, leader_epoch)
         self.groups: dict[str, AnyGroup] = {}
+        self.strays: dict[str, LoadedGroup] = {}  # stored here, but hashed to another partition
         self.deleted_while_loading: set[TopicPartition] = set()  # their offsets go after the load
         self._in_transactions: dict[int, set[str]] = {}  # producer id → groups
 

@@ -6,6 +6,8 @@ TRANSACTION_ABORTABLE (KIP-890). It adds the group's partition of ``__consumer_o
 
 from typing import TYPE_CHECKING
 
+from kavka.broker.coordination import internal_topics
+from kavka.broker.requests.answer_later import answer_later
 from kavka.broker.requests.request import Pending
 from kavka.broker.security.authorization import Operation, Resource, require
 from kavka.broker.transactions.messages import ProducerIdentity
@@ -28,6 +30,24 @@ _FIRST_WITH_FENCED = 2
 def handle(broker: "Broker", request: "Request", body: AddOffsetsToTxnRequest) -> Pending:
     require(broker, request, Operation.WRITE, Resource.TRANSACTIONAL_ID, body.transactional_id)
     require(broker, request, Operation.READ, Resource.GROUP, body.group_id)
+    if GROUP_METADATA_TOPIC in broker.metadata.topics:
+        return _add(broker, request, body)
+    return answer_later(broker, _create_and_add(broker, request, body))
+
+
+async def _create_and_add(
+    broker: "Broker", request: "Request", body: AddOffsetsToTxnRequest
+) -> AddOffsetsToTxnResponse | Pending:
+    """Create the topic first: another broker might create it with another partition count."""
+    count = await internal_topics.partition_count(
+        GROUP_METADATA_TOPIC, broker.config, broker.metadata, broker.controller
+    )
+    if count is None:
+        return error_response(ErrorCode.COORDINATOR_NOT_AVAILABLE, body)
+    return _add(broker, request, body)
+
+
+def _add(broker: "Broker", request: "Request", body: AddOffsetsToTxnRequest) -> Pending:
     pending = Pending()
 
     def stored(code: ErrorCode) -> None:

@@ -133,8 +133,7 @@ class TransactionCoordinator:
         settings = TransactionSettings.from_config(config)
 
         def partition_count() -> int:
-            topic = metadata.topics.get(TRANSACTION_STATE_TOPIC)
-            return settings.state_partitions if topic is None else len(topic.partitions)
+            return metadata.hashed_partitions(TRANSACTION_STATE_TOPIC) or settings.state_partitions
 
         writer = MarkerWriter(replicas, clock, offsets_ended, settings.request_timeout_ms)
         return cls(
