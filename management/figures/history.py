@@ -8,12 +8,15 @@ before all others those that somebody has looked at.
 
 import logging
 import math
+import os
 import sqlite3
 import threading
 import time
 from array import array
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Final
+from urllib.parse import quote
 
 import msgspec
 
@@ -66,20 +69,24 @@ class History:
             self._looked[series] = looked
 
     def _open(self, path: str) -> None:
-        try:
-            self._connect(path)
-        except sqlite3.OperationalError as error:
-            # The file is not damaged, and a full disk is when the console is needed most.
-            log.warning("The metrics history is kept in memory only: %s path=%s", error, path)
-            self._connect(":memory:")
-        except sqlite3.DatabaseError:  # damaged: start again
-            from pathlib import Path
+        # SMB rejects SQLite's usual locks. unix-excl works there, but admits only one process.
+        for vfs in ("unix", "unix-excl"):
+            try:
+                self._connect(f"file:{quote(os.fsencode(path), safe='')}?vfs={vfs}")
+            except sqlite3.OperationalError as error:
+                reason = str(error)
+            except sqlite3.DatabaseError:  # damaged: start again
+                Path(path).unlink()
+                self._open(path)
+                return
+            else:
+                return
+        # The file is not damaged, and a full disk is when the console is needed most.
+        log.warning("The metrics history is kept in memory only: %s path=%s", reason, path)
+        self._connect(":memory:")
 
-            Path(path).unlink()
-            self._open(path)
-
-    def _connect(self, path: str) -> None:
-        self._db = sqlite3.connect(path, check_same_thread=False, isolation_level=None)
+    def _connect(self, uri: str) -> None:
+        self._db = sqlite3.connect(uri, check_same_thread=False, isolation_level=None, uri=True)
         try:
             # Not WAL: its memory-mapped index raises SIGBUS on a full copy-on-write volume, and
             # SQLite does not support it on network file systems.
