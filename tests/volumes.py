@@ -1,6 +1,7 @@
 """Small file systems that a test mounts for itself. Needs root; skips the test otherwise."""
 
 import errno
+import fcntl
 import os
 import shutil
 import subprocess
@@ -12,6 +13,7 @@ import pytest
 
 MEGABYTES = {"tmpfs": 64, "ext4": 64, "btrfs": 256, "xfs": 320}
 """The size of each kind. Btrfs and XFS cannot be made much smaller."""
+_IOC_SHUTDOWN = 0x8004587D
 
 
 def _run_or_skip(*command: str | Path) -> None:
@@ -56,3 +58,13 @@ def fill(path: Path) -> None:
                 if error.errno != errno.ENOSPC:
                     raise
             os.fsync(file.fileno())
+
+
+def shut_down(path: Path) -> None:
+    """Make every write to a mounted ext4 or XFS volume fail, as after a disk error."""
+    assert path.is_mount() and path.with_suffix(".img").exists(), "only a volume of this test"
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        fcntl.ioctl(descriptor, _IOC_SHUTDOWN, bytes(4))
+    finally:
+        os.close(descriptor)

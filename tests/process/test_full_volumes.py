@@ -7,6 +7,7 @@ without a restart once there is space.
 import os
 import subprocess
 import threading
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,10 +16,11 @@ from confluent_kafka import Producer
 
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.records.batch import Record, build_batch
+from kavka.storage.log.segment_file import WINDOW_SIZES
 from tests.broker_process import BrokerProcess, running_broker, wait_for
 from tests.clients.test_confluent import create
-from tests.process.test_full_disk import is_alive, read
-from tests.volumes import fill, mounted
+from tests.process.test_full_disk import is_alive, read, send
+from tests.volumes import fill, mounted, shut_down
 from tests.wire import WireClient
 
 pytestmark = pytest.mark.long
@@ -149,7 +151,8 @@ def test_a_producer_survives_a_full_volume(volume, broker, size, filled_by):
 
 
 def produce_one(client, number):
-    batch = build_batch([Record(0, 1_700_000_000_000, None, b"%010d" % number, ())], base_offset=0)
+    now_ms = int(time.time() * 1000)  # retention would delete an old record
+    batch = build_batch([Record(0, now_ms, None, b"%010d" % number, ())], base_offset=0)
     [topic] = client.produce("orders", batch).responses
     return topic.partition_responses[0].error_code
 
@@ -207,3 +210,20 @@ def test_a_partition_that_did_not_fit_comes_online(tmp_path):
                 wait_for("a leader", lambda: produce_one(client, 0) == ErrorCode.NONE)
             assert (volume / "data" / "orders-0").is_dir()
             assert read(broker, "orders", commit=False) == {0: 0}
+
+
+def test_a_failed_volume_leaves_the_other_directory_online(tmp_path):
+    with mounted("ext4", tmp_path) as volume:
+        settings = {"log.dirs": f"{tmp_path / 'data'},{volume / 'data'}"}
+        with running_broker(tmp_path / "data", settings) as broker:
+            create(broker, "healthy")
+            create(broker, "orders")
+            with WireClient(broker.port) as client:
+                for count in range(100):
+                    assert produce_one(client, count) == ErrorCode.NONE
+                os.sync()
+                shut_down(volume)
+                # Appends to the mapped window do not notice; the next system call does.
+                codes = {produce_one(client, 100) for _ in range(WINDOW_SIZES[0] // 70)}
+                assert codes - {ErrorCode.NONE} == {ErrorCode.KAFKA_STORAGE_ERROR}
+            assert not send(broker, "healthy", 1).errors
