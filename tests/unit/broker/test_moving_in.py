@@ -7,7 +7,7 @@ import pytest
 
 from kavka.broker.cluster.moving_in import move_in
 from kavka.replication import znodes
-from kavka.replication.store.base import MetadataStore, StoreUnavailable
+from kavka.replication.store.base import MetadataStore, SessionExpired, StoreUnavailable
 from kavka.replication.store.local import LocalStore
 from kavka.storage.clock import ManualClock
 
@@ -108,3 +108,16 @@ def test_a_cluster_that_comes_just_before_the_lock_is_left_alone(tmp_path, monke
     monkeypatch.setattr(LocalStore, "create", outrun)
     found, is_aside = moved(tmp_path, ("/cluster", b""))
     assert not is_aside and found == {"/cluster": b"", znodes.CLUSTER_ID: b"theirs"}
+
+
+def test_an_expired_session_does_not_end_the_move(tmp_path, monkeypatch) -> None:
+    delete, failures = LocalStore.delete, [SessionExpired("the session has expired")]
+
+    async def expiring(store, *arguments):
+        await delete(store, *arguments)
+        if failures:
+            raise failures.pop()
+
+    monkeypatch.setattr(LocalStore, "delete", expiring)
+    found, is_aside = moved(tmp_path)
+    assert is_aside and TOPIC in found and not failures
