@@ -121,7 +121,7 @@ class Assembly:
             config, world.disk, world.clock, rng=world.chance, workers=world.workers
         )
         broker.logs.directories.on_offline(self._directory_offline)
-        known_id = broker.logs.directories.open()
+        known_id = broker.logs.directories.open(None if config.embedded else world.mount_id)
         self._teardown.push_async_callback(broker.logs.stop)
         broker.store = await self._open_store()
         await registration.prepare_store(broker.store)
@@ -293,13 +293,15 @@ class Assembly:
             self._teardown.push_async_callback(self._stop_serving, network, dispatcher)
             network.listen()
             return
+        from kavka.replication.disk_history import DiskHistory
         from kavka.replication.unclean_start import leave_in_sync_sets
 
         membership = self._member(override_store, fenced, inbox)
-        await leave_in_sync_sets(
-            broker.store, broker.node_id, directories.whole(), directories.may_lack
-        )
-        await directories.forgive()
+        history = DiskHistory(broker.store, broker.node_id, directories)
+        self._teardown.push_async_callback(history.close)
+        await history.load()
+        await leave_in_sync_sets(broker.store, broker.node_id, directories.loss)
+        await history.begin_generation()
         if self.failed.is_set():  # it would be elected, and others put out of sync for it
             raise LogDirectoryError(directories.why_offline())
         self._teardown.push_async_callback(self._stop_serving, network, dispatcher)

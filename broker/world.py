@@ -68,6 +68,12 @@ async def open_store(config: "BrokerConfig", directory: str, clock: Clock) -> "M
     return store
 
 
+def _mount_id(path: str) -> str:
+    from kavka.storage.directories.mounts import mount_id  # a standalone broker starts without
+
+    return mount_id(path)
+
+
 def _as_it_is(broker: "Broker", service: "Service") -> "Service":
     return service
 
@@ -87,3 +93,5 @@ class World(NamedTuple):
     """Puts something between the connections and what serves their requests."""
     new_event_loop: Callable[[], asyncio.AbstractEventLoop] = new_event_loop
     """For who starts a broker; the broker itself takes the loop that it runs on."""
+    mount_id: Callable[[str], str] = _mount_id
+    """Identifies the mounted file system that holds a path; "" if that is unknown."""

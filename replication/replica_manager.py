@@ -289,13 +289,17 @@ class ReplicaManager:
                         state.partition_index,
                         error,
                     )
-                result.partition_errors.append(
-                    LeaderAndIsrPartitionError(
-                        topic_name=topic.topic_name,
-                        partition_index=state.partition_index,
-                        error_code=code,
-                    )
+                outcome = LeaderAndIsrPartitionError(
+                    topic_name=topic.topic_name,
+                    partition_index=state.partition_index,
+                    error_code=code,
                 )
+                if state.leader < 0 and (
+                    here := self.find(topic.topic_name, state.partition_index)
+                ):
+                    outcome.log_end_offset = here.log.log_end_offset
+                    outcome.log_end_epoch = here.log.leader_epochs.latest_epoch
+                result.partition_errors.append(outcome)
             response.topics.append(result)
             response.partition_errors += result.partition_errors  # what older versions have
         for partition in resigned:

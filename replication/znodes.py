@@ -34,6 +34,7 @@ PRODUCER_ID_BLOCK: Final = "/latest_producer_id_block"
 KNOWN_BROKERS: Final = "/kavka/brokers"  # Kafka has nothing under /kavka
 STALE_REPLICAS: Final = "/kavka/stale_replicas"
 PINNED_COUNTS: Final = "/kavka/pinned_counts"
+LOG_DIRS: Final = "/kavka/log_dirs"
 
 PERSISTENT_PATHS: Final = (
     "/consumers",
@@ -52,6 +53,7 @@ PERSISTENT_PATHS: Final = (
     "/config/ips",
     KNOWN_BROKERS,
     STALE_REPLICAS,
+    LOG_DIRS,
 )
 """What the first broker of a cluster creates."""
 
@@ -76,6 +78,10 @@ def stale_replicas_path(broker_id: int, topic: str) -> str:
 
 def pinned_count_path(topic: str) -> str:
     return f"{PINNED_COUNTS}/{topic}"
+
+
+def log_dirs_path(broker_id: int) -> str:
+    return f"{LOG_DIRS}/{broker_id}"
 
 
 def topic_path(topic: str) -> str:
@@ -272,6 +278,12 @@ class StateNode(NamedTuple):
     isr: tuple[int, ...]
     controller_epoch: int
     eligible: tuple[int, ...] = ()
+    last_known: tuple[int, ...] = ()
+    """The last replica that could lead, if it may have lost records since. The ISR is then empty.
+
+    It is still listed under ``isr`` in the node, so that a controller of Kafka or of an older
+    release elects it, unless its log is ``wiped``."""
+    wiped: bool = False
 
     @property
     def complete(self) -> tuple[int, ...]:
@@ -289,6 +301,9 @@ def encode_state(state: StateNode) -> bytes:
     }
     if state.eligible:
         body["eligible_leader_replicas"] = list(state.eligible)
+    if state.last_known:
+        body["last_known_elr"] = list(state.last_known)
+        body["isr"] = [] if state.wiped else list(state.last_known)
     return dump_body(body)
 
 
@@ -297,12 +312,15 @@ def decode_state(path: str, data: bytes) -> StateNode:
     body = load_body(path, data)
     try:
         eligible = tuple(map(int, body.get("eligible_leader_replicas", ())))
+        last_known = tuple(map(int, body.get("last_known_elr", ())))
         return StateNode(
             int(body["leader"]),
             int(body["leader_epoch"]),
-            in_sync_of(map(int, body["isr"]), eligible),
+            in_sync_of(map(int, body["isr"]), eligible + last_known),
             int(body["controller_epoch"]),
             eligible,
+            last_known,
+            wiped=bool(last_known) and not body["isr"],
         )
     except (KeyError, TypeError, ValueError) as error:
         raise BadNode(f"{path} does not describe a partition: {error!r}") from None
@@ -398,6 +416,30 @@ def decode_pinned_count(path: str, data: bytes) -> tuple[bytes, int]:
     if count < 1:
         raise BadNode(f"{path} holds a partition count of {count}")
     return topic_id, count
+
+
+class DirectoryRecord(NamedTuple):
+    """A log directory as its broker last knew it; see ``disk_history``."""
+
+    generation: int
+    failed: bool = False
+
+
+def encode_log_dirs(records: Mapping[str, DirectoryRecord]) -> bytes:
+    directories = {name: record._asdict() for name, record in records.items()}
+    return dump_body({"version": 1, "directories": directories})
+
+
+def decode_log_dirs(path: str, data: bytes) -> dict[str, DirectoryRecord]:
+    """Return the records by the directory's path. Raises BadNode."""
+    body = load_body(path, data)
+    try:
+        return {
+            name: DirectoryRecord(int(record["generation"]), bool(record["failed"]))
+            for name, record in body["directories"].items()
+        }
+    except (AttributeError, KeyError, TypeError, ValueError) as error:
+        raise BadNode(f"{path} does not describe log directories: {error!r}") from None
 
 
 def encode_log_dir_event(broker_id: int) -> bytes:

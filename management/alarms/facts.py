@@ -23,6 +23,8 @@ FACTS: Final[Mapping[str, Figure]] = {
     row[0]: Figure(*row)
     for row in (
         ("offline_partitions", INSTANCE, COUNT, "Partitions without a leader"),
+        ("partitions_without_complete_replica", INSTANCE, COUNT,
+         "Offline partitions that no replica is known to have in full"),
         ("under_replicated_partitions", INSTANCE, COUNT,
          "Partitions with replicas that lag behind"),
         ("in_sync_set_shrinks", INSTANCE, COUNT,
@@ -78,6 +80,9 @@ def facts(
     }
     found: Values = {name: {} for name in FACTS}
     found["offline_partitions"][()] = sum(each.leader is None for each in partitions.values())
+    found["partitions_without_complete_replica"][()] = sum(
+        each.leader is None and not each.isr for each in partitions.values()
+    )
     found["under_replicated_partitions"][()] = sum(
         len(each.isr) < len(each.replicas) for each in partitions.values()
     )

@@ -124,6 +124,11 @@ SHIPPED: Final[Mapping[str, Rule]] = {
         "Offline partitions", "offline_partitions", ">", 0, "critical",
         "Nobody can read or write them. Bring back the brokers that have their replicas.",
         periods=1),
+    "no-complete-replica": _rule(
+        "No complete replica", "partitions_without_complete_replica", ">", 0, "critical",
+        "The last replica that could lead has lost records. Start all replicas. If that is not "
+        "enough, restore its disk, or run kavka elect --election-type unclean to go on with the "
+        "longest log.", periods=1),
     "under-replicated-partitions": _rule(
         "Under-replicated partitions", "under_replicated_partitions", ">", 0, "major",
         "A broker is down, or too slow to follow: see its disk and network."),

@@ -89,6 +89,8 @@ async def _server(
         known = BrokerAddress(broker.node_id, broker.host, broker.port)
         advertised[place_of(broker.host, broker.port)] = known
     yield _of_cluster(place, answer)
+    if (finding := _without_complete_replica(place, answer)) is not None:
+        yield finding
 
 
 def _of_cluster(place: str, answer: MetadataResponse) -> Finding:
@@ -101,14 +103,38 @@ def _of_cluster(place: str, answer: MetadataResponse) -> Finding:
     detail = f"{len(answer.brokers)} brokers, {len(answer.topics)} topics that we may see"
     if not lost:
         return Finding("cluster", place, True, detail)
-    named = ", ".join(lost[:5]) + (", …" if len(lost) > 5 else "")
     return Finding(
         "cluster",
         place,
         False,
-        f"{detail}; {len(lost)} partitions have no leader: {named}",
+        f"{detail}; {len(lost)} partitions have no leader: {_some(lost)}",
         "Start the brokers that are down: kavka topics --describe --unavailable-partitions",
     )
+
+
+def _without_complete_replica(place: str, metadata: MetadataResponse) -> Finding | None:
+    """Report the partitions whose last eligible replica has lost records, if there are any."""
+    names = [
+        f"{topic.name}-{each.partition_index}"
+        for topic in metadata.topics
+        for each in topic.partitions
+        if each.leader_id < 0 and not each.isr_nodes and each.leader_epoch >= 0
+    ]
+    if not names:
+        return None
+    return Finding(
+        "cluster",
+        place,
+        False,
+        f"the last replica that could lead has lost records in {len(names)} partitions: "
+        f"{_some(names)}",
+        "Start all replicas. If that is not enough, restore the disk, or go on with the longest "
+        "log: kavka elect --election-type unclean --all-topic-partitions",
+    )
+
+
+def _some(names: list[str]) -> str:
+    return ", ".join(names[:5]) + (", …" if len(names) > 5 else "")
 
 
 def _sentence(address: BrokerAddress, error: Exception) -> str:

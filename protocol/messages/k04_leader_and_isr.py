@@ -3,7 +3,8 @@
 v1 is_new, v2 states grouped by topic and broker epoch, v3 reassignment (KIP-455), v4 flexible, v5
 topic ids and request type, v6 leader recovery state (KIP-704), v7 KRaft flag (KIP-866).
 
-Tag 966 is not Kafka's: which members of ``isr`` are only eligible to lead.
+Tags 966 and 967 are not Kafka's. The request names the members of ``isr`` that are only eligible
+to lead; the response gives the end of each log that has no leader.
 """
 
 from kavka.protocol.schema import (
@@ -65,6 +66,8 @@ class LeaderAndIsrPartitionError(Struct):
     topic_name: str = string(until=4)
     partition_index: int = int32()
     error_code: int = int16()
+    log_end_offset: int = int64(since=4, tag=966, default=-1)
+    log_end_epoch: int = int32(since=4, tag=967, default=-1)
 
 
 class LeaderAndIsrTopicError(Struct):

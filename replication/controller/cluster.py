@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
 from kavka.protocol.topics import TopicPartition
-from kavka.replication.controller.elections import NO_LEADER
+from kavka.replication.controller.elections import NO_LEADER, LogEnd
 from kavka.replication.znodes import Registration, StateNode, TopicNode
 
 NO_STATE: Final = -1  # version of a state node that does not exist
@@ -30,7 +30,7 @@ class Partition:
     will go; ``adding`` and ``removing`` tell them apart (KIP-455).
     """
 
-    __slots__ = ("adding", "has_node", "removing", "replicas", "state", "zk_version")
+    __slots__ = ("adding", "has_node", "log_ends", "removing", "replicas", "state", "zk_version")
 
     def __init__(
         self,
@@ -44,6 +44,8 @@ class Partition:
         self.state: StateNode | None = None  # None: new, never had a leader
         self.zk_version = NO_STATE
         self.has_node = False  # the state's parent exists, though there may be no state
+        self.log_ends: dict[int, tuple[int, int, LogEnd]] = {}
+        """By replica: broker epoch, leader epoch and the end that it reported without a leader."""
 
     @property
     def leader(self) -> int:

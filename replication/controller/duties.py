@@ -368,6 +368,8 @@ class Duties:
         match request, response:
             case LeaderAndIsrRequest(), LeaderAndIsrResponse():
                 self._term.enqueue(lambda: self.leaders_applied(broker_id, request, response))
+                if reported := self.leadership.log_ends.note(broker_id, request, response):
+                    self._term.enqueue(lambda: self.log_ends_reported(reported))
             case StopReplicaRequest(), StopReplicaResponse():
                 self._term.enqueue(lambda: self.replicas_stopped(broker_id, request, response))
 
@@ -405,6 +407,12 @@ class Duties:
             return
         await self._failed.update(broker_id, request, response)
 
+    async def log_ends_reported(self, partitions: Sequence[TopicPartition]) -> None:
+        """Go on with the elections that wait for log ends."""
+        batch = self._term.batch()
+        await self.leadership.recover(self._in_use(filter(self.cluster.find, partitions)), batch)
+        await self._send(batch)
+
     # -- requests of administrators -----------------------------------------------------------
 
     async def elect(
@@ -414,6 +422,10 @@ class Duties:
         if partitions is None:
             partitions = self._in_use(tp for tp, _ in self.cluster.partitions())
         batch = self._term.batch()
+        if election is ElectionType.UNCLEAN:
+            brokers = self.leadership.log_ends.request(self._in_use(partitions), batch)
+            await self._send(batch)
+            await self.leadership.log_ends.wait_for(brokers)
         outcomes = await self.leadership.elect(election, partitions, batch)
         await self._send(batch)
         return outcomes

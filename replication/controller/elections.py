@@ -4,10 +4,11 @@ In all of them ``replicas`` are a partition's replicas in the order of its assig
 first member is the preferred leader; ``isr`` are those in sync, ``live`` the brokers alive.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from kavka.named import NamedTuple
+from kavka.replication.znodes import StateNode
 
 NO_LEADER: Final = -1
 
@@ -18,6 +19,16 @@ class Choice(NamedTuple):
     leader: int
     isr: tuple[int, ...]
     barred: tuple[int, ...] = ()
+
+
+class LogEnd(NamedTuple):
+    """The latest leader epoch and the end offset of a replica's log."""
+
+    epoch: int
+    offset: int
+
+
+UNKNOWN_END: Final = LogEnd(-1, -1)  # Kafka and older releases report none
 
 
 def elect_first(replicas: Sequence[int], live: Collection[int]) -> Choice | None:
@@ -37,8 +48,8 @@ def elect_offline(
     """A leader for a partition whose leader is gone.
 
     First a replica in sync, then one that is ``eligible``: it is not in sync, but known to have
-    everything that was acknowledged. ``unclean`` allows another one when none of those is alive,
-    and loses what only they had.
+    everything that was acknowledged. If none of those is alive, ``unclean`` allows the first live
+    one of ``replicas``, and loses what only the others had.
     """
     alive = [replica for replica in replicas if replica in live]
     in_sync = tuple(replica for replica in isr if replica in live)
@@ -49,6 +60,43 @@ def elect_offline(
         if replica in eligible:
             return Choice(replica, (replica,))
     return Choice(alive[0], (alive[0],)) if unclean and alive else None
+
+
+def by_log(state: StateNode, ends: Mapping[int, LogEnd]) -> list[int]:
+    """Sort replicas by latest leader epoch, then by longest log, as KIP-966's recovery does.
+
+    A log whose end is unknown comes after those with records and before the empty ones. But the
+    last replica that could lead is passed over only for a log that is known to be better.
+    """
+
+    def rank(replica: int) -> tuple[bool, bool, LogEnd, bool]:
+        end, is_last = ends[replica], replica in state.last_known
+        if is_empty(state, replica, end):
+            return False, False, UNKNOWN_END, is_last
+        return True, is_last and end == UNKNOWN_END, end, is_last
+
+    return sorted(ends, key=rank, reverse=True)
+
+
+def is_empty(state: StateNode, replica: int, end: LogEnd) -> bool:
+    """Return whether a replica is known to have no records."""
+    if end == UNKNOWN_END:
+        return state.wiped and replica in state.last_known
+    return end.offset == 0
+
+
+def may_recover(replicas: Sequence[int], state: StateNode, ends: Mapping[int, LogEnd]) -> bool:
+    """Return whether the best of the live logs (``ends``) may lead without an unclean election,
+    after the last replica that could lead has reported a possible loss."""
+    if not state.last_known:
+        return False
+    with_records = {each for each, end in ends.items() if not is_empty(state, each, end)}
+    if not with_records.isdisjoint(state.last_known):
+        return True
+    if not ends.keys() >= set(replicas):
+        return False  # one that is down may have records
+    # A wiped disk may only be unmounted: giving up its records is the operator's decision.
+    return not (state.wiped and with_records)
 
 
 def elect_preferred(

@@ -8,7 +8,8 @@ from kavka.protocol.topics import TopicPartition
 from kavka.replication.controller import elections
 from kavka.replication.controller.batch import RequestBatch
 from kavka.replication.controller.cluster import Partition
-from kavka.replication.controller.elections import NO_LEADER, Choice
+from kavka.replication.controller.elections import NO_LEADER, UNKNOWN_END, Choice, LogEnd
+from kavka.replication.controller.log_ends import LogEnds
 from kavka.replication.controller.operations import ElectionType, Outcome
 from kavka.replication.controller.term import Decision, Term
 
@@ -21,6 +22,7 @@ class Leadership:
     def __init__(self, term: Term) -> None:
         self._term = term
         self._cluster = term.cluster
+        self.log_ends = LogEnds(term)
 
     def has_leader(self, tp: TopicPartition) -> bool:
         """Whether a partition's leader is alive and has its log."""
@@ -44,7 +46,7 @@ class Leadership:
             partition = self._cluster.get(tp)
             if partition.state is not state and partition.state is not None:
                 leader = partition.state.leader
-                if state is not None and leader not in (NO_LEADER, *state.complete):
+                if state and leader not in (NO_LEADER, *state.complete, *state.last_known):
                     self._term.unclean_elections += 1
                 told = partition.replicas if recipients is None else recipients
                 if without is not None:
@@ -61,41 +63,81 @@ class Leadership:
         def clean(tp: TopicPartition, partition: Partition) -> Choice | None:
             if partition.state is None:
                 return elections.elect_first(partition.replicas, self._cluster.usable(tp))
-            return None if self.has_leader(tp) else self._offline(tp, False)
+            return None if self.has_leader(tp) else self._clean(tp)
 
-        def unclean(tp: TopicPartition, partition: Partition) -> Choice | None:
-            choice = clean(tp, partition)
-            if choice is None and partition.state is not None and not self.has_leader(tp):
-                choice = self._offline(tp, True)
-                if choice is not None:
-                    logger.warning(
-                        "An out-of-sync replica becomes leader; what only others had is lost "
-                        "partition=%s leader=%d isr=%s",
-                        *(tp, choice.leader, list(partition.isr)),
-                    )
-            return choice
-
-        def leaderless(partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
-            return [tp for tp in partitions if not self.has_leader(tp)]
-
-        lost = leaderless(partitions)
+        lost = self._leaderless(partitions)
         await self._decide(lost, clean, batch)
-        lost = leaderless(lost)
-        stuck = [tp for tp in lost if self._cluster.get(tp).state is not None]
-        allowed = await self._term.unclean_topics({tp.topic for tp in stuck})
-        await self._decide([tp for tp in stuck if tp.topic in allowed], unclean, batch)
-        lost = leaderless(lost)
+        await self.recover(lost, batch)
+        lost = self._leaderless(lost)
         if lost:
             logger.warning(
                 "Partitions have no leader: no replica that may lead is alive count=%d first=%s",
                 *(len(lost), lost[0]),
             )
 
-    def _offline(self, tp: TopicPartition, unclean: bool) -> Choice | None:
+    async def recover(self, partitions: Iterable[TopicPartition], batch: RequestBatch) -> None:
+        """Elect the best live log where no complete replica is alive, if that is safe or if
+        ``unclean.leader.election.enable`` allows it.
+
+        Requests the log ends that are missing; call it again when they have been reported.
+        """
+        states = {tp: self._cluster.get(tp).state for tp in self._leaderless(partitions)}
+        stuck = {tp: state for tp, state in states.items() if state is not None}
+        allowed = await self._term.unclean_topics({tp.topic for tp in stuck})
+        blocked: dict[TopicPartition, tuple[int, ...]] = {}
+
+        def decision(tp: TopicPartition, partition: Partition) -> Choice | None:
+            state = partition.state
+            blocked.pop(tp, None)
+            if state is None or self.has_leader(tp):
+                return None
+            if (choice := self._clean(tp)) is not None:
+                return choice
+            reports = self.log_ends.of(tp)
+            if None in reports.values() and (len(reports) > 1 or state.last_known):
+                return None
+            ends = {replica: end or UNKNOWN_END for replica, end in reports.items()}
+            if elections.may_recover(partition.replicas, state, ends):
+                return self._best(tp, ends)
+            for emptied in state.last_known:
+                if ends.pop(emptied, None) is not None and not (ends and tp.topic in allowed):
+                    blocked[tp] = state.last_known
+            return self._best(tp, ends) if tp.topic in allowed else None
+
+        wanted = [tp for tp, state in stuck.items() if state.last_known or tp.topic in allowed]
+        await self._decide(wanted, decision, batch)
+        self.log_ends.request(wanted, batch)
+        if blocked:
+            first, (broker_id, *_) = next(iter(blocked.items()))
+            logger.error(
+                "Partitions stay offline: the last replica that could lead has an empty log, and "
+                "others may have records. Start all replicas; if that is not enough, restore its "
+                "disk or run kavka elect --election-type unclean count=%d first=%s broker=%d",
+                *(len(blocked), first, broker_id),
+            )
+
+    def _leaderless(self, partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
+        return [tp for tp in partitions if not self.has_leader(tp)]
+
+    def _clean(self, tp: TopicPartition) -> Choice | None:
         partition, usable = self._cluster.get(tp), self._cluster.usable(tp)
         return elections.elect_offline(
-            partition.replicas, partition.isr, usable, partition.eligible, unclean=unclean
+            partition.replicas, partition.isr, usable, partition.eligible, unclean=False
         )
+
+    def _best(self, tp: TopicPartition, ends: Mapping[int, LogEnd]) -> Choice | None:
+        """Choose the replica with the best log, although it may lack acknowledged records."""
+        state = self._cluster.get(tp).state
+        assert state is not None
+        choice = elections.elect_offline(elections.by_log(state, ends), (), ends, unclean=True)
+        if choice is not None and (state.isr or any(end.offset for end in ends.values())):
+            logger.warning(
+                "An out-of-sync replica becomes leader; what only others had is lost "
+                "partition=%s leader=%d isr=%s log_ends=%s",
+                *(tp, choice.leader, list(state.isr)),
+                ",".join(f"{each}:{end.epoch}/{end.offset}" for each, end in ends.items()),
+            )
+        return choice
 
     async def withdraw(self, replicas: Mapping[TopicPartition, int], batch: RequestBatch) -> None:
         """Take one replica of each partition, gone or stopped, out of leadership and ISR."""
@@ -120,7 +162,8 @@ class Leadership:
         they have all that was acknowledged."""
 
         def decision(tp: TopicPartition, partition: Partition) -> Choice | None:
-            if partition.state is None or dropped.isdisjoint(partition.state.complete):
+            state = partition.state
+            if state is None or dropped.isdisjoint((*state.complete, *state.last_known)):
                 return None
             isr = tuple(replica for replica in partition.isr if replica not in dropped)
             isr = isr or tuple(replica for replica in partition.eligible if replica not in dropped)
@@ -200,7 +243,11 @@ class Leadership:
             if partition.state is None:
                 choice = elections.elect_first(partition.replicas, self._cluster.usable(tp))
             else:
-                choice = self._offline(tp, True)
+                ends = self.log_ends.of(tp)
+                reported = {each: end for each, end in ends.items() if end is not None}
+                choice = self._clean(tp) or self._best(
+                    tp, reported or dict.fromkeys(ends, UNKNOWN_END)
+                )
             if choice is None:
                 raise KafkaError(
                     ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE,

@@ -400,6 +400,9 @@ def _next_state(
     before = partition.state
     if before is None:
         return StateNode(choice.leader, 0, choice.isr, controller_epoch)
+    if before.last_known and choice.leader == NO_LEADER:
+        epoch = before.leader_epoch + 1
+        return before._replace(leader_epoch=epoch, controller_epoch=controller_epoch)
     complete: tuple[int, ...] = ()
     if choice.leader == NO_LEADER or choice.leader in before.complete:  # else it is unclean
         complete = tuple(

@@ -7,6 +7,7 @@ import asyncio
 import errno
 import os
 from collections.abc import Callable, Iterator
+from enum import Enum, auto
 from typing import Final
 
 from kavka.config.broker import BrokerConfig
@@ -28,6 +29,16 @@ CLOSE_THREADS: Final = 4  # for each directory; they wait for the disk
 _WISHES: Final = 10_000  # directories remembered for partitions that are not there yet
 # What a dying disk says, while a wrong setting says something else and is to be put right.
 _DISK_FAILED: Final = frozenset({errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO})
+
+
+class Loss(Enum):
+    """The records of a partition that may have been lost since the broker last ran."""
+
+    NONE = auto()
+    UNACKNOWLEDGED = auto()  # only unsynced ones, in a topic that syncs before it acknowledges
+    TAIL = auto()  # the latest ones; some are left
+    EMPTY = auto()  # the log is empty or missing, and may never have had any
+    WIPED = auto()  # the log went with its disk, or was removed
 
 
 class LogDirectories:
@@ -60,8 +71,10 @@ class LogDirectories:
 
     # -- whose they are -----------------------------------------------------------------------
 
-    def open(self) -> int | None:
-        """Make and lock all directories; return the broker id they belong to.
+    def open(self, mount_id: Callable[[str], str] | None = None) -> int | None:
+        """Create and lock all directories; return the broker id they belong to.
+
+        A member of a cluster passes ``mount_id``, so that a remount is detected.
 
         None when neither they nor ``broker.id`` tell one. *Blocks*, shortly. Raises
         LogDirectoryError, a whole sentence for the user, after releasing what was locked.
@@ -73,7 +86,7 @@ class LogDirectories:
             for path in self._config.log_dirs:
                 try:
                     self._directories.append(
-                        LogDirectory(self._fs, os.path.abspath(path), self._boot)
+                        LogDirectory(self._fs, os.path.abspath(path), self._boot, mount_id)
                     )
                 except OSError as error:
                     reason = os.strerror(error.errno) if error.errno else str(error)
@@ -114,34 +127,38 @@ class LogDirectories:
         for directory in self:
             directory.unlock()
 
-    # -- after a power loss -------------------------------------------------------------------
+    # -- after a loss of writes ---------------------------------------------------------------
 
     @property
     def lost_memory(self) -> bool:
-        """Whether the machine went down after the last start, with what was not on disk yet."""
+        """Whether unsynced writes to any directory may be gone."""
         return any(directory.lost_memory for directory in self)
 
-    def may_lack(self, topic_partition: TopicPartition) -> bool:
-        """Whether a partition that belongs here may have had more records than it has. One that is
-        not found may lie unharmed in a directory that is offline."""
-        return self.lost_memory or not any(
-            directory.offline or directory.has(topic_partition) for directory in self
-        )
+    def loss(self, topic_partition: TopicPartition) -> Loss:
+        """Return what a partition that is assigned to this broker may have lost."""
+        for directory in self:
+            found = directory.find(topic_partition)
+            if found is None:
+                continue
+            if not (self.lost_memory or directory.is_replaced):
+                return Loss.NONE
+            synced = not directory.lost_memory or found.config.flush_messages <= 1
+            if synced and not directory.is_replaced:
+                return Loss.UNACKNOWLEDGED
+            return Loss.TAIL if found.log_end_offset else Loss.EMPTY
+        if any(directory.offline for directory in self):  # the log may be there, unharmed
+            return Loss.EMPTY if self.lost_memory else Loss.NONE
+        if any(each.is_replaced or each.high_watermarks.get(topic_partition) for each in self):
+            return Loss.WIPED
+        return Loss.EMPTY
 
-    def whole(self) -> set[TopicPartition]:
-        """The partitions that have kept all acknowledged records nevertheless."""
-        return {
-            each.topic_partition
-            for directory in self
-            for each in directory.logs
-            if not directory.lost_memory or each.config.flush_messages <= 1
-        }
-
-    async def forgive(self) -> None:
-        """What :attr:`lost_memory` tells has been dealt with, or is of no concern."""
+    async def forgive(self, generation: int | None = None) -> None:
+        """Record that the losses have been acted on; a cluster member begins a ``generation``."""
         loop = asyncio.get_running_loop()
         for directory in self.online():
             try:
+                if generation is not None:
+                    await loop.run_in_executor(None, directory.note_generation, generation)
                 await loop.run_in_executor(None, directory.note_boot, self._boot or b"")
             except OSError as error:
                 self.failed(directory, error)
@@ -183,6 +200,7 @@ class LogDirectories:
             return
         reason = os.strerror(error.errno) if error.errno else str(error)
         directory.offline = f"the log directory {directory.path} is offline: {reason}"
+        directory.has_failed = not is_passing(error)
         log.error(
             "Log directory offline, its partitions answer KAFKA_STORAGE_ERROR: %s path=%s "
             "partitions=%d",
@@ -330,6 +348,8 @@ def _leave(directory: LogDirectory, logs_closed: bool) -> None:
             return
         except OSError as error:
             log.error("Checkpoints not written: %s path=%s", error, directory.path)
+    if directory.has_failed:
+        directory.note_failure()
     log.warning(
         "No clean-shutdown mark is left, the next start will recover path=%s", directory.path
     )

@@ -1,7 +1,8 @@
 """One log directory: its lock and owner, the partitions in it, its checkpoint files."""
 
+import contextlib
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from threading import Lock
 from typing import Final
 
@@ -16,7 +17,7 @@ from kavka.storage.checkpoints import (
     CorruptCheckpoint,
 )
 from kavka.storage.directories import meta
-from kavka.storage.fs import FileSystem
+from kavka.storage.fs import FileSystem, is_passing
 from kavka.storage.log.log import Log
 from kavka.storage.names import parse_directory
 
@@ -39,11 +40,15 @@ class LogDirectory:
         "_fs",
         "_lock",
         "_logs",
+        "_mount",
         "_offsets",
         "_unwritten",
         "_writing",
         "cleaner_offsets",
+        "generation",
+        "has_failed",
         "high_watermarks",
+        "is_replaced",
         "log_start_offsets",
         "lost_memory",
         "meta",
@@ -60,7 +65,12 @@ class LogDirectory:
         self.meta: meta.Meta | None = None
         self.was_clean = False
         self.lost_memory = False
-        """Whether the machine went down before what was written here had reached the disk."""
+        """Whether unsynced writes may be gone: after a power loss, an I/O error or a remount."""
+        self.is_replaced = False
+        """Whether this is a new disk or an earlier state of it, so that synced data is gone too."""
+        self.has_failed = False  # offline after an I/O error, rather than for lack of space
+        self.generation = 0  # see ``kavka.replication.disk_history``
+        self._mount = ""
         self._lock: meta.DirectoryLock | None = None
         self._logs: dict[TopicPartition, Log] = {}
         self.recovery_points: dict[TopicPartition, int] = {}
@@ -73,9 +83,16 @@ class LogDirectory:
         self._writing = Lock()
         self._unwritten: dict[str, Mapping[TopicPartition, int]] = {}  # for a thread to write
 
-    def __init__(self, fs: FileSystem, path: str, boot: bytes = b"") -> None:
-        """Make the directory if need be, and lock it. ``boot`` tells this run of the machine from
-        others.
+    def __init__(
+        self,
+        fs: FileSystem,
+        path: str,
+        boot: bytes = b"",
+        mount_id: Callable[[str], str] | None = None,
+    ) -> None:
+        """Create the directory if needed, and lock it.
+
+        ``boot`` identifies this run of the machine, ``mount_id`` the mount that holds a path.
 
         Raises LogDirectoryError when another broker has it or it is another's, and OSError.
         """
@@ -85,10 +102,16 @@ class LogDirectory:
         try:
             self.meta = meta.read_meta(fs, path)
             self.was_clean = meta.was_clean_shutdown(fs, path)
+            self.is_replaced = self.meta is None
+            remounted = False
+            if mount_id is not None:
+                self._mount = mount_id(path)
+                self.generation, before = meta.read_generation(fs, path)
+                remounted = bool(before and self._mount) and before != self._mount
             if self.meta is not None:
                 noted = meta.noted_boot_id(fs, path)
-                is_same_boot = bool(boot) and noted == boot
-                self.lost_memory = noted == _LOST or not (self.was_clean or is_same_boot)
+                has_cache = bool(boot) and noted == boot and not remounted
+                self.lost_memory = noted == _LOST or not (self.was_clean or has_cache)
         except BaseException:
             self.unlock()
             raise
@@ -99,6 +122,7 @@ class LogDirectory:
         directory = cls.__new__(cls)
         directory._begin(fs, path)
         directory.offline = f"the log directory {path} is offline: {reason}"
+        directory.has_failed = True
         return directory
 
     # -- partitions -------------------------------------------------------------------------
@@ -116,6 +140,10 @@ class LogDirectory:
     def has(self, topic_partition: TopicPartition) -> bool:
         """Whether a partition lives here."""
         return topic_partition in self._logs
+
+    def find(self, topic_partition: TopicPartition) -> Log | None:
+        """Return a partition's log if it is stored here."""
+        return self._logs.get(topic_partition)
 
     def add(self, added: Log) -> None:
         """A log lives here from now on."""
@@ -306,7 +334,27 @@ class LogDirectory:
         block long.* Raises OSError."""
         if meta.noted_boot_id(self._fs, self.path) != boot:
             meta.note_boot_id(self._fs, self.path, boot)
-        self.lost_memory = False
+        self.lost_memory = self.is_replaced = False
+
+    def compare(self, generation: int, *, failed: bool) -> None:
+        """Take into account what the cluster has recorded about this directory."""
+        self.is_replaced |= self.generation < generation
+        self.lost_memory |= failed
+
+    def note_generation(self, generation: int) -> None:
+        """Begin a generation; a full disk keeps its old one. *May block long.* Raises OSError."""
+        try:
+            meta.write_generation(self._fs, self.path, generation, self._mount)
+        except OSError as error:
+            if not is_passing(error) or self.is_replaced:
+                raise
+        else:
+            self.generation = generation
+
+    def note_failure(self) -> None:
+        """Try to record an I/O error on the disk itself, in case ZooKeeper was unreachable."""
+        with contextlib.suppress(OSError):
+            meta.note_boot_id(self._fs, self.path, _LOST)
 
     def mark_clean(self) -> None:
         """Everything is flushed, checkpointed and closed. *May block long.* Raises OSError."""

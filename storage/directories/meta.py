@@ -17,6 +17,7 @@ from kavka.storage.fs import File, FileSystem, is_passing
 META_PROPERTIES: Final = "meta.properties"
 CLEAN_SHUTDOWN: Final = ".kafka_cleanshutdown"
 BOOT: Final = ".kavka_boot"
+GENERATION: Final = ".kavka_generation"
 BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"
 _BOOT_ID_BYTES: Final = 64  # more than there are; files of /proc say that they have none
 LOCK: Final = ".lock"
@@ -173,6 +174,23 @@ def note_boot_id(fs: FileSystem, log_dir: str, boot: bytes) -> None:
     """Note in which run of the machine the directory is written. *May block long.* Raises
     OSError."""
     fs.atomic_write(os.path.join(log_dir, BOOT), boot)
+
+
+def read_generation(fs: FileSystem, log_dir: str) -> tuple[int, str]:
+    """Return the directory's generation and the mount it was written on; (0, "") if it has none.
+
+    Raises OSError.
+    """
+    try:
+        number, _, mount = fs.read_bytes(os.path.join(log_dir, GENERATION)).partition(b" ")
+        return int(number), mount.decode()
+    except (FileNotFoundError, ValueError):
+        return 0, ""
+
+
+def write_generation(fs: FileSystem, log_dir: str, generation: int, mount: str) -> None:
+    """Write what :func:`read_generation` returns. *May block long.* Raises OSError."""
+    fs.atomic_write(os.path.join(log_dir, GENERATION), f"{generation} {mount}".encode())
 
 
 class DirectoryLock:

@@ -20,6 +20,8 @@ from kavka.protocol.messages.k43_elect_leaders import (
     ElectLeadersRequest,
     ElectLeadersResponse,
 )
+from kavka.replication.controller.operations import ElectionType
+from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import SETTINGS, Cluster, Member
 from tests.cluster.proxy import Proxies
 from tests.cluster.witness import Writer, compare_replicas, judge
@@ -51,6 +53,8 @@ class Faults:
             (2, self.kill_two),
             (2, self.kill_all),
             (1, self.replace_disk),
+            (2, self.replace_last_disks),
+            (1, self.roll_back_disk),
             (3, self.cut),
             (3, self.cut_during_election),
             (2, self.elect),
@@ -106,17 +110,68 @@ class Faults:
 
     def replace_disk(self) -> None:
         """The last one in sync comes back first, with an empty disk."""
-        self.cluster.wait_for_isr(TOPIC, 3, 90)
-        order = [self.cluster[each] for each in self.random.sample(sorted(self.cluster.members), 3)]
+        order = self._all_in_sync()
         self.note(f"kill {[each.broker_id for each in order]}; the last gets a new disk")
-        for member in order:
-            # Before or after the controller has noticed the one before.
-            time.sleep(self.random.uniform(0.0, 2 * SESSION_SECONDS))
-            member.kill()
+        self._kill_in_turn(order)
         shutil.rmtree(order[-1].data_dir)
         for member in reversed(order):
             member.start()
         self.cluster.wait_for_isr(TOPIC, 3, 90)
+
+    def replace_last_disks(self) -> None:
+        """Both replicas that may lead come back empty; the third has every record."""
+        keeper, second, last = order = self._all_in_sync()
+        self.note(f"kill {[each.broker_id for each in order]}; the last two get new disks")
+        keeper.kill()
+        time.sleep(SESSION_SECONDS / 4)  # it is still in the ISR: nothing is acknowledged
+        second.kill()
+        self.cluster.wait_for_brokers([last.broker_id])
+        last.kill()
+        for member in (last, second):
+            shutil.rmtree(member.data_dir)
+            member.start()
+        time.sleep(self.random.uniform(0.0, 2.0))
+        keeper.start()
+        self.cluster.wait_for_brokers(self.cluster.members)
+        offline = self._offline()
+        self.note(f"unclean election; {offline} partitions are offline")
+
+        def elected() -> bool:
+            self._elect(ElectionType.UNCLEAN)
+            return not self._offline()
+
+        wait_for("leaders", elected, 60)
+        self.cluster.wait_for_isr(TOPIC, 3, 90)
+
+    def roll_back_disk(self) -> None:
+        """The last one in sync comes back first, with an earlier state of its disk."""
+        *_, last = order = self._all_in_sync()
+        self.note(f"kill {[each.broker_id for each in order]}; the last gets an old snapshot")
+        assert last.stop() == 0, last.log()
+        snapshot = shutil.copytree(last.data_dir, last.data_dir.with_suffix(".snapshot"))
+        last.start()
+        self.cluster.wait_for_isr(TOPIC, 3, 90)
+        self._kill_in_turn(order)
+        shutil.rmtree(last.data_dir)
+        snapshot.rename(last.data_dir)
+        for member in reversed(order):
+            member.start()
+        self.cluster.wait_for_isr(TOPIC, 3, 90)
+
+    def _all_in_sync(self) -> list[Member]:
+        """Wait for full ISRs, and return the brokers in random order."""
+        self.cluster.wait_for_isr(TOPIC, 3, 90)
+        return [self.cluster[each] for each in self.random.sample(sorted(self.cluster.members), 3)]
+
+    def _kill_in_turn(self, order: list[Member]) -> None:
+        for member in order:
+            # Before or after the controller has noticed the one before.
+            time.sleep(self.random.uniform(0.0, 2 * SESSION_SECONDS))
+            member.kill()
+
+    def _offline(self) -> int:
+        partitions = self.cluster.metadata().topics[TOPIC].partitions.values()
+        return sum(each.leader < 0 for each in partitions)
 
     def pause(self) -> None:
         member, away = self.one(), self.random.uniform(0.1, 4.0)
@@ -153,7 +208,12 @@ class Faults:
 
     def elect(self) -> None:
         self.note("elect preferred leaders")
-        request = ElectLeadersRequest(topic_partitions=None, timeout_ms=2000)
+        self._elect(ElectionType.PREFERRED)
+
+    def _elect(self, election: ElectionType) -> None:
+        request = ElectLeadersRequest(
+            election_type=election.value, topic_partitions=None, timeout_ms=2000
+        )
         for member in self.cluster.members.values():  # the others refuse
             with contextlib.suppress(OSError), WireClient(member.port, timeout=5) as client:
                 client.ask(request, ElectLeadersResponse, 1)

@@ -86,9 +86,13 @@ class Cluster:
             link.close()
 
     def controller(self) -> int | None:
-        """Return the id of the active controller."""
-        ready = (number for number, node in self.nodes.items() if node.is_ready)
-        return next((n for n in ready if self.nodes[n].process.broker.controller.active), None)
+        """Return the id of the latest controller; one that is cut off may not know of it."""
+        epochs = {
+            node.process.broker.controller.epoch: number
+            for number, node in self.nodes.items()
+            if node.is_ready and node.process.broker.controller.active
+        }
+        return epochs[max(epochs)] if epochs else None
 
     def isr(self, tp: TopicPartition = TP) -> set[int]:
         path = znodes.state_path(*tp)

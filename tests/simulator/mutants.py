@@ -14,7 +14,9 @@ from kavka.replication.fetching.truncation import Truncation
 from kavka.replication.in_sync_set import InSyncSet
 from kavka.replication.partition import Partition
 from kavka.replication.remote_replica import RemoteReplica
-from kavka.storage.directories.log_directories import LogDirectories
+from kavka.storage.directories import meta
+from kavka.storage.directories.log_directories import LogDirectories, Loss
+from kavka.storage.directories.log_directory import LogDirectory
 from kavka.storage.log.log import Log
 from tests.simulator.nemesis import Fault
 from tests.simulator.scenario import Plan
@@ -201,7 +203,7 @@ def _unknown_producers(before: Any) -> Any:
 
 
 def _still_in_sync(before: Any) -> Any:
-    async def leave(store: Any, broker_id: int, whole: Any, may_lack: Any) -> list[Any]:
+    async def leave(store: Any, broker_id: int, loss_of: Any) -> list[Any]:
         return []
 
     return leave
@@ -236,7 +238,23 @@ def _refused_for_good(before: Any) -> Any:
 
 
 def _only_with_the_power(before: Any) -> Any:
-    return lambda self, topic_partition: self.lost_memory
+    return lambda self, tp: before(self, tp) if self.lost_memory else Loss.NONE
+
+
+def _always_recovered(before: Any) -> Any:
+    return lambda replicas, state, ends: bool(state.last_known)
+
+
+def _in_assignment_order(before: Any) -> Any:
+    return lambda state, ends: list(ends)
+
+
+def _same_mount(before: Any) -> Any:
+    return lambda fs, log_dir: (before(fs, log_dir)[0], "")
+
+
+def _failure_ignored(before: Any) -> Any:
+    return lambda self, generation, failed: before(self, generation, failed=False)
 
 
 MUTANTS: Final = (
@@ -288,9 +306,30 @@ MUTANTS: Final = (
     ),
     Mutant(
         "who has lost a disk is not in sync any more",
-        *(LogDirectories, "may_lack", _only_with_the_power),
-        traits=("cramped",),
-        seed=3,
+        *(LogDirectories, "loss", _only_with_the_power),
+        traits=("wiping",),
+    ),
+    Mutant(
+        "an empty replica does not lead while another may have records",
+        *(elections, "may_recover", _always_recovered),
+        traits=("wiping",),
+    ),
+    Mutant(
+        "an unclean election picks the best log",
+        *(elections, "by_log", _in_assignment_order),
+        traits=("wiping",),
+    ),
+    Mutant(
+        "a remounted disk may have dropped writes",
+        *(meta, "read_generation", _same_mount),
+        traits=("dropping",),
+        seed=6,
+    ),
+    Mutant(
+        "a failed disk may have dropped writes",
+        *(LogDirectory, "compare", _failure_ignored),
+        traits=("dropping",),
+        seed=8,
     ),
     Mutant(
         "a change that a later epoch hides may have been written",

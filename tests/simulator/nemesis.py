@@ -1,17 +1,26 @@
 """What goes wrong in a simulated cluster: the ways in which brokers and connections fail."""
 
 import asyncio
+import contextlib
+import errno
+import os
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
+from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
+from kavka.replication import znodes
+from kavka.replication.controller.controller import Controller
+from kavka.replication.controller.operations import ElectionType
 from tests.simulator.network import Network
 from tests.simulator.node import Node
 from tests.simulator.store import SESSION_TIMEOUT, ZooKeeper
-from tests.simulator.stories import STORIES
+from tests.simulator.stories import STORIES, the_last_ones_get_new_disks
 from tests.simulator.world import Loop
 
 if TYPE_CHECKING:
+    from tests.simulator.clients import Producer
+    from tests.simulator.coordinated import Coordinated
     from tests.simulator.scenario import Plan
 
 KINDS = (
@@ -21,6 +30,8 @@ KINDS = (
 )
 DOWN = ("kill", "power", "pause", "isolate", "zookeeper cut", "stop")
 """What takes a broker out of its cluster."""
+
+_HARMLESS = ("kill", "pause", "cut", "isolate", "zookeeper cut", "zookeeper drop", "break")
 
 ON_THE_WAY = 0.004  # virtual seconds that records need to the leader and to others
 PATIENCE = 4.0  # virtual seconds that a story waits for something
@@ -47,6 +58,7 @@ class Nemesis:
         zookeeper: ZooKeeper,
         nodes: dict[int, Node],
         tps: list[TopicPartition],
+        writers: "Sequence[Producer | Coordinated]",
     ) -> None:
         self.plan = plan
         self.loop = loop
@@ -55,7 +67,9 @@ class Nemesis:
         self.zookeeper = zookeeper
         self.nodes = nodes
         self.tps = tps
+        self.writers = writers
         self.resting = True
+        self._wiping = False  # in this schedule
         self._tp = tps[0]  # that a story is about
         self._faults: Sequence[str] = plan.faults  # of this schedule
         self._story: asyncio.Task[None] | None = None
@@ -64,12 +78,16 @@ class Nemesis:
         self._loses_disks = plan.cramped and plan.flush_messages is None
         if plan.flaky:
             zookeeper.on_write = self._ambush
+        if plan.dropping:
+            for node in nodes.values():
+                node.after_failure = self._drop_after_failure
 
     # -- when ---------------------------------------------------------------------------------
 
     def begin(self) -> None:
         """A new schedule of faults."""
         self.resting = False
+        self._end_all()
         self.network.brittleness = 0.01 if self.plan.flaky else 0.0
         if self.plan.script:
             for fault in self.plan.script:
@@ -79,9 +97,13 @@ class Nemesis:
             self._tp = chance.choice(self.tps)
             self._faults = [kind for kind in self.plan.faults if chance.random() < 0.5] or ["kill"]
             story = chance.choice(STORIES)
+            self._wiping = self.plan.wiping and chance.random() < 0.3
+            if self._wiping:  # the one replica that keeps its disk must keep all records
+                story = the_last_ones_get_new_disks
+                self._faults = [kind for kind in self._faults if kind in _HARMLESS] or ["kill"]
             self.world.note(f"{story.__name__} {self._faults}")
             self._story = self.loop.start(story(self))
-            for _ in range(chance.randint(1, 2) if self.plan.cramped else 0):
+            for _ in range(chance.randint(1, 2) if self.plan.cramped and not self._wiping else 0):
                 moment = chance.choice((0.0, 0.5, 3.0)) * chance.random()
                 self._later(moment, self.strike, chance.choice(("full", "disk error")))
 
@@ -96,9 +118,7 @@ class Nemesis:
         self.network.brittleness = 0.0
         if self._story is not None:
             self._story.cancel()
-        for end in self._ends:
-            end.cancel()
-        self._ends.clear()
+        self._end_all()
         self._assign_all()
         self.network.heal_all()
         self.zookeeper.cut.clear()
@@ -106,6 +126,28 @@ class Nemesis:
             node.make_room()
             node.fs.failures.clear()
             self._raise(node)
+        if self._wiping:
+            self._elect_unclean()
+
+    def _end_all(self) -> None:
+        for end in self._ends:
+            end.cancel()
+        self._ends.clear()
+
+    def _elect_unclean(self) -> None:
+        """Follow the advice in the controller's log, once all brokers are back."""
+        if not self.resting:
+            return
+        self._later(0.2, self._elect_unclean)
+        wiped = [tp for tp in self._all_partitions() if self.zookeeper.state(tp).wiped]
+        if wiped and all(node.is_ready for node in self.nodes.values()):
+            for node in self.nodes.values():
+                broker = node.process.broker
+                if broker.controller.active and len(broker.metadata.brokers) == len(self.nodes):
+                    node.process.loop.start(_elect(broker.controller, wiped))
+
+    def _all_partitions(self) -> list[TopicPartition]:
+        return list(self.zookeeper._states)
 
     def _assign_all(self) -> None:
         """Have every broker hold all partitions again."""
@@ -127,11 +169,44 @@ class Nemesis:
         state = self.zookeeper.state(self._tp)
         return state is not None and broker in state.isr
 
+    def may_lead(self, broker: int) -> bool:
+        """Return whether a broker is in sync or eligible in any partition."""
+        return any(broker in self.zookeeper.state(tp).complete for tp in self.tps)
+
+    def is_quiet(self, brokers: Sequence[int]) -> bool:
+        """Return whether no client writes, and these brokers have the same, finished logs."""
+        if not all(writer.idle for writer in self.writers):
+            return False
+        for tp in self.tps:
+            logs = [self.nodes[broker].log(tp) for broker in brokers]
+            if None in logs:
+                return False
+            ends = {end for log in logs for end in (log.log_end_offset, log.last_stable_offset)}
+            if len(ends) != 1:
+                return False
+        return True
+
+    def wipe(self, broker: int) -> None:
+        """Kill a broker and give it an empty disk."""
+        node = self.nodes[broker]
+        if node.is_up:
+            node.kill(power=False)
+        self.world.note(f"{broker} gets a new disk")
+        node.lost_power = True
+        node.out_of.clear()
+        node.replace_disk()
+
     async def until(self, holds: Callable[[], bool]) -> None:
         """Wait for something for a while; it need not come about."""
         end = self.world.now + PATIENCE
         while not holds() and self.world.now < end:
             await self._wait(self.world.changes, end - self.world.now)
+
+    async def poll(self, holds: Callable[[], bool]) -> None:
+        """Like ``until``, for a condition that no change of the cluster announces."""
+        end = self.world.now + PATIENCE
+        while not holds() and self.world.now < end:
+            await asyncio.sleep(0.05)
 
     async def moment(self) -> None:
         """Choose when to go on: now, when something changes, or when records are on their way."""
@@ -211,6 +286,9 @@ class Nemesis:
                 if power:
                     node.lost_power = True
                     node.out_of.clear()
+                if power and self.plan.dropping and self.world.random.random() < 0.7:
+                    self._fail_or_detach(node, lasting)
+                    return True
                 node.kill(power=power)
                 if power and self._loses_disks and self.world.random.random() < 0.5:
                     self.world.note(f"{broker_id} gets a new disk")
@@ -238,6 +316,8 @@ class Nemesis:
                 node.fill_disk()
                 later(lasting, node.make_room)
             case "disk error":
+                if self.plan.flush_messages != 1 and not self._may_distrust(node):
+                    return False
                 node.fail_disk()
             case "cut":
                 self.network.cut(broker_id, other)
@@ -269,19 +349,53 @@ class Nemesis:
                 self.network.break_some()
         return True
 
+    def _fail_or_detach(self, node: Node, lasting: float) -> None:
+        """Have a disk lose what a power loss would take, while its machine stays up."""
+        if node.is_ready and self.world.random.random() < 0.5:
+            self.world.note(f"the disk of {node.broker_id} fails")
+            node.disk_failed = node.is_doomed = True
+            directories = node.process.broker.logs.directories
+            for directory in directories:
+                error = OSError(errno.EIO, os.strerror(errno.EIO))
+                node.process.loop.call_soon(directories.failed, directory, error)
+        else:
+            self.world.note(f"the disk of {node.broker_id} is detached")
+            node.kill(power=False)
+            node.drop_writes(remount=True)
+            self._later(lasting, node.start_unless_up)
+
+    def _drop_after_failure(self, node: Node) -> None:
+        """The mount stays the same if ZooKeeper knows of the failure, the only evidence then."""
+        if node.is_doomed and not node.is_up:
+            data, _ = self.zookeeper.tree.get(znodes.log_dirs_path(node.broker_id))
+            recorded = all(each.failed for each in znodes.decode_log_dirs("", data).values())
+            node.drop_writes(remount=not recorded)
+            node.forget_failure()
+
+    def _may_distrust(self, node: Node) -> bool:
+        """A disk error takes a broker out of the ISRs, so it must not be the one good copy."""
+        return not any(each.lost_power for each in self.nodes.values() if each is not node)
+
     def _may_lose_power(self, node: Node) -> bool:
         """What is promised: two have each record, so one at a time may forget. Another may once
         that one is known to lack records, while a third that may lead has them."""
         if self.plan.flush_messages == 1:
             return True
+        if any(each.disk_failed for each in self.nodes.values() if each is not node):
+            return False
         forgetful = {each.broker_id for each in self.nodes.values() if each.lost_power}
         forgetful.discard(node.broker_id)
         return not forgetful or all(
             state is not None
             and forgetful.isdisjoint(state.complete)
-            and state.complete != (node.broker_id,)
+            and state.complete not in ((), (node.broker_id,))
             for state in map(self.zookeeper.state, self.tps)
         )
+
+
+async def _elect(controller: Controller, tps: list[TopicPartition]) -> None:
+    with contextlib.suppress(KafkaError):
+        await controller.elect_leaders(ElectionType.UNCLEAN, tps, timeout_ms=2000)
 
 
 def _resume(node: Node) -> None:

@@ -1,9 +1,11 @@
 """One simulated broker: the real one, on a virtual disk, network, metadata store and clock."""
 
 import asyncio
+import contextlib
 import errno
 import os
 import random
+from collections.abc import Callable
 from typing import cast
 
 from kavka.broker.assembly import Assembly
@@ -16,7 +18,13 @@ from kavka.replication.partition import Partition
 from kavka.replication.registration import RegistrationError
 from kavka.replication.store.base import StoreError
 from kavka.storage.clock import Clock
-from kavka.storage.directories.meta import BOOT_ID, LogDirectoryError, was_clean_shutdown
+from kavka.storage.directories.meta import (
+    BOOT_ID,
+    LogDirectoryError,
+    boot_id,
+    note_boot_id,
+    was_clean_shutdown,
+)
 from kavka.storage.log.log import Log
 from kavka.storage.workers import NewWorkers
 from tests.simulator.network import PORT, ListeningSocket, Network, NetworkLoop, host_of
@@ -71,13 +79,20 @@ class Node:
         self.process: Process | None = None
         self.starts = 0
         self.boots = 0  # of the machine
-        self.losses = 0  # of power while logs were open
+        self.mounts = 0  # of its disks
+        self.losses = 0  # of unsynced writes while logs were open
+        self.disk_failed = False  # in this schedule: the broker takes that for a loss
+        self.is_doomed = False  # its failed disk drops writes when the broker has stopped
+        self.after_failure: Callable[[Node], None] = lambda node: None  # when it has stopped
         self.lost_power = False  # since it was last taken into the in-sync sets
         self.out_of: set[TopicPartition] = set()  # whose sets it has been seen out of since
         self._boot()
 
     def _boot(self) -> None:
         self.boots += 1
+        self._show_boot_id()
+
+    def _show_boot_id(self) -> None:
         capacity, self.fs.capacity = self.fs.capacity, self._room  # the id is on no disk
         self.fs.mkdir(BOOT_ID.rpartition("/")[0], parents=True)
         self.fs.atomic_write(BOOT_ID, b"%d" % self.boots)
@@ -89,6 +104,7 @@ class Node:
 
     def fail_disk(self) -> None:
         """One of the next calls fails. The broker stops, and whoever runs it starts it again."""
+        self.disk_failed = True
         self.fs.failures[self.fs.calls + self.world.random.randint(1, 40)] = errno.EIO
 
     def make_room(self) -> None:
@@ -123,12 +139,26 @@ class Node:
         self.network.process_died(process.loop)
         self.process = None
         if power:
-            self.fs = self.fs.crash(self.world.random)
-            directories = self.settings["log.dirs"].split(",")
-            self.losses += not all(was_clean_shutdown(self.fs, path) for path in directories)
+            self.drop_writes(remount=True)
             self._boot()
         else:
             self.fs.restart()
+
+    def drop_writes(self, *, remount: bool) -> None:
+        """Lose unsynced writes while the machine stays up and the broker is down."""
+        assert self.process is None
+        self.is_doomed = False
+        self.fs = self.fs.crash(self.world.random)
+        directories = self.settings["log.dirs"].split(",")
+        self.losses += not all(was_clean_shutdown(self.fs, path) for path in directories)
+        self.mounts += remount
+        self._show_boot_id()
+
+    def forget_failure(self) -> None:
+        """Undo the broker's note of a failure on the disk itself: a broken disk takes none."""
+        for path in self.settings["log.dirs"].split(","):
+            with contextlib.suppress(OSError):  # the disk is full
+                note_boot_id(self.fs, path, boot_id(self.fs))
 
     def replace_disk(self) -> None:
         """It comes back with an empty one."""
@@ -183,6 +213,7 @@ class Process:
             workers=cast(NewWorkers, SimWorkers),
             open_store=open_store,
             open_socket=lambda family, kind: cast("object", ListeningSocket(self.loop)),
+            mount_id=lambda path: str(node.mounts),
         )
         return Assembly(BrokerConfig(node.settings), machine)
 
@@ -213,6 +244,7 @@ class Process:
             await asyncio.sleep(self.world.random.uniform(0.0, 3.0))
         if not self.stopping:
             await self.stop()
+            self.node.after_failure(self.node)
             self.node.zookeeper.loop.call_later(0.5, self.node.start_unless_up)
 
     async def stop(self) -> None:

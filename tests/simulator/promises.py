@@ -143,7 +143,7 @@ class Promises:
             elif self.transactions is not None and tp in self.transactions.tps:
                 self.transactions.check(tp, copies[0])
         for node in self.nodes.values():  # who is equal to the others has lost nothing
-            node.lost_power = False
+            node.lost_power = node.disk_failed = False
             node.out_of.clear()
 
     def _is_compacted(self, tp: TopicPartition) -> bool:

@@ -70,6 +70,8 @@ class Plan(NamedTuple):
     slow: bool = False  # disks and ZooKeeper now and then; records often are not in the page cache
     trimmed: bool = False  # old records are deleted, those of coordinators compacted
     cramped: bool = False  # disks are full, fail or are replaced now and then
+    dropping: bool = False  # disks lose unsynced writes while their machines stay up
+    wiping: bool = False  # all replicas that may lead come back with empty disks
     flaky: bool = False  # answers get lost, of ZooKeeper and of brokers
     recreating: bool = False  # another topic comes and goes
     brokers: int = 3  # each has a replica of everything, unless it has been moved away
@@ -109,6 +111,8 @@ TRAITS = {  # what a cluster may be like, and the share of those that are
     "recreating": (True, 0.15),
     "brokers": (4, 0.15),
     "directories": (2, 0.2),
+    "dropping": (True, 0.3),
+    "wiping": (True, 0.25),
 }
 
 
@@ -149,7 +153,8 @@ class Simulation:
         self.tps = [TopicPartition(TOPIC, index) for index in range(plan.partitions)]
         self.writers: list[Producer | Coordinated] = []
         self.nemesis = Nemesis(
-            *(plan, self.outside, self.network, self.zookeeper, self.nodes, self.tps)
+            *(plan, self.outside, self.network, self.zookeeper, self.nodes, self.tps),
+            self.writers,
         )
         self.promises = Promises(
             self.zookeeper, self.nodes, self.tps, self.history, encrypted=plan.encrypted

@@ -49,6 +49,36 @@ async def the_last_loses_power(nemesis: "Nemesis") -> None:
             await nemesis.until(lambda: nemesis.leader() is not None)
 
 
+async def the_last_ones_get_new_disks(nemesis: "Nemesis") -> None:
+    """One replica has all records but may not lead; those that may come back empty.
+
+    Where ``min.insync.replicas`` allows it, another one keeps a shorter log.
+    """
+    chance = nemesis.world.random
+    brokers = chance.sample(list(nemesis.nodes), len(nemesis.nodes))
+    keeper, *wiped = brokers
+    if len(wiped) > nemesis.plan.min_isr:
+        laggard = wiped.pop()
+        nemesis.down(laggard, "kill")
+        await nemesis.until(lambda: not nemesis.may_lead(laggard))
+        await asyncio.sleep(chance.uniform(0.1, 0.5))
+    for writer in nemesis.writers:
+        writer.stopping = True
+    await nemesis.poll(lambda: nemesis.is_quiet([keeper, *wiped]))
+    if nemesis.is_quiet([keeper, *wiped]):
+        nemesis.down(keeper, "kill")
+        if chance.random() < 0.8:
+            await nemesis.until(lambda: not nemesis.may_lead(keeper))
+        for broker in wiped:
+            nemesis.wipe(broker)
+            await nemesis.moment()
+    for writer in nemesis.writers:
+        writer.stopping = False
+    for broker in chance.sample(brokers, len(brokers)):
+        nemesis.back(broker)
+        await nemesis.moment()
+
+
 async def leaders_fall(nemesis: "Nemesis") -> None:
     """Whoever leads goes, with records on their way, and is back while the next one does."""
     chance = nemesis.world.random

@@ -123,6 +123,9 @@ def test_facts_follow_from_two_looks_at_the_cluster() -> None:
     before, now = look((1, [1, 2, 3]), (1, [1, 2])), look((1, [1, 3]), (None, [1, 2]))
     found = facts(before, now, {1: sound}, {1: troubled, 2: sound}, {})
     assert found["offline_partitions"] == {(): 1}
+    assert found["partitions_without_complete_replica"] == {(): 0}
+    wiped = facts(None, look((None, []), (None, [1])), {}, {}, {})
+    assert wiped["partitions_without_complete_replica"] == {(): 1}
     assert found["under_replicated_partitions"] == {(): 2}
     assert found["in_sync_set_shrinks"] == {(): 1}
     assert found["failed_log_directories"] == {("1",): 1, ("2",): 0}

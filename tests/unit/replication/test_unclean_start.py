@@ -1,6 +1,7 @@
 """A broker whose machine lost power leaves the in-sync sets that have other members."""
 
 import asyncio
+import json
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ from kavka.replication.store.local import LocalStore
 from kavka.replication.unclean_start import leave_in_sync_sets, without
 from kavka.replication.znodes import StateNode, TopicNode
 from kavka.storage.clock import ManualClock
+from kavka.storage.directories.log_directories import Loss
 
 ME = 1
 
@@ -22,7 +24,7 @@ ME = 1
         (StateNode(2, 5, (1, 2, 3), 7), StateNode(2, 5, (2, 3), 7)),
         (StateNode(1, 5, (1, 2), 7), StateNode(-1, 6, (2,), 7)),
         (StateNode(-1, 5, (2, 1), 7), StateNode(-1, 5, (2,), 7)),
-        (StateNode(1, 5, (1,), 7), StateNode(-1, 6, (1,), 7)),
+        (StateNode(1, 5, (1,), 7), StateNode(-1, 6, (), 7, (), (1,))),
         (StateNode(2, 5, (2, 3), 7), None),
         (StateNode(1, 5, (1,), 7, (2, 3)), StateNode(-1, 6, (2, 3), 7)),
         (StateNode(2, 5, (2,), 7, (1, 3)), StateNode(2, 5, (2,), 7, (3,))),
@@ -33,7 +35,7 @@ ME = 1
     ],
 )
 def test_who_is_left(before: StateNode, after: StateNode | None) -> None:
-    assert without(before, ME) == after
+    assert without(before, ME, Loss.TAIL) == after
 
 
 def test_all_partitions_but_those_that_are_whole_are_left_and_the_controller_hears_of_it(
@@ -51,8 +53,10 @@ def test_all_partitions_but_those_that_are_whole_are_left_and_the_controller_hea
             isr = (2, 3) if index == 2 else (1, 2)
             state = znodes.encode_state(StateNode(2, 0, isr, 1))
             await store.create(znodes.state_path("t", index), state)
-        assert await leave_in_sync_sets(store, ME, set(), lambda _: False) == []
-        left = await leave_in_sync_sets(store, ME, {TopicPartition("t", 1)}, lambda _: True)
+        assert await leave_in_sync_sets(store, ME, lambda _: Loss.NONE) == []
+        left = await leave_in_sync_sets(
+            store, ME, lambda tp: Loss.UNACKNOWLEDGED if tp.partition == 1 else Loss.TAIL
+        )
         assert left == [TopicPartition("t", 0)]
         isrs = []
         for index in range(3):
@@ -62,7 +66,7 @@ def test_all_partitions_but_those_that_are_whole_are_left_and_the_controller_hea
         [notice] = await store.children(znodes.ISR_CHANGES)
         path = f"{znodes.ISR_CHANGES}/{notice}"
         assert znodes.decode_partitions(path, (await store.get(path))[0]) == left
-        left = await leave_in_sync_sets(store, ME, set(), lambda _: True)
+        left = await leave_in_sync_sets(store, ME, lambda _: Loss.TAIL)
         assert left == [TopicPartition("t", 1)]
         await store.close()
 
@@ -70,5 +74,28 @@ def test_all_partitions_but_those_that_are_whole_are_left_and_the_controller_hea
 
 
 def test_who_has_kept_what_was_acknowledged_ends_its_epoch_all_the_same() -> None:
-    assert without(StateNode(1, 5, (1, 2), 7), ME, whole=True) == StateNode(-1, 6, (1, 2), 7)
-    assert without(StateNode(2, 5, (1, 2), 7), ME, whole=True) is None
+    assert without(StateNode(1, 5, (1, 2), 7), ME, Loss.UNACKNOWLEDGED) == StateNode(
+        -1, 6, (1, 2), 7
+    )
+    assert without(StateNode(2, 5, (1, 2), 7), ME, Loss.UNACKNOWLEDGED) is None
+
+
+@pytest.mark.parametrize(
+    ("losses", "listed"),
+    [
+        ([Loss.TAIL], [ME]),
+        ([Loss.EMPTY], [ME]),
+        ([Loss.WIPED], []),
+        ([Loss.WIPED, Loss.EMPTY], []),
+        ([Loss.WIPED, Loss.TAIL], [ME]),
+    ],
+    ids=["power loss", "no records", "new disk", "new disk and power loss", "old disk is back"],
+)
+def test_an_older_controller_may_elect_the_last_replica_unless_it_was_wiped(losses, listed) -> None:
+    state = StateNode(ME, 5, (ME,), 7)
+    for loss in losses:
+        state = without(state, ME, loss)
+    node = znodes.encode_state(state)
+    assert json.loads(node)["isr"] == listed
+    assert znodes.decode_state("", node) == state
+    assert (state.complete, state.last_known) == ((), (ME,))

@@ -13,6 +13,7 @@ from kavka.config.topic import TopicConfig, resolve
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.storage.clock import ManualClock
+from kavka.storage.directories.log_directories import Loss
 from kavka.storage.directories.log_directory import LogDirectory
 from kavka.storage.directories.meta import LogDirectoryError
 from kavka.storage.fs import FileSystem
@@ -622,7 +623,11 @@ def test_only_a_machine_that_went_down_loses_what_was_not_synced(tmp_path: Path)
             manager.directories.claim(1, "cluster")
             synced = resolve({"flush.messages": "1"}, config)
             await manager.start(lambda name: synced if name == "b" else resolve({}, config))
-            found = manager.directories.lost_memory, manager.directories.whole()
+            directories = manager.directories
+            whole = {
+                tp for tp in (A0, B0) if directories.loss(tp) in (Loss.NONE, Loss.UNACKNOWLEDGED)
+            }
+            found = directories.lost_memory, whole
             manager.get_or_create(A0, resolve({}, config), TOPIC_ID)
             manager.get_or_create(B0, synced, TOPIC_ID)
             if forgive:

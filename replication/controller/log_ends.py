@@ -1,0 +1,85 @@
+"""The log ends of leaderless partitions, which replicas report in their LeaderAndIsr responses.
+
+A log does not change while its partition has no leader. So a report holds until the leader epoch
+changes or the broker registers again.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Iterable
+from typing import Final
+
+from kavka.protocol.errors import ErrorCode
+from kavka.protocol.messages.k04_leader_and_isr import LeaderAndIsrRequest, LeaderAndIsrResponse
+from kavka.protocol.topics import TopicPartition
+from kavka.replication.controller.batch import RequestBatch
+from kavka.replication.controller.elections import NO_LEADER, LogEnd
+from kavka.replication.controller.term import Term
+
+_WAIT_SECONDS: Final = 5.0  # for reports, in an election that an operator has requested
+
+
+class LogEnds:
+    """The reports of one controller term."""
+
+    def __init__(self, term: Term) -> None:
+        self._term = term
+        self._cluster = term.cluster
+
+    def of(self, tp: TopicPartition) -> dict[int, LogEnd | None]:
+        """Return the log end of each usable replica, or None if it has not reported yet."""
+        partition, usable = self._cluster.get(tp), self._cluster.usable(tp)
+        ends: dict[int, LogEnd | None] = {r: None for r in partition.replicas if r in usable}
+        for replica, (broker_epoch, leader_epoch, end) in partition.log_ends.items():
+            if replica in ends and partition.state is not None:
+                now = self._cluster.brokers[replica].epoch, partition.state.leader_epoch
+                ends[replica] = end if (broker_epoch, leader_epoch) == now else None
+        return ends
+
+    def request(self, partitions: Iterable[TopicPartition], batch: RequestBatch) -> set[int]:
+        """Add requests for the missing reports to a batch, and return the brokers concerned."""
+        brokers: set[int] = set()
+        for tp in partitions:
+            partition = self._cluster.find(tp)
+            if partition is not None and partition.state and partition.leader == NO_LEADER:
+                missing = [replica for replica, end in self.of(tp).items() if end is None]
+                if missing:
+                    batch.add_leader_and_isr(missing, tp)
+                    brokers.update(missing)
+        return brokers
+
+    async def wait_for(self, brokers: Iterable[int]) -> None:
+        """Wait a limited time until these brokers have responded to all requests."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_WAIT_SECONDS):
+                for broker in sorted(brokers):
+                    if (channel := self._term.channels.get(broker)) is not None:
+                        await channel.settled()
+
+    def note(
+        self, broker_id: int, request: LeaderAndIsrRequest, response: LeaderAndIsrResponse
+    ) -> list[TopicPartition]:
+        """Record the reports in a response, and return the partitions that have a new one."""
+        leaderless = {
+            (topic.topic_id, state.partition_index): (topic.topic_name, state.leader_epoch)
+            for topic in request.topic_states
+            for state in topic.partition_states
+            if state.leader == NO_LEADER
+        }
+        news: list[TopicPartition] = []
+        for topic in response.topics if leaderless else ():
+            for result in topic.partition_errors:
+                requested = leaderless.get((topic.topic_id, result.partition_index))
+                if requested is None or result.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
+                    continue
+                name, leader_epoch = requested
+                tp = TopicPartition(name, result.partition_index)
+                partition = self._cluster.find(tp)
+                if partition is None or self._cluster.topics[name].topic_id != topic.topic_id:
+                    continue
+                end = LogEnd(result.log_end_epoch, result.log_end_offset)
+                report = request.broker_epoch, leader_epoch, end
+                if partition.log_ends.get(broker_id) != report:
+                    partition.log_ends[broker_id] = report
+                    news.append(tp)
+        return news

@@ -1,0 +1,98 @@
+"""A broker's record of its log directories, kept in ZooKeeper because a disk cannot vouch for
+itself.
+
+Every start gives the directories a new generation number, first on the disk and then here. A
+directory with a lower number than is recorded is a new disk, an earlier one or a restored snapshot.
+An I/O error is recorded as well: the kernel drops the pages that it could not write.
+"""
+
+import asyncio
+import contextlib
+from typing import Final
+
+from kavka.loggers import get_logger
+from kavka.replication import znodes
+from kavka.replication.store.base import MetadataStore, NodeExists, NoNode, StoreError
+from kavka.replication.store.outlasting import OutlastingStore
+from kavka.replication.znodes import BadNode, DirectoryRecord
+from kavka.storage.directories.log_directories import LogDirectories
+from kavka.storage.directories.log_directory import LogDirectory
+
+log = get_logger("kavka.replication")
+
+_CLOSE_SECONDS: Final = 5.0  # that a stopping broker waits for ZooKeeper to record a failure
+
+
+class DiskHistory:
+    """The record of one broker. Owned by the event loop."""
+
+    def __init__(self, store: MetadataStore, broker_id: int, directories: LogDirectories) -> None:
+        self._store = OutlastingStore(store)
+        self._path = znodes.log_dirs_path(broker_id)
+        self._directories = directories
+        self._records: dict[str, DirectoryRecord] = {}
+        self._writing = asyncio.Lock()
+        self._tasks: list[asyncio.Task[None]] = []  # at most one for each directory
+
+    async def load(self) -> None:
+        """Mark the directories that may have lost writes, and record failures from now on.
+
+        Raises StoreError.
+        """
+        try:
+            data, _ = await self._store.get(self._path)
+            self._records = znodes.decode_log_dirs(self._path, data)
+        except NoNode:
+            pass
+        except BadNode as error:
+            log.error("The record of the log directories is ignored error=%s", error)
+        for directory in self._directories:
+            record = self._records.get(directory.path)
+            if record is not None and directory.offline is None:
+                directory.compare(record.generation, failed=record.failed)
+            self._on_offline(directory)
+        self._directories.on_offline(self._on_offline)
+
+    async def begin_generation(self) -> None:
+        """Trust the online directories again, after the broker has acted on their losses.
+
+        Raises StoreError.
+        """
+        directories = self._directories
+        latest = max(each.generation for each in (*directories, *self._records.values()))
+        await directories.forgive(latest + 1)
+        before = self._records
+        self._records = {
+            **{each.path: before[each.path] for each in directories if each.path in before},
+            **{each.path: DirectoryRecord(each.generation) for each in directories.online()},
+        }
+        if self._records != before:
+            await self._write()
+
+    async def close(self) -> None:
+        """Give pending writes a moment to finish: a broker stops when its last disk fails."""
+        if self._tasks:
+            _, pending = await asyncio.wait(self._tasks, timeout=_CLOSE_SECONDS)
+            for task in pending:
+                task.cancel()
+
+    def _on_offline(self, directory: LogDirectory) -> None:
+        if directory.has_failed:
+            record = self._records.get(directory.path, DirectoryRecord(0))
+            self._records[directory.path] = record._replace(failed=True)
+            self._tasks.append(self._directories.loop.create_task(self._record_failure()))
+
+    async def _record_failure(self) -> None:
+        try:
+            await self._write()
+        except StoreError as error:
+            log.error("The failure of a log directory was not recorded error=%s", error)
+
+    async def _write(self) -> None:
+        async with self._writing:
+            body = znodes.encode_log_dirs(self._records)
+            try:
+                await self._store.set(self._path, body)
+            except NoNode:
+                with contextlib.suppress(NodeExists):  # resent after a lost response
+                    await self._store.create(self._path, body)

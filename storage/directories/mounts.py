@@ -1,0 +1,45 @@
+"""The identity of a mounted file system, which changes when it is mounted again.
+
+The page cache lives as long as the file system's superblock. If that is still the one the broker
+wrote to, nothing was dropped by an unmount. Mount ids do not show this: every new mount namespace
+has its own. But Linux creates a sysfs directory for each superblock, and its inode number is the
+same in all namespaces and differs after a remount.
+"""
+
+import os
+from pathlib import Path
+
+
+def mount_id(path: str) -> str:
+    """Return the identity of the file system that holds ``path``, or "" if it has none."""
+    try:
+        device, kind, source = _mount_of(Path(path).resolve())
+        if kind == "btrfs":
+            entries = [*Path("/sys/fs/btrfs").glob(f"*/devices/{Path(source).resolve().name}")]
+        else:
+            name = Path("/sys/dev/block", device).resolve().name
+            # The first is for ext4, XFS and F2FS, the second for network and FUSE file systems.
+            entries = [Path("/sys/fs", kind, name), Path("/sys/class/bdi", device)]
+        return next((str(entry.lstat().st_ino) for entry in entries if entry.exists()), "")
+    except OSError:
+        return ""
+
+
+def _mount_of(path: Path) -> tuple[str, str, str]:
+    """Return the device number, type and source of the innermost mount above ``path``."""
+    found, depth = ("", "", ""), 0
+    for line in Path("/proc/self/mountinfo").read_bytes().splitlines():
+        fields = [_unescaped(field) for field in line.split(b" ")]
+        point = Path(fields[4])
+        if path.is_relative_to(point) and len(point.parts) >= depth:
+            kind = fields.index("-", 6) + 1
+            found, depth = (fields[2], fields[kind], fields[kind + 1]), len(point.parts)
+    if not depth:  # in a chroot
+        raise FileNotFoundError(path)
+    return found
+
+
+def _unescaped(field: bytes) -> str:
+    for character in b" \t\n\\":
+        field = field.replace(b"\\%03o" % character, bytes([character]))
+    return os.fsdecode(field)

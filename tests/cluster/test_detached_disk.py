@@ -1,0 +1,72 @@
+"""Real file systems that are unmounted, or that drop their unsynced writes, without a reboot."""
+
+import fcntl
+import os
+import struct
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.kafka_cluster import Cluster
+from tests.cluster.witness import Writer, judge
+from tests.cluster.zookeeper import needs_zookeeper, running_zookeeper
+from tests.volumes import mounted
+
+FS_IOC_SHUTDOWN = 0x8004587D
+NO_LOG_FLUSH = struct.pack("I", 2)
+
+
+def remount(path: Path) -> None:
+    subprocess.run(["umount", path], check=True)
+    subprocess.run(["mount", "-o", "loop", path.with_suffix(".img"), path], check=True)
+
+
+@pytest.mark.parametrize("kind", ["ext4", "xfs", "btrfs"])
+def test_a_mount_id_changes_with_a_remount_but_not_with_the_namespace(kind, tmp_path) -> None:
+    from kavka.storage.directories.mounts import mount_id
+
+    parent = tmp_path / "with space"
+    parent.mkdir()
+    with mounted(kind, parent) as path:
+        before = mount_id(str(path))
+        # As in a container: new namespaces, a new sysfs, and the volume under another path.
+        script = 'mount -t sysfs sysfs /sys && mount --bind "$1" "$2" && exec "$3" -c "$4" "$2"'
+        code = "import sys, kavka.storage.directories.mounts as m; print(m.mount_id(sys.argv[1]))"
+        command = ["unshare", "--mount", "--net", "sh", "-c", script, "sh"]
+        inside = subprocess.check_output(
+            [*command, path, tmp_path, sys.executable, code], text=True
+        )
+        assert inside.strip() == before != ""
+        remount(path)
+        assert mount_id(str(path)) not in (before, "")
+
+
+@pytest.mark.long
+@pytest.mark.cluster
+@needs_zookeeper
+def test_a_disk_that_is_detached_while_its_broker_is_down_costs_no_record(tmp_path: Path) -> None:
+    with running_zookeeper(tmp_path / "zookeeper") as zookeeper, mounted("xfs", tmp_path) as path:
+        cluster = Cluster(zookeeper, tmp_path)
+        last = cluster[1]
+        (path / "data").mkdir()
+        last.data_dir.symlink_to(path / "data")
+        try:
+            cluster.start().create("t", replica_assignment=[[1, 2, 3]], min_insync_replicas="2")
+            writer = Writer(cluster, "t", partitions=1).start()
+            writer.stop()
+            for number in (3, 2):
+                cluster[number].kill()
+                cluster.wait_for_brokers(range(1, number))
+            last.kill()
+            descriptor = os.open(path, os.O_RDONLY)
+            fcntl.ioctl(descriptor, FS_IOC_SHUTDOWN, NO_LOG_FLUSH)
+            os.close(descriptor)
+            remount(path)
+            for number in (1, 2, 3):
+                cluster[number].start()
+            cluster.wait_for_isr("t", 3, 60)
+            judge(writer)
+        finally:
+            cluster.stop()
