@@ -36,10 +36,13 @@ SESSION_SECONDS = int(SETTINGS["zookeeper.session.timeout.ms"]) / 1000
 class Faults:
     """A plan from a seed, and its execution."""
 
-    def __init__(self, cluster: Cluster, zookeeper: ZooKeeper, proxies: Proxies, seed: int) -> None:
+    def __init__(
+        self, cluster: Cluster, zookeeper: ZooKeeper, proxies: Proxies, writer: Writer, seed: int
+    ) -> None:
         self.cluster = cluster
         self.zookeeper = zookeeper
         self.proxies = proxies
+        self.writer = writer
         self.random = random.Random(seed)
         self.done: list[str] = []
         self._began = time.monotonic()
@@ -122,11 +125,11 @@ class Faults:
         """Both replicas that may lead come back empty; the third has every record."""
         keeper, second, last = order = self._all_in_sync()
         self.note(f"kill {[each.broker_id for each in order]}; the last two get new disks")
-        keeper.kill()
-        time.sleep(SESSION_SECONDS / 4)  # it is still in the ISR: nothing is acknowledged
-        second.kill()
-        self.cluster.wait_for_brokers([last.broker_id])
-        last.kill()
+        with self.writer.paused():  # or records would be acknowledged that only those two have
+            self.cluster.wait_for_isr(TOPIC, 3, 90)
+            keeper.kill()
+            self.cluster.wait_for_brokers([second.broker_id, last.broker_id])
+            self._kill_in_turn([second, last])
         for member in (last, second):
             shutil.rmtree(member.data_dir)
             member.start()
@@ -250,7 +253,7 @@ def run(zookeeper: ZooKeeper, directory: Path, seconds: float, seed: int) -> str
     with proxied_cluster(zookeeper, directory) as (cluster, proxies):
         cluster.create(TOPIC, PARTITIONS, min_insync_replicas="2")
         writer = Writer(cluster, TOPIC, PARTITIONS, rate=1200).start()
-        faults = Faults(cluster, zookeeper, proxies, seed)
+        faults = Faults(cluster, zookeeper, proxies, writer, seed)
         faults.go_on(seconds)
         faults.note("heal")
         writer.progress(90)

@@ -2,6 +2,8 @@
 
 import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
@@ -37,6 +39,8 @@ class Writer:
         self._size = size
         self._last = time.monotonic()
         self._stop = threading.Event()
+        self._paused = threading.Event()
+        self._drained = threading.Event()
         self._producer = Producer(
             {
                 "bootstrap.servers": cluster.bootstrap,
@@ -75,6 +79,17 @@ class Writer:
         )
         return time.monotonic() - began
 
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Wait until everything is acknowledged, and write nothing during the block."""
+        self._drained.clear()
+        self._paused.set()
+        try:
+            wait_for("all acknowledgements", self._drained.is_set, 90)
+            yield
+        finally:
+            self._paused.clear()
+
     def stop(self) -> None:
         """Write no more, and wait until everything is acknowledged."""
         self._stop.set()
@@ -85,6 +100,11 @@ class Writer:
     def _write(self) -> None:
         number, began = 0, time.monotonic()
         while not self._stop.is_set():
+            if self._paused.is_set():
+                self._producer.poll(0.05)
+                if not len(self._producer):
+                    self._drained.set()
+                continue
             for index in range(self.partitions):
                 self._produce(index, number)
             number += 1

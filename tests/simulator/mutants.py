@@ -332,12 +332,6 @@ MUTANTS: Final = (
         seed=8,
     ),
     Mutant(
-        "a change that a later epoch hides may have been written",
-        *(Partition, "isr_refused", _refused_for_good),
-        traits=("flaky",),
-        seed=42,
-    ),
-    Mutant(
         "a coordinator tells what a new one will know",
         *(Journal, "write", _told_before_replicated),
         traits=("coordinated",),
@@ -354,3 +348,9 @@ MUTANTS: Final = (
         traits=("coordinated",),
     ),
 )
+
+HIDDEN_CHANGE: Final = Mutant(
+    "a change that a later epoch hides may have been written",
+    *(Partition, "isr_refused", _refused_for_good),
+)
+"""Random schedules catch this one too rarely, so a directed schedule does."""
