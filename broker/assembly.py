@@ -6,7 +6,6 @@ needed. What only a member of a cluster needs is in ``broker/cluster``.
 
 import asyncio
 import contextlib
-import logging
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
 from typing import TYPE_CHECKING, Final
@@ -28,6 +27,7 @@ from kavka.broker.security.tls.keeper import TlsKeeper
 from kavka.broker.transactions.inclusion import Inclusion
 from kavka.config import topic as topic_settings
 from kavka.config.option import ConfigError
+from kavka.loggers import get_logger
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import (
     GROUP_METADATA_TOPIC,
@@ -69,7 +69,7 @@ if TYPE_CHECKING:
     from kavka.config.topic import TopicConfig
     from kavka.storage.directories.log_directory import LogDirectory
 
-log = logging.getLogger("kavka.server")
+log = get_logger("kavka.server")
 
 _DRAIN_SECONDS: Final = 5.0  # for coroutine handlers of a stopping broker
 _FLUSH_SECONDS: Final = 1.0  # for readers of a stopping broker's last answers

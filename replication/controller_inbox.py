@@ -1,12 +1,12 @@
 """What controllers tell this broker: in order, fenced, and with what must be known first."""
 
 import asyncio
-import logging
 from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k04_leader_and_isr import LeaderAndIsrRequest, LeaderAndIsrResponse
 from kavka.protocol.messages.k05_stop_replica import StopReplicaRequest, StopReplicaResponse
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from kavka.replication.metadata import MetadataCache
     from kavka.replication.pinned_counts import PinnedCounts
 
-log = logging.getLogger("kavka.server")
+log = get_logger("kavka.server")
 
 OnResponse = Callable[[ControlResponse], None]
 

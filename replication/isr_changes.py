@@ -7,11 +7,11 @@ come to rest for a moment (``ReplicaManager.maybePropagateIsrChanges``).
 """
 
 import asyncio
-import logging
 from asyncio import Future
 from collections.abc import Sequence
 from typing import Final, Protocol
 
+from kavka.loggers import get_logger
 from kavka.named import NamedTuple
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
@@ -20,7 +20,7 @@ from kavka.replication.store.base import BadVersion, MetadataStore, NoNode, Stor
 from kavka.replication.znodes import BadNode, StateNode
 from kavka.storage.clock import Clock
 
-log = logging.getLogger("kavka.replication")
+log = get_logger("kavka.replication")
 
 PROPAGATION_SECONDS: Final = 2.5  # between looks at whether there is something to tell
 QUIET_SECONDS: Final = 5.0  # without changes, after which all are told

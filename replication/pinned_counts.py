@@ -9,10 +9,10 @@ A broker loads the count before it applies a controller's request that names the
 never coordinates by another one.
 """
 
-import logging
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from kavka.loggers import get_logger
 from kavka.protocol.messages.k05_stop_replica import StopReplicaRequest
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import INTERNAL_TOPICS
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from kavka.replication.controller.channels import ControlRequest
     from kavka.replication.metadata import MetadataCache
 
-log = logging.getLogger("kavka.metadata")
+log = get_logger("kavka.metadata")
 
 
 class PinnedCounts:

@@ -7,7 +7,6 @@ All other methods are for the event loop.
 
 import asyncio
 import contextlib
-import logging
 import os
 import random
 from collections.abc import Callable, Iterator
@@ -16,6 +15,7 @@ from typing import Final
 
 from kavka.config.broker import BrokerConfig
 from kavka.config.topic import TopicConfig
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import INTERNAL_TOPICS, TopicPartition
 from kavka.storage.checkpoints import (
@@ -43,7 +43,7 @@ from kavka.storage.upkeep.removal import Remover
 from kavka.storage.upkeep.upkeep import Upkeep
 from kavka.storage.workers import NewWorkers
 
-log = logging.getLogger("kavka.storage.manager")
+log = get_logger("kavka.storage.manager")
 
 SYNC_THREADS: Final = 4
 _EARLY_ROLLS_PER_WAKE: Final = 16

@@ -1,12 +1,13 @@
 """A few threads for calls that block in the kernel."""
 
-import logging
 from collections.abc import Callable
 from queue import SimpleQueue
 from threading import Event, Lock, Thread
 from typing import Final, TypeAlias
 
-log = logging.getLogger("kavka.storage.workers")
+from kavka.loggers import get_logger
+
+log = get_logger("kavka.storage.workers")
 
 _STOP: Final = None
 

@@ -8,10 +8,10 @@ no ISR can be changed on behalf of the old one.
 """
 
 import asyncio
-import logging
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
+from kavka.loggers import get_logger
 from kavka.replication import registration, znodes
 from kavka.replication.controller_inbox import FencedChannel
 from kavka.replication.registration import RegistrationError
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from kavka.replication.znodes import Registration
     from kavka.storage.clock import Clock
 
-log = logging.getLogger("kavka.cluster")
+log = get_logger("kavka.cluster")
 
 RETRY_SECONDS: Final = 1.0
 _GRACE_SECONDS: Final = 2.0  # beyond the session time-out, for ZooKeeper to end a session

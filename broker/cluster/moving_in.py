@@ -7,7 +7,6 @@ written, and the broker will see whether the id is its own.
 """
 
 import asyncio
-import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -15,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from kavka.broker.security.acl.nodes import LITERAL_CHANGES, PREFIXED_CHANGES
 from kavka.broker.security.token_store import CHANGES as TOKEN_CHANGES
+from kavka.loggers import get_logger
 from kavka.replication import znodes
 from kavka.replication.store.base import MetadataStore, NodeExists, NoNode, StoreUnavailable
 from kavka.replication.store.local import LocalStore
@@ -23,7 +23,7 @@ from kavka.replication.store.outlasting import across_sessions
 if TYPE_CHECKING:
     from kavka.storage.clock import Clock
 
-log = logging.getLogger("kavka.cluster")
+log = get_logger("kavka.cluster")
 
 MOVED: Final = ".moved"
 """Ends the name of the file afterwards."""

@@ -4,10 +4,10 @@ Both coordinators keep their state in a compacted topic that nobody has to creat
 first FindCoordinator does.
 """
 
-import logging
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
+from kavka.loggers import get_logger
 from kavka.named import NamedTuple
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from kavka.replication.controller.controller import Controller
     from kavka.replication.metadata import MetadataCache
 
-log = logging.getLogger("kavka.groups")
+log = get_logger("kavka.groups")
 
 CREATION_TIMEOUT_MS: Final = 10_000
 """How long the first FindCoordinator waits; its client asks again anyway."""

@@ -1,6 +1,5 @@
 """Deleting groups and offsets: somebody asks for it, their topic is gone, or they are too old."""
 
-import logging
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -15,6 +14,7 @@ from kavka.broker.groups.group import Group
 from kavka.broker.groups.offset_keeper import Results
 from kavka.broker.groups.partition import AnyGroup, GroupPartition
 from kavka.broker.groups.state import GroupState
+from kavka.loggers import get_logger
 from kavka.named import NamedTuple
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import TopicPartition
@@ -23,7 +23,7 @@ from kavka.storage.clock import Clock
 if TYPE_CHECKING:
     from kavka.broker.groups.registry import GroupRegistry
 
-log = logging.getLogger("kavka.groups")
+log = get_logger("kavka.groups")
 
 _TOMBSTONES_PER_BATCH: Final = 1_000
 _RETRY_SECONDS: Final = 1.0

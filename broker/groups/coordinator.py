@@ -8,7 +8,6 @@ Owned by the event loop; nothing here blocks.
 """
 
 import asyncio
-import logging
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -52,6 +51,7 @@ from kavka.broker.groups.settings import GroupSettings
 from kavka.broker.groups.state import GroupState
 from kavka.broker.groups.subscription import CONSUMER_PROTOCOL
 from kavka.config import limits
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import GROUP_METADATA_TOPIC
 from kavka.storage.clock import Clock
@@ -63,7 +63,7 @@ if TYPE_CHECKING:
     from kavka.replication.metadata import MetadataCache
     from kavka.replication.replica_manager import ReplicaManager
 
-log = logging.getLogger("kavka.groups")
+log = get_logger("kavka.groups")
 
 CLASSIC: Final = "classic"  # types of groups, as ListGroups calls them (KIP-848)
 CONSUMER: Final = "consumer"

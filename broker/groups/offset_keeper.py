@@ -1,6 +1,5 @@
 """Committing and reading offsets."""
 
-import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Final, TypeAlias
 
@@ -13,6 +12,7 @@ from kavka.broker.groups.errors import commit_error
 from kavka.broker.groups.offsets import LOG_END, CommittedOffset
 from kavka.broker.groups.partition import AnyGroup
 from kavka.config import limits
+from kavka.loggers import get_logger
 from kavka.named import NamedTuple
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
@@ -20,7 +20,7 @@ from kavka.protocol.topics import TopicPartition
 if TYPE_CHECKING:
     from kavka.broker.groups.registry import GroupRegistry
 
-log = logging.getLogger("kavka.groups")
+log = get_logger("kavka.groups")
 
 Results: TypeAlias = dict[TopicPartition, ErrorCode]
 

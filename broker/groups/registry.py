@@ -1,6 +1,5 @@
 """Which groups this broker coordinates: they are found, made, watched and forgotten here."""
 
-import logging
 import math
 from collections.abc import Callable, Iterator
 
@@ -15,10 +14,11 @@ from kavka.broker.groups.partition import AnyGroup, GroupPartition
 from kavka.broker.groups.settings import GroupSettings
 from kavka.broker.groups.state import GroupState
 from kavka.config import limits
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.clock import Clock
 
-log = logging.getLogger("kavka.groups")
+log = get_logger("kavka.groups")
 
 
 class GroupRegistry:

@@ -5,7 +5,6 @@ group is not served. Its offsets move to the right partition as soon as one brok
 unless the group has committed newer ones there.
 """
 
-import logging
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
@@ -16,13 +15,14 @@ from kavka.broker.groups.consumer import records as consumer_records
 from kavka.broker.groups.loading import LoadedGroup
 from kavka.broker.groups.offsets import CommittedOffset
 from kavka.broker.groups.partition import GroupPartition
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 
 if TYPE_CHECKING:
     from kavka.broker.groups.registry import GroupRegistry
 
-log = logging.getLogger("kavka.groups")
+log = get_logger("kavka.groups")
 
 
 def settle(registry: "GroupRegistry", journal: Journal) -> None:

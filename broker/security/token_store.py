@@ -8,11 +8,11 @@ import asyncio
 import binascii
 import contextlib
 import json
-import logging
 from collections.abc import Callable
 from typing import Final
 
 from kavka.broker.security.tokens import Principal, Token, Tokens, principal
+from kavka.loggers import get_logger
 from kavka.protocol.errors import KafkaError
 from kavka.replication.controller.store_timeouts import in_time, store_failure
 from kavka.replication.store.base import (
@@ -32,7 +32,7 @@ from kavka.replication.store.sizes import check_child_limit
 from kavka.replication.znodes import BadNode, desanitize, sanitize
 from kavka.storage.clock import Clock
 
-log = logging.getLogger("kavka.security")
+log = get_logger("kavka.security")
 
 ROOT: Final = "/delegation_token"
 TOKENS: Final = f"{ROOT}/tokens"

@@ -10,7 +10,6 @@ Owned by the event loop; nothing here blocks.
 """
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -46,6 +45,7 @@ from kavka.broker.transactions.settings import TransactionSettings
 from kavka.broker.transactions.state import BY_LABEL
 from kavka.broker.transactions.transaction import Transaction, is_running
 from kavka.config import limits
+from kavka.loggers import get_logger
 from kavka.named import NamedTuple
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TRANSACTION_STATE_TOPIC, TopicPartition
@@ -57,7 +57,7 @@ if TYPE_CHECKING:
     from kavka.replication.metadata import MetadataCache
     from kavka.replication.replica_manager import ReplicaManager
 
-log = logging.getLogger("kavka.transactions")
+log = get_logger("kavka.transactions")
 
 _UNCOMPRESSED: Final = 0  # Kafka's loader relies on it
 

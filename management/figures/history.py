@@ -6,7 +6,6 @@ of an hour for half a year. Sixty points of a step stand in one row; a gap is a 
 before all others those that somebody has looked at.
 """
 
-import logging
 import math
 import os
 import sqlite3
@@ -20,6 +19,7 @@ from urllib.parse import quote
 
 import msgspec
 
+from kavka.loggers import get_logger
 from kavka.management.figures.names import (
     BROKER,
     FIGURES,
@@ -32,7 +32,7 @@ from kavka.management.figures.names import (
 )
 from kavka.management.figures.values import Key, Values
 
-log = logging.getLogger("kavka.management")
+log = get_logger("kavka.management")
 
 SERIES_MAX: Final = 3_000
 _DAY: Final = 86_400

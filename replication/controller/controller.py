@@ -9,13 +9,13 @@ Beside that, any broker may create, extend and mark topics by writing the store.
 
 import asyncio
 import contextlib
-import logging
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping, Sequence
 from random import Random
 from typing import Any, Final, TypeVar
 
 from kavka.config.broker import BrokerConfig
 from kavka.config.limits import PARTITIONS_PER_TOPIC_MAX
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
@@ -56,7 +56,7 @@ from kavka.replication.znodes import Registration
 from kavka.storage.clock import Clock
 from kavka.storage.turns import in_turns
 
-logger = logging.getLogger("kavka.controller")
+logger = get_logger("kavka.controller")
 
 T = TypeVar("T")
 

@@ -9,11 +9,11 @@ is one more replica to be deleted.
 """
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, error_name
 from kavka.protocol.messages.k05_stop_replica import StopReplicaRequest, StopReplicaResponse
 from kavka.protocol.topics import TopicPartition
@@ -23,7 +23,7 @@ from kavka.replication.controller.cluster import Replica
 from kavka.replication.controller.stale_replicas import StaleReplicas
 from kavka.replication.controller.term import Term
 
-logger = logging.getLogger("kavka.controller")
+logger = get_logger("kavka.controller")
 
 _FINISHED_TOGETHER: Final = 20  # topics
 

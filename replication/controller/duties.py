@@ -7,9 +7,9 @@ harm if one is run for nothing or twice.
 
 import asyncio
 import contextlib
-import logging
 from collections.abc import Iterable, Mapping, Sequence
 
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError, error_name
 from kavka.protocol.messages.k04_leader_and_isr import LeaderAndIsrRequest, LeaderAndIsrResponse
 from kavka.protocol.messages.k05_stop_replica import StopReplicaRequest, StopReplicaResponse
@@ -43,7 +43,7 @@ from kavka.replication.store.base import (
 from kavka.replication.znodes import BadNode
 from kavka.storage.turns import in_turns
 
-logger = logging.getLogger("kavka.controller")
+logger = get_logger("kavka.controller")
 
 
 class Duties:

@@ -5,10 +5,10 @@ the request until it succeeds. A broker keeps rejecting replicas in a failed log
 """
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final
 
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k04_leader_and_isr import LeaderAndIsrRequest, LeaderAndIsrResponse
 from kavka.protocol.messages.k05_stop_replica import StopReplicaResponse
@@ -17,7 +17,7 @@ from kavka.replication.controller.batch import RequestBatch
 from kavka.replication.controller.leadership import Leadership
 from kavka.replication.controller.term import Term
 
-logger = logging.getLogger("kavka.controller")
+logger = get_logger("kavka.controller")
 
 _RETRY_S: Final = 2.0
 _RETRY_S_PER_REPLICA: Final = 0.01  # a dead disk with thousands of them is retried less often

@@ -5,9 +5,9 @@ theirs and the old ones are deleted. What is being moved stands in the topic's n
 new controller goes on where the old one stopped.
 """
 
-import logging
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import known_brokers, znodes
@@ -21,7 +21,7 @@ from kavka.replication.controller.store_timeouts import store_failure
 from kavka.replication.controller.term import Term
 from kavka.replication.store.base import TooLarge, WatchEvent
 
-logger = logging.getLogger("kavka.controller")
+logger = get_logger("kavka.controller")
 
 
 class Moves:

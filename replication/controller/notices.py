@@ -6,9 +6,9 @@ goes only when it is done.
 """
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
@@ -20,7 +20,7 @@ from kavka.replication.controller.term import Term
 from kavka.replication.store.base import Delete, NoNode, SetData, TooLarge, WatchEvent
 from kavka.replication.znodes import BadNode
 
-logger = logging.getLogger("kavka.controller")
+logger = get_logger("kavka.controller")
 
 
 class Notices:

@@ -7,10 +7,10 @@ of topics are kept in memory as well, because a log is opened with them.
 
 import asyncio
 import contextlib
-import logging
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from kavka.loggers import get_logger
 from kavka.replication import znodes
 from kavka.replication.store.base import (
     ANY_VERSION,
@@ -28,7 +28,7 @@ from kavka.replication.store.sizes import check_child_limit
 from kavka.replication.znodes import BadNode, EntityType
 from kavka.storage.clock import Clock
 
-logger = logging.getLogger("kavka.configs")
+logger = get_logger("kavka.configs")
 
 Subscriber = Callable[[str, Mapping[str, str]], None]
 

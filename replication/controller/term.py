@@ -6,13 +6,13 @@ controller that has been replaced without noticing can do no harm: its first wri
 """
 
 import asyncio
-import logging
 from asyncio import Future
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from random import Random
 from typing import Final
 
 from kavka.config.broker import BrokerConfig
+from kavka.loggers import get_logger
 from kavka.named import NamedTuple
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
@@ -43,7 +43,7 @@ from kavka.replication.store.sizes import split
 from kavka.replication.znodes import BadNode, Registration, StateNode
 from kavka.storage.turns import in_turns
 
-logger = logging.getLogger("kavka.controller")
+logger = get_logger("kavka.controller")
 
 OpenChannel = Callable[[int, Registration], BrokerChannel]
 Event = Callable[[], Awaitable[None]]

@@ -15,6 +15,7 @@ from enum import Enum
 from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 
+from kavka.loggers import get_logger
 from kavka.named import NamedTuple
 from kavka.replication.store.base import (
     BadVersion,
@@ -41,7 +42,7 @@ from kavka.replication.store.sizes import JUTE_MAXBUFFER
 if TYPE_CHECKING:
     import ssl
 
-logger = logging.getLogger("kavka.store")
+logger = get_logger("kavka.store")
 _kazoo_logger = logging.getLogger("kavka.store.kazoo")
 _kazoo_logger.setLevel(logging.ERROR)  # the store tells of every change in its own words
 

@@ -10,13 +10,13 @@ removed when the file is opened next.
 """
 
 import asyncio
-import logging
 import threading
 from collections.abc import Callable, Sequence
 from functools import partial
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from kavka.loggers import get_logger
 from kavka.replication.store.base import (
     ANY_VERSION,
     Create,
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from kavka.replication.store.tree import Tree
     from kavka.storage.clock import Clock
 
-logger = logging.getLogger("kavka.store")
+logger = get_logger("kavka.store")
 
 T = TypeVar("T")
 

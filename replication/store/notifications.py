@@ -6,10 +6,10 @@ removed by whoever comes by.
 """
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+from kavka.loggers import get_logger
 from kavka.replication.store.base import (
     Create,
     MetadataStore,
@@ -21,7 +21,7 @@ from kavka.replication.store.base import (
 from kavka.replication.store.outlasting import across_sessions
 from kavka.storage.clock import Clock
 
-logger = logging.getLogger("kavka.store")
+logger = get_logger("kavka.store")
 
 KEPT_MS: Final = 15 * 60 * 1000
 RETRY_SECONDS: Final = 1.0

@@ -8,14 +8,14 @@ Responses have no such limit: the server sends, and kazoo reads, any size. Child
 for the sake of memory and time.
 """
 
-import logging
 from collections.abc import Sequence
 from typing import Final
 
 from kavka.config.limits import STORE_CHILDREN_MAX
+from kavka.loggers import get_logger
 from kavka.replication.store.base import Create, MetadataStore, Operation, SetData, TooLarge
 
-logger = logging.getLogger("kavka.store")
+logger = get_logger("kavka.store")
 
 JUTE_MAXBUFFER: Final = 0xFFFFF  # ZooKeeper's default
 

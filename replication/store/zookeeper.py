@@ -25,12 +25,12 @@ session begins by itself: ``EXPIRED``, later ``CONNECTED``.
 
 import asyncio
 import contextlib
-import logging
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
+from kavka.loggers import get_logger
 from kavka.replication.store.base import (
     ANY_VERSION,
     Create,
@@ -69,7 +69,7 @@ from kavka.replication.store.outlasting import across_sessions
 from kavka.replication.store.sizes import SizeLimit, measure, operation_bytes
 from kavka.replication.store.watches import Watches
 
-logger = logging.getLogger("kavka.store")
+logger = get_logger("kavka.store")
 
 _NOT_THERE: Final = -1  # instead of a transaction number: the node does not exist
 _READ_TOGETHER: Final = 100  # nodes at a time

@@ -10,13 +10,13 @@ the next start, and the partition is where it was.
 """
 
 import asyncio
-import logging
 import os
 import random
 from collections.abc import Callable, Iterator
 from typing import Final
 
 from kavka.config.broker import BrokerConfig
+from kavka.loggers import get_logger
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.storage.clock import Clock
@@ -29,7 +29,7 @@ from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import begin_anew, truncate
 from kavka.storage.names import deletion_directory, future_directory
 
-log = logging.getLogger("kavka.storage.directories.moves")
+log = get_logger("kavka.storage.directories.moves")
 
 CHUNK: Final = 1 << 20  # bytes copied at a time
 NEARLY: Final = 1 << 18  # bytes behind at which the rest is copied in one step

@@ -7,15 +7,15 @@ the end is found by its name (``.deleted``, ``-delete``) at the next start.
 
 import asyncio
 import errno
-import logging
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from kavka.loggers import get_logger
 from kavka.storage.fs import FileSystem, is_passing
 from kavka.storage.log.log import SegmentDeletion
 from kavka.storage.workers import Workers
 
-log = logging.getLogger("kavka.storage.upkeep.removal")
+log = get_logger("kavka.storage.upkeep.removal")
 
 _RETRY_S: Final = 5.0
 # NFS keeps a removed file as .nfsXXXX until its last reader closes it.

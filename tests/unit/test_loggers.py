@@ -2,12 +2,16 @@
 
 import io
 import logging
+import re
+from pathlib import Path
 
 import pytest
 
 from kavka import loggers
 from kavka.broker.logging import log_lines
 from kavka.loggers import BURST, SOURCE_BURST, RateLimit
+
+ROOT = Path(__file__).resolve().parents[2]
 
 
 def written(limit, count, *, at=1000.0, name="kavka.network", text="Closed n=%d", **fields):
@@ -69,3 +73,11 @@ def test_the_lines_of_libraries_are_limited_too(monkeypatch: pytest.MonkeyPatch)
         for logger, level in levels.items():
             logger.setLevel(level)
     assert len(stream.getvalue().splitlines()) == BURST
+
+
+def test_every_logger_of_the_broker_is_rate_limited():
+    # The audit log has a bound of its own, and kazoo logs nothing that a client causes.
+    plain = re.compile(r'logging\.getLogger\((__name__|"kavka\.(?!audit|store\.kazoo))')
+    folders = ("broker", "replication", "storage", "management")
+    files = (file for folder in folders for file in (ROOT / folder).rglob("*.py"))
+    assert [str(file) for file in files if plain.search(file.read_text())] == []
