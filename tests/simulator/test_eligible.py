@@ -73,6 +73,7 @@ def test_an_eligible_replica_leads_when_nobody_in_sync_is_left() -> None:
     cluster.nodes[3].start()
     cluster.wait(lambda: cluster.isr() == {2, 3})
     assert state(cluster).eligible == ()  # enough are in sync: the others fall behind from now on
+    cluster.world.run(cluster.world.now + 1)  # the store's response reaches the leader
     assert cluster.produce(b"taken", to=2) is ErrorCode.NONE
     cluster.nodes[1].start()
     nothing_is_lost(cluster)
