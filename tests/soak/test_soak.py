@@ -16,12 +16,20 @@ FULL = Plan(
     first_epoch=0,
     steps=(1, 3, "stop", 2, "kill", 4, "kill", "stop", 1, "kill", 3, "stop", 2),
 )
+# Three brokers on two cores would need over half an hour for all epochs.
+FULL_CLUSTER = FULL._replace(first_epoch=LAST_EPOCH - 1_500)
+CLUSTER = (needs_zookeeper, pytest.mark.cluster)
 
 
 @pytest.mark.java
-@pytest.mark.parametrize("size", [1, pytest.param(3, marks=[needs_zookeeper, pytest.mark.cluster])])
 @pytest.mark.parametrize(
-    "plan", [pytest.param(SHORT, id="short"), pytest.param(FULL, id="full", marks=pytest.mark.long)]
+    ("plan", "size"),
+    [
+        pytest.param(SHORT, 1, id="short-single"),
+        pytest.param(SHORT, 3, id="short-cluster", marks=CLUSTER),
+        pytest.param(FULL, 1, id="full-single", marks=pytest.mark.long),
+        pytest.param(FULL_CLUSTER, 3, id="full-cluster", marks=(*CLUSTER, pytest.mark.long)),
+    ],
 )
 def test_stock_clients_see_every_record_and_no_exception(tmp_path: Path, plan: Plan, size: int):
     with ExitStack() as stack:
