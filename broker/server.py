@@ -45,7 +45,7 @@ _SWITCH_SECONDS: Final = 0.0005
 default is ten times as long."""
 
 _LOAD_SECONDS: Final = 0.25
-"""How long the ready line waits for the coordinators. They usually need a few milliseconds, and a
+"""Longest wait of the ready line for the coordinators. They usually need a few milliseconds, and a
 script that starts on that line is spared COORDINATOR_LOAD_IN_PROGRESS. The port is open already."""
 
 _EXPECTED: Final = (

@@ -147,7 +147,7 @@ class Ownership(Generic[P, R]):
     def _advance(self, load: _Load[P, R]) -> None:
         """Queue the next step of a load, or complete it.
 
-        The end of the log is looked up anew each time, because transaction markers are appended
+        The end of the log is looked up each time, because transaction markers are appended
         during a load. None can slip in between the last look and the handover.
         """
         index = load.owned.index
