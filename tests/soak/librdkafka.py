@@ -87,7 +87,8 @@ class Client:
         consumer = Consumer(self.settings)
         consumer.subscribe(list(topics))
         while self.is_running():
-            for message in consumer.consume(500, 0.2):
+            # Not consume(): across rebalances it skips transactional records, with Kafka too.
+            if (message := consumer.poll(0.2)) is not None:
                 self.report("read", message.error(), message)
                 value = message.value()
                 if value[:4] != checksum(message.key(), value[4:]):
