@@ -47,6 +47,7 @@ TIMESTAMP_TYPE_MASK: Final = 0x08
 TRANSACTIONAL_MASK: Final = 0x10
 CONTROL_MASK: Final = 0x20
 DELETE_HORIZON_MASK: Final = 0x40  # KIP-534: first_timestamp is the delete horizon
+_DEFINED_ATTRIBUTES: Final = 0x7F  # Kafka drops the other bits when it rewrites a header
 
 CREATE_TIME: Final = 0
 LOG_APPEND_TIME: Final = 1
@@ -367,7 +368,7 @@ def stamp(buf: WritableBuffer, pos: int, base_offset: int, leader_epoch: int) ->
 
 
 def _reseal(buf: WritableBuffer, pos: int, size: int, attributes: int, max_timestamp: int) -> None:
-    _INT16.pack_into(buf, pos + CRC_START, attributes)
+    _INT16.pack_into(buf, pos + CRC_START, attributes & _DEFINED_ATTRIBUTES)
     _INT64.pack_into(buf, pos + _MAX_TIMESTAMP_OFFSET, max_timestamp)
     _UINT32.pack_into(buf, pos + CRC_OFFSET, crc32c(memoryview(buf)[pos + CRC_START : pos + size]))
 

@@ -324,3 +324,14 @@ def test_client_libraries_read_ours(records: list[Record], codec: int) -> None:
             for r in batch
         ]
         assert read == records
+
+
+@pytest.mark.parametrize(
+    ("rewrite", "expected"), [(b.set_log_append_time, 8), (b.set_max_timestamp, 0)]
+)
+def test_a_new_timestamp_drops_undefined_attribute_bits(rewrite, expected) -> None:
+    data = bytearray(build_batch([Record(0, 5, None, b"v")], base_offset=0))
+    data[22] |= 0x80
+    rewrite(data, 0, len(data), 9)
+    assert read_header(data).attributes == expected
+    assert b.crc_ok(data, 0, len(data))
