@@ -24,7 +24,7 @@ from kavka.protocol.messages.k49_alter_client_quotas import (
     OpData,
 )
 from kavka.protocol.records.batch import Record, build_batch
-from tests.broker_process import BrokerProcess, running_broker
+from tests.broker_process import BrokerProcess, running_broker, wait_for
 from tests.clients.test_confluent import create
 from tests.clients.test_java_tools import CONFIGS, NEW, server
 from tests.java import lines, run_tool
@@ -186,8 +186,9 @@ def test_a_fetch_over_the_quota_changes_nothing(
         empty = go_on(2)
         assert empty.throttle_time_ms > 0
         assert (empty.error_code, empty.session_id, empty.responses) == (0, first.session_id, [])
-        later = go_on(2)
-        assert later.responses[0].partitions[0].records
+        # The timer that ends the throttle can fire a moment early, which empties one more fetch.
+        later = wait_for("the end of the throttle", lambda: go_on(2).responses)
+        assert later[0].partitions[0].records
         # One that asks for a session gets none.
         limit(limited, client_id, consumer_byte_rate=100)
         refused = client.ask(wanted, FetchResponse, 11)
