@@ -35,6 +35,7 @@ MAY = {
     "storage/memory_fs.py": "is a disk for tests, with times of its own",
     "storage/clock.py": "is the machine's clock",
     "storage/compaction/": "cleans in a process beside, where the disk is the machine's",
+    "storage/directories/mounts.py": "is the default of World.mount_id",
     "storage/encryption/": "keys and nonces are secrets, and come from the machine alone",
     "storage/fs.py": "is the machine's disk",
     "storage/workers.py": "is the machine's threads",
