@@ -38,12 +38,13 @@ class Recreator(Producer):
             self.generation += 1
             replicas = chance.sample(list(self.nodes), chance.choice((2, 3)))
             write(znodes.config_path("topics", PASSING.topic), znodes.encode_config({}))
-            write(path, znodes.encode_topic(TopicNode(chance.randbytes(16), {0: replicas})))
+            topic_id = chance.randbytes(16)
+            write(path, znodes.encode_topic(TopicNode(topic_id, {0: replicas})))
             while zookeeper.state(PASSING) is None:  # the controller knows it
                 await self.pause()
             for _ in range(chance.choice((0, 1, 5))):
                 await self._write_one()
-                self._check()
+                self._check(topic_id, zookeeper.state(PASSING).isr)
             while chance.random() < 0.8 and len(zookeeper.state(PASSING).isr) < len(replicas):
                 await self.pause()
             write(znodes.delete_topic_path(PASSING.topic))
@@ -63,11 +64,17 @@ class Recreator(Producer):
                 if response.responses[0].partition_responses[0].error_code == ErrorCode.NONE:
                     return
 
-    def _check(self) -> None:
-        """The first record of each replica is this topic's."""
+    def _check(self, topic_id: bytes, isr: tuple[int, ...]) -> None:
+        """Check that the first record of each replica is this topic's.
+
+        Deletion does not wait for a broker without a session. That broker may still hold the old
+        topic, but only under the old id, and outside the new topic's ISR.
+        """
         for node in self.nodes.values():
             partition = node.partition(PASSING)
             if partition is None or partition.log.offline or node.fs.failures:
+                continue
+            if partition.topic_id != topic_id and node.broker_id not in isr:
                 continue
             if not partition.log.log_end_offset:
                 continue
