@@ -538,7 +538,9 @@ class Connection(ClientIdentity):
         if self._paused & flag:
             self._paused &= ~flag
             if not self._paused and not self.closed:
-                self._context.resume_soon(self)
+                # Stay paused until resume(): a read before that could find the end of the input,
+                # and drop the requests that are waiting in the reader.
+                self._yield()
 
     def _limit_output(self) -> None:
         """Stop handling requests while the queued responses exceed the output limit.

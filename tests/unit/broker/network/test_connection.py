@@ -488,6 +488,25 @@ def test_requests_sent_before_a_disconnect_are_handled(network: Network) -> None
     assert network.service.served == [1, 2]
 
 
+@pytest.mark.parametrize(
+    "pausing",
+    [[Command.EXCLUSIVE], [Command.PARK] * 8, [Command.MUTE]],
+    ids=["exclusive", "in-flight", "muted"],
+)
+def test_requests_are_handled_if_the_client_leaves_as_a_pause_ends(network, pausing) -> None:
+    client, connection = network.client()
+    network.service.mute = 1.0
+    requests = b"".join(frame(command, n) for n, command in enumerate(pausing))
+    network.exchange(client, requests + frame(Command.SILENT, 99))
+    assert 99 not in network.service.served
+    for number in list(network.service.parked):
+        network.complete(number)
+    network.loop.fire_timers()
+    client.shutdown(socket.SHUT_WR)  # the event loop reports this before the connection resumes
+    network.loop.until(lambda: connection.closed)
+    assert 99 in network.service.served
+
+
 def test_a_closed_connection_is_freed_without_the_garbage_collector(network: Network) -> None:
     client, connection = network.client()
     network.exchange(client, frame(Command.ECHO, 1) + frame(Command.PARK, 2))
