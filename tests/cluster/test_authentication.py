@@ -199,8 +199,9 @@ def test_a_broker_with_a_wrong_password_is_rejected(secured: Cluster, tmp_path: 
             ),
         },
     )
+    denied = secured.logs().count("Login denied")  # by earlier tests
     wrong.launch()
-    wait_for("the denied login", lambda: "Login denied" in secured.logs())
+    wait_for("the denied login", lambda: secured.logs().count("Login denied") > denied)
     del secured.members[4]
     wrong.kill()
     assert PASSWORD not in secured.logs() and "guessed" not in secured.logs()

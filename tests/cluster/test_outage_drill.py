@@ -138,7 +138,7 @@ def test_a_killed_broker_is_named_at_once(drill: Drill, role: str) -> None:
     assert f"single-{number - 1}" in output
 
     def shows_the_remaining_lag() -> bool:
-        drill.problems()  # takes a new sample; the bound is lower while a coordinator is loading
+        drill.problems()  # renews an old sample; the bound is lower while a coordinator is loading
         return tile(drill.load("/").text, "Total lag") == f"≥ {TOTAL_LAG * 2 // 3:,}"
 
     wait_for("the lag on the other brokers", shows_the_remaining_lag)

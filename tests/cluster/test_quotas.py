@@ -101,7 +101,7 @@ def test_client_quotas_do_not_throttle_replication(cluster: Cluster) -> None:
     cluster.wait_for_isr("t", 3)
     alter(cluster[1], (("client-id", None),), consumer_byte_rate=1.0, request_percentage=0.01)
     for member in cluster.running:
-        wait_for("the quota", lambda member=member: throttle_ms(member, "x") >= 0)
+        wait_for("the quota", lambda member=member: throttle_ms(member, "x") > 0)
     with WireClient(cluster.leader("t").port, client_id="w") as client:
         for _ in range(3):
             records = build_batch([Record(0, 1, None, b"x" * 500_000, ())], base_offset=0)
