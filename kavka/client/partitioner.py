@@ -4,12 +4,10 @@ import random
 from collections.abc import Sequence
 from struct import unpack_from
 from typing import Final
-from zlib import crc32
 
 _SEED: Final = 0x9747B28C
 _M: Final = 0x5BD1E995
 _MASK: Final = 0xFFFFFFFF
-_SAMPLES_MIN: Final = 16
 
 
 def murmur2(data: bytes) -> int:
@@ -28,23 +26,6 @@ def murmur2(data: bytes) -> int:
     return value ^ value >> 15
 
 
-def _java_hash(key: bytes) -> int:
-    return murmur2(key) & 0x7FFFFFFF
-
-
-def infer_partition(key: bytes, samples: Sequence[tuple[bytes, int]], count: int) -> int | None:
-    """Return the partition of ``key`` in a topic with ``count`` partitions.
-
-    ``samples`` are keys of the topic, each with its partition. Return None unless all of them are
-    where the default partitioner of the Java client, or that of librdkafka, would put them.
-    """
-    if len(samples) >= _SAMPLES_MIN:
-        for hash_of in (_java_hash, crc32):
-            if all(hash_of(each) % count == partition for each, partition in samples):
-                return hash_of(key) % count
-    return None
-
-
 class Partitioner:
     """Partitioner for one topic. Records without a key stick to one partition per batch."""
 
@@ -56,7 +37,7 @@ class Partitioner:
         """Return the partition for a record with this key."""
         if key is None:
             return self._without_key
-        return self._partitions[_java_hash(key) % len(self._partitions)]
+        return self._partitions[(murmur2(key) & 0x7FFFFFFF) % len(self._partitions)]
 
     def next_batch(self) -> None:
         """Start a new batch, choosing a new sticky partition at random."""

@@ -129,7 +129,7 @@ def test_a_search_reads_each_record_once_and_reports_its_progress(
 
 
 @pytest.mark.parametrize("hash_of", [lambda key: murmur2(key) & 0x7FFFFFFF, crc32, None])
-def test_a_search_for_a_key_starts_in_its_partition_if_the_topic_is_partitioned_by_key(
+def test_a_search_for_a_key_is_in_time_order_whichever_partitioners_wrote_it(
     broker: BrokerProcess, topic: str, hash_of: Callable[[bytes], int] | None
 ) -> None:
     logs: list[list[ProducerRecord]] = [[], [], [], []]
@@ -146,10 +146,12 @@ def test_a_search_for_a_key_starts_in_its_partition_if_the_topic_is_partitioned_
         query = Query(topic=topic, key=key, limit=1)
         pages = await follow(cluster, query, Budget())
         found = [each.partition for page in pages for each in page.records]
-        if hash_of is None:
-            assert found == [stray, home]  # by timestamp
-        else:
-            assert (found, pages[0].searched) == ([home, stray], len(logs[home]))
+        assert found == [stray, home]
+        logs[stray].pop()
+        logs[stray].insert(0, ProducerRecord(b"corrected", key, timestamp=START + 5_000))
+        await append(cluster, topic, logs)
+        newest = await find_records(cluster, msgspec.structs.replace(query, newest_first=True))
+        assert [each.value for each in newest.records] == [b"corrected"]
 
     run_admin(broker, check)
 

@@ -148,7 +148,7 @@ def _end_of_records(data: bytes, count: int) -> int:
     return at
 
 
-def is_verbatim(decoder: RecordDecoder, topic: str) -> tuple[bool, bool]:
+def _is_verbatim(decoder: RecordDecoder, topic: str) -> tuple[bool, bool]:
     """Return whether the keys, and whether the values, are matched as they are stored."""
     if topic.startswith("__"):  # internal topics have formats of their own
         return False, False
@@ -164,7 +164,7 @@ def prefilter_for(
     where: Filter | None,
 ) -> Prefilter | None:
     """Return the prefilter for a search's criteria, or None if they rule out nothing by bytes."""
-    plain_keys, plain_values = is_verbatim(decoder, topic)
+    plain_keys, plain_values = _is_verbatim(decoder, topic)
     choices: list[_Needles] = []
     value_test = None
     if key and plain_keys:

@@ -9,16 +9,11 @@ record of a time range, but other records in that range can occur anywhere after
 therefore has two phases. The first phase scans the offsets that would hold the time range if the
 log were in timestamp order, plus a margin. The second phase scans the rest of the log for "late"
 records, which are in the time range but were appended after newer records.
-
-If a sample shows that the topic is partitioned by key, a search for a key reads the key's partition
-before the others.
 """
 
 import asyncio
-from collections import deque
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from itertools import islice
 from typing import Final, NamedTuple
 
 import msgspec
@@ -45,10 +40,8 @@ from kavka.client.consumer.filters import Filter
 from kavka.client.consumer.found import FoundRecord, in_time_range
 from kavka.client.consumer.matching import Matcher
 from kavka.client.consumer.outcomes import fetch_with_outcomes
-from kavka.client.consumer.prefilter import is_verbatim
 from kavka.client.consumer.scan import BackwardScan, ForwardScan, Scan
 from kavka.client.errors import unwrap
-from kavka.client.partitioner import infer_partition
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.record import INT64_MAX
 from kavka.protocol.topics import TopicPartition
@@ -66,12 +59,9 @@ _FETCH_GROWTH: Final = 4
 _MARGIN: Final = 2_000  # offsets, shared by all partitions
 _SPAN_RECORDS: Final = 2_000  # the longest log whose exact time span an empty result reports
 _LATE: Final = "late"  # marks the cursor entries of the second phase
-_SAMPLE_PARTITIONS: Final = 8  # whose keys show how the topic is partitioned
-_SAMPLE_KEYS: Final = 16  # per partition
-# Further cursor entries. They have the form of a partition's entry, so that a console of an earlier
-# version ignores them.
-_DONE: Final = -1  # the number of offsets that earlier pages have passed
-_KEY_PARTITION: Final = -2  # the partition to search first
+# The cursor entry for the number of offsets that earlier pages have passed. It has the form of a
+# partition's entry, so that earlier versions ignore it. Cursors of 0.4.0 may also have an entry -2.
+_DONE: Final = -1
 
 
 class Budget(msgspec.Struct, frozen=True):
@@ -314,7 +304,6 @@ class _Search:
         self.in_time_range = 0
         self.errors: dict[int, str] = {}
         carried = {} if query.cursor is None else _read_cursor(query.cursor)[0]
-        self._key_partition = carried.get(_KEY_PARTITION)
         self._initial = self.remaining
         self.offsets_total = min(max(carried.get(_DONE, 0), 0), INT64_MAX) + self._initial
 
@@ -335,8 +324,6 @@ class _Search:
         if not entries:
             return None
         entries.append(f"{_DONE}:{self.offsets_total - self.remaining}")
-        if self._key_partition is not None:
-            entries.append(f"{_KEY_PARTITION}:{self._key_partition}")
         return ",".join(entries)
 
     @property
@@ -346,7 +333,6 @@ class _Search:
 
     async def run(self) -> list[FoundRecord]:
         try:
-            await self._find_key_partition()
             return await self._fill_page()
         finally:
             if self._fetching is not None:
@@ -371,8 +357,7 @@ class _Search:
     def _current_scans(self) -> list[Scan]:
         """Return the unfinished scans of the current phase."""
         first = [scan for scan in self._first if not scan.done]
-        preferred = [scan for scan in first if scan.tp.partition == self._key_partition]
-        return preferred or first or [scan for scan in self._second if not scan.done]
+        return first or [scan for scan in self._second if not scan.done]
 
     def _order(self, scan: Scan) -> tuple[int, int]:
         timestamp = scan.found[0].timestamp
@@ -487,23 +472,6 @@ class _Search:
             committed=self._query.committed,
             partition_bytes=size,
         )
-
-    async def _find_key_partition(self) -> None:
-        """On the first page of a search for a key, find the partition in which it is expected."""
-        query = self._query
-        if query.key is None or query.cursor is not None or query.partitions is not None:
-            return
-        scans = self._current_scans()
-        if len(scans) < 2 or not is_verbatim(query.decoder, query.topic)[0]:
-            return
-        await self._fetch(scans)
-        samples = []
-        for scan in islice((scan for scan in scans if scan.batches), _SAMPLE_PARTITIONS):
-            with suppress(KafkaError):  # the search itself reports a corrupt batch
-                chunk = await read_batches(scan.tp, deque(islice(scan.batches, _SAMPLE_KEYS)))
-                keys = islice((each.key for each in chunk.records if each.key), _SAMPLE_KEYS)
-                samples += [(key, scan.tp.partition) for key in keys]
-        self._key_partition = infer_partition(query.key, samples, len(self._first))
 
 
 # -- explaining an empty result -------------------------------------------------------------
