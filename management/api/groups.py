@@ -59,8 +59,8 @@ class GroupRow(msgspec.Struct):
     """Summary of a group.
 
     ``lag`` is null until a few seconds after the group's first commit, and while some of its
-    partitions are unavailable, or hold records but have no committed offset. In those cases,
-    ``lag_at_least`` is the lag of the others.
+    partitions are unavailable. ``lag_at_least`` is set if the sum omits partitions: those that are
+    unavailable, or that hold records but have no committed offset.
     """
 
     name: str
@@ -77,7 +77,8 @@ async def list_(call: Call, query: GroupQuery) -> Page[GroupRow]:
     """List the consumer groups and share groups that the user is authorized to describe."""
     groups = await list_groups(call.cluster, states=query.states or (), types=query.types or ())
     sample = await call.sample()
-    lags, bounds = sample.lags("consumer_messages_remained")
+    lags = sample.values.get("consumer_messages_remained", {})
+    _, bounds = sample.lags("consumer_messages_remained")
     rows = [
         GroupRow(
             name=g.name,

@@ -107,7 +107,8 @@ def test_lag_that_omits_a_partition_without_a_commit_is_a_lower_bound(
     produce(1)
     assert ok(browser.get(f"/api/v1/groups/{topic}/lag"))["partial"]
     assert "≥ 1" in browser.get(f"/consumers/{topic}").text
-    wait_for("the next sample", lambda: listed() == (None, 1))
+    wait_for("the next sample", lambda: listed() == (1, 1))
+    assert "≥ 1" in browser.get(f"/consumers?filter={topic}").text
     ok(browser.request("DELETE", f"/api/v1/groups/{topic}"))
 
 
