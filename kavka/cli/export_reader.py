@@ -2,7 +2,8 @@
 
 The readers stream, so a file of any size takes little memory. They accept a text file that another
 program has saved again with a different encoding, separator or line end. If the data of a record is
-invalid, they raise an error instead of guessing what was meant.
+invalid, they raise an error instead of guessing what was meant. An error at the end of a file
+can concern earlier records, so read the whole file before using any.
 """
 
 import binascii
@@ -54,6 +55,7 @@ _OUTCOMES: Final[Mapping[str, Outcome | None]] = {
 }
 _CONSUME_FIELDS: Final = ("topic", "partition", "offset", "timestamp", "key", "value", "headers")
 """The first fields of every line that ``kavka consume --json`` writes, in their order."""
+_WORD_CHARACTERS: Final = 8  # a word this short may decode to text by chance, as "SENT" does
 
 DataEncoding = Literal["text", "base64"]
 
@@ -166,41 +168,43 @@ _LINE: Final = msgspec.json.Decoder(_Line)
 def _read_json_lines(
     lines: Iterable[str], data_encoding: DataEncoding | None
 ) -> Iterator[ExportedRecord]:
+    evidence = _Base64Evidence()
     for number, text in enumerate(lines, 1):
         if text.isspace() or not text:
             continue
         place = f"line {number}"
         try:
-            line, encoding = _read_line(text, data_encoding, place)
-            is_base64 = encoding == "base64"
+            line, names = _read_line(text, data_encoding)
+            is_base64 = data_encoding == "base64" if data_encoding else isinstance(line.topic, str)
             record = ProducerRecord(
                 data_from_json(line.value, is_base64),
                 data_from_json(line.key, is_base64),
                 headers_from_pairs(line.headers, is_base64) if line.headers else (),
                 line.timestamp,
             )
-        except ExportError:
-            raise
         except binascii.Error:
             raise ExportError(
                 f"{place} has data that is not base64; if it is text, add --data-encoding text"
             ) from None
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
             raise ExportError(f"{place} is not an exported record: {error}") from None
+        if is_base64 and not data_encoding and names[: len(_CONSUME_FIELDS)] != _CONSUME_FIELDS:
+            evidence.add(line, names, place)
         yield ExportedRecord(line.partition, record, line.transaction, place)
+    evidence.check()
 
 
-def _read_line(text: str, encoding: DataEncoding | None, place: str) -> tuple[_Line, DataEncoding]:
-    """Parse a line, and find how its data is encoded unless ``encoding`` says so."""
+def _read_line(text: str, encoding: DataEncoding | None) -> tuple[_Line, tuple[str, ...]]:
+    """Parse a line. Also return its field names, if they are needed to tell its encoding."""
     try:
         line = _LINE.decode(text)
     except msgspec.DecodeError:
         pass  # the slower way below reads more, and words the error
     else:
         if encoding is not None or line.topic is msgspec.UNSET:
-            return line, encoding or "text"
+            return line, ()
     fields = _parse_line(text.lstrip("\ufeff"))  # concatenated files have several BOMs
-    return msgspec.convert(fields, _Line), encoding or _recognize(fields, place)
+    return msgspec.convert(fields, _Line), tuple(fields)
 
 
 def _parse_line(text: str) -> Any:
@@ -214,19 +218,43 @@ def _parse_line(text: str) -> Any:
         return json.loads(text)
 
 
-def _recognize(fields: Mapping[str, object], place: str) -> DataEncoding:
-    """Return how a line's data is encoded. Raises ExportError if its fields do not show that.
+class _Base64Evidence:
+    """Evidence that a file is edited output of ``consume --json``, and not plain text.
 
-    The data itself proves nothing, because a word such as "paid" is valid base64.
+    Being valid base64 is not enough, because a word such as "paid" is valid too.
     """
-    if "topic" not in fields:  # an export
-        return "text"
-    if tuple(islice(fields, len(_CONSUME_FIELDS))) == _CONSUME_FIELDS:
-        return "base64"
-    raise ExportError(
-        f"{place} was not written by kavka export or kavka consume --json, so its data may be text "
-        "or base64; add --data-encoding text or --data-encoding base64"
-    )
+
+    def __init__(self) -> None:
+        self._proven: set[str] = set()
+        self._doubts: dict[str, str] = {}  # the first place, by field
+
+    def add(self, line: _Line, names: tuple[str, ...], place: str) -> None:
+        """Examine a line whose strings are all valid base64."""
+        # consume writes headers as pairs, and encodes all fields alike. Another program may encode
+        # only its values, so each of its fields needs its own proof.
+        is_like_consume = "headers" in names or {"offset", "timestamp", "key"} <= set(names)
+        headers = (("headers", value) for _, value in line.headers)
+        for name, data in (("key", line.key), ("value", line.value), *headers):
+            field = "any" if is_like_consume else name
+            if not data or not isinstance(data, str) or field in self._proven:
+                continue
+            decoded = b64decode(data).decode(errors="surrogateescape")
+            holds_text = "".join(decoded.split()).isprintable()
+            # No word has padding, leading zero bytes, or both of base64's symbols.
+            is_no_word = data.endswith("=") or data.startswith("AAAA") or {"+", "/"} <= set(data)
+            if is_no_word or (holds_text and len(data) > _WORD_CHARACTERS):
+                self._proven.add(field)
+            elif not (holds_text and is_like_consume):
+                self._doubts.setdefault(field, place)
+
+    def check(self) -> None:
+        """Raise ExportError if the whole file has left the encoding of a field in doubt."""
+        for field, place in self._doubts.items():
+            if field not in self._proven:
+                raise ExportError(
+                    f"{place} has data that may be text or base64; add --data-encoding text or "
+                    "--data-encoding base64"
+                )
 
 
 # -- CSV ------------------------------------------------------------------------------------

@@ -1,6 +1,8 @@
 """Reading export files as they were written, and as other programs save them again."""
 
 import io
+import json
+from base64 import b64encode
 
 import pytest
 
@@ -53,6 +55,34 @@ def test_the_output_of_consume_needs_no_option() -> None:
     assert read(CONSUMED) == [(0, ProducerRecord(b"paid", None, (), 5))]
     with pytest.raises(ExportError, match=r"line 1 has data that is not base64; .* text"):
         read(CONSUMED.replace(b"cGFpZA==", "größe".encode()))
+
+
+@pytest.mark.parametrize("removed", ["", "partition", "headers", "offset timestamp headers key"])
+@pytest.mark.parametrize(
+    "values", [[b'{"id": 1}'], [b"paid"], [bytes(5) + b"\xff"], [b"\xa5\xa8\x9d", b"\xff"]]
+)
+def test_the_output_of_consume_may_be_sorted_and_cut(removed: str, values: list[bytes]) -> None:
+    fields = {k: v for k, v in json.loads(CONSUMED).items() if k not in removed.split()}
+    lines = [json.dumps(fields | {"value": b64encode(v).decode()}, sort_keys=True) for v in values]
+    assert [record.value for _, record in read("\n".join(lines).encode())] == values
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        json.loads(CONSUMED) | {"key": "user0001", "value": "paid"},
+        json.loads(CONSUMED) | {"key": "+42012345678", "value": "0123456789abcdef" * 2},
+        {"topic": "t", "value": "SENT"},
+        {"topic": "t", "key": "user0001", "value": "cGFpZA=="},
+    ],
+)
+def test_text_with_the_fields_of_consume_is_not_decoded(fields: dict[str, object]) -> None:
+    with pytest.raises(ExportError, match="may be text or base64"):
+        read(json.dumps(fields, sort_keys=True).encode())
+
+
+def test_a_null_topic_does_not_imply_base64() -> None:
+    assert read(b'{"topic":null,"value":"paid"}')[0][1].value == b"paid"
 
 
 def test_the_data_encoding_is_refused_for_other_formats() -> None:
