@@ -80,8 +80,11 @@ def proxy_for(origin: Origin) -> Proxy | None:
         return None
     from urllib.request import getproxies, proxy_bypass
 
-    url = getproxies().get(origin.scheme, "").strip()
+    proxies = getproxies()
+    url = proxies.get(origin.scheme, "").strip()
     if not url or proxy_bypass(origin.address) or proxy_bypass(origin.host):
+        return None
+    if _is_listed(origin.host, proxies.get("no", "")):
         return None
     scheme, _, rest = url.rpartition("://")
     # Split by hand, because urlsplit would end a password at an unescaped "/" or "#".
@@ -97,6 +100,22 @@ def proxy_for(origin: Origin) -> Proxy | None:
         raise ProxyError("https_proxy cannot use TLS, so its password is sent only with http://")
     headers = {"Proxy-Authorization": basic_auth(unquote(user_info))} if user_info else {}
     return Proxy(proxy, headers)
+
+
+def _is_listed(host: str, no_proxy: str) -> bool:
+    """Return whether ``no_proxy`` covers a host by curl's rules, which go beyond urllib's.
+
+    An entry is a domain, an address or a network in CIDR form. Names are not resolved.
+    """
+    for entry in no_proxy.lower().replace(",", " ").split():
+        try:
+            network = ipaddress.ip_network(entry.replace("[", "").replace("]", ""), strict=False)
+            if ipaddress.ip_address(host) in network:
+                return True
+        except ValueError:
+            if f".{host.rstrip('.')}".endswith(f".{entry.strip('.')}"):
+                return True
+    return False
 
 
 def _is_loopback(host: str) -> bool:

@@ -164,11 +164,14 @@ def test_the_fixture_works_while_a_recorder_replaces_the_connection_class(monkey
         *((each, False) for each in ("localhost", "a.localhost.", "127.0.0.2", "[::1]", "0.0.0.0")),
         *((each, False) for each in ("a.inner.test", "port.test:8080", "[::ffff:127.0.0.1]")),
         *((each, True) for each in ("outer.test", "port.test", "localhost.test")),
+        *((each, False) for each in ("10.9.8.7:81", "[fd00::7]", "[2001:db8::1]", "a.dot.test")),
+        *((each, True) for each in ("11.0.0.1", "[fe00::7]", "10.test", "nodot.test")),
     ],
 )
 def test_which_hosts_are_proxied(monkeypatch, host: str, is_proxied: bool) -> None:
     monkeypatch.setenv("http_proxy", "proxy.test:3128")
-    monkeypatch.setenv("no_proxy", ".inner.test, port.test:8080")
+    networks = "10.0.0.1/8 fd00::/8,2001:DB8:0::1,11.0.0.0/99"
+    monkeypatch.setenv("no_proxy", f".inner.test, port.test:8080,dot.test.,,{networks}")
     assert (proxy_for(Origin.of(f"http://{host}/")) is not None) == is_proxied
 
 
