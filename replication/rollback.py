@@ -328,7 +328,8 @@ class RollbackGuard:
         while True:
             self._mismatch.clear()
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._mismatch.wait(), delay)
+                async with asyncio.timeout(delay):
+                    await self._mismatch.wait()
             delay = min(2 * delay, _PROBE_SECONDS_MAX)
             try:
                 problem = await self._probe()

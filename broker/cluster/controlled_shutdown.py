@@ -80,9 +80,8 @@ class ControlledShutdown:
             controller_id = self._metadata.controller_id
             try:
                 await self._require_zookeeper()
-                remaining = await asyncio.wait_for(
-                    self._request_shutdown(), config.get_int("controller.socket.timeout.ms") / 1000
-                )
+                async with asyncio.timeout(config.get_int("controller.socket.timeout.ms") / 1000):
+                    remaining = await self._request_shutdown()
             except _FAILURES as error:
                 log.warning(
                     "Controlled shutdown failed attempt=%d max_attempts=%d error=%s",
@@ -130,7 +129,8 @@ class ControlledShutdown:
         Raises StoreError if the connection is not restored within the retry backoff.
         """
         try:
-            await asyncio.wait_for(self._connected.wait(), self._backoff)
+            async with asyncio.timeout(self._backoff):
+                await self._connected.wait()
         except TimeoutError:
             raise StoreError("ZooKeeper cannot be reached") from None
 
@@ -142,7 +142,8 @@ class ControlledShutdown:
             # The other brokers must receive the new leaders before this controller stops.
             # a broker that is also stopping may not respond
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._controller.wait_for_responses(), _PROPAGATION_SECONDS)
+                async with asyncio.timeout(_PROPAGATION_SECONDS):
+                    await self._controller.wait_for_responses()
             return len(remaining)
         address = self._peers.address(self._metadata, controller_id)
         if address is None:

@@ -500,7 +500,8 @@ class Dispatcher:
 
         async def serve_later() -> "Response | Pending":
             try:
-                await asyncio.wait_for(started.wait(), _HOLD_SECONDS)
+                async with asyncio.timeout(_HOLD_SECONDS):
+                    await started.wait()
             except TimeoutError:
                 raise Disconnect("the broker has no metadata from a controller yet") from None
             if request.connection.closed:

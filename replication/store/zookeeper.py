@@ -132,7 +132,8 @@ class ZooKeeperStore:
         try:
             store._client.start(store)
             try:
-                await asyncio.wait_for(store._first_connection, settings.connection_timeout)
+                async with asyncio.timeout(settings.connection_timeout):
+                    await store._first_connection
             except TimeoutError:
                 raise StoreUnavailable(
                     f"ZooKeeper did not respond at {settings.servers}: check zookeeper.connect "

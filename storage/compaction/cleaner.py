@@ -185,7 +185,8 @@ class LogCleaner:
                 await thread.release()
                 backoff = self._config.get_int("log.cleaner.backoff.ms") / 1000
                 with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(changed.wait(), max(backoff, _SHORTEST_BACKOFF))
+                    async with asyncio.timeout(max(backoff, _SHORTEST_BACKOFF)):
+                        await changed.wait()
 
     async def _clean_one(self, thread: "_WorkerThread") -> bool:
         """Compact the log with the highest dirty ratio; return whether a log was compacted.

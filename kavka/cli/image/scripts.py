@@ -162,8 +162,12 @@ def broker_of(connect: str, seconds: float) -> str:
         return _local_broker(seconds)
     import asyncio
 
+    async def find() -> str:
+        async with asyncio.timeout(seconds):
+            return await _registered_broker(connect)
+
     try:
-        return asyncio.run(asyncio.wait_for(_registered_broker(connect), seconds))
+        return asyncio.run(find())
     except TimeoutError:
         raise ConfigError("", f"No broker has registered in ZooKeeper at {connect}") from None
 
