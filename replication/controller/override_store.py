@@ -26,7 +26,7 @@ from kavka.replication.store.base import (
     StoreUnavailable,
     WatchEvent,
 )
-from kavka.replication.store.notifications import by_sequence_number
+from kavka.replication.store.notifications import NotificationReader
 from kavka.replication.store.retrying import across_sessions
 from kavka.replication.store.sizes import check_child_limit
 from kavka.replication.znodes import BadNode, EntityType
@@ -41,7 +41,7 @@ logger = get_logger("kavka.configs")
 
 Subscriber = Callable[[str, Mapping[str, str]], None]
 
-CHANGE_RETENTION_MS: Final = 15 * 60 * 1000  # how long a change notification is kept
+_CHANGE_PREFIX: Final = "config_change_"
 _TOPICS_PER_BATCH: Final = 50  # concurrent reads; starting thousands would block the event loop
 _NO_OVERRIDES: Final[Mapping[str, str]] = {}
 _NO_NODE: Final = -2  # the version of a znode that does not exist
@@ -55,14 +55,15 @@ class OverrideStore:
         self, store: MetadataStore, clock: Clock, monitor: "StoreMonitor | None" = None
     ) -> None:
         self._store = store
-        self._clock = clock
         self._monitor = monitor
         self._cache: dict[str, dict[str, Mapping[str, str]]] = {kind: {} for kind in _ENTITY_TYPES}
         self._topics = self._cache["topics"]  # the only type that also caches empty overrides
         self.groups: dict[str, Mapping[str, str]] = {}
         """The overrides by group id, for the groups that have any. Read-only for callers."""
         self._subscribers: dict[str, list[Subscriber]] = {}
-        self._last_change = -1
+        self._changes = NotificationReader(
+            store, clock, znodes.CONFIG_CHANGES, _CHANGE_PREFIX, self._on_notification, self._reload
+        )
         self._processing: asyncio.Task[None] | None = None
         self._changed_again = False
         self._closed = False
@@ -77,11 +78,8 @@ class OverrideStore:
 
         Existing subscribers are called for every loaded entity. Raises StoreError.
         """
-        changes = await across_sessions(
-            lambda: self._store.children(znodes.CONFIG_CHANGES, self._on_change)
-        )
+        await across_sessions(lambda: self._changes.skip_existing(self._on_change))
         self.first_session = self._store.session_id
-        self._last_change = max(by_sequence_number(znodes.CONFIG_CHANGES, changes), default=-1)
         loaded = await asyncio.gather(*(self.read_all(kind) for kind in _ENTITY_TYPES))
         for kind, entities in zip(_ENTITY_TYPES, loaded, strict=True):
             for name, overrides in entities.items():
@@ -264,7 +262,7 @@ class OverrideStore:
         path = znodes.config_path(entity_type, name)
         body = znodes.encode_config(overrides)
         notification = Create(
-            f"{znodes.CONFIG_CHANGES}/config_change_",
+            f"{znodes.CONFIG_CHANGES}/{_CHANGE_PREFIX}",
             znodes.encode_config_change(entity_type, name),
             sequence=True,
         )
@@ -328,25 +326,24 @@ class OverrideStore:
             return  # resume() reads the changes in the next session
 
     async def _process_changes(self) -> None:
-        names = await self._store.children(znodes.CONFIG_CHANGES, self._on_change)
-        for number, path in by_sequence_number(znodes.CONFIG_CHANGES, names).items():
-            try:
-                data, stat = await self._store.get(path)
-            except NoNode:
-                continue  # expired, and another broker has just deleted it
-            if number > self._last_change:
-                self._last_change = number
-                try:
-                    entity_type, entity = znodes.decode_config_change(path, data)
-                except BadNode as error:
-                    logger.error("Ignored an invalid config change notification error=%s", error)
-                else:
-                    await self._reread(entity_type, entity)
-            elif self._clock.wall_ms() - stat.ctime_ms > CHANGE_RETENTION_MS:
-                try:
-                    await self._store.delete(path)
-                except NoNode:
-                    continue
+        await self._changes.read(self._on_change)
+
+    async def _on_notification(self, path: str, data: bytes) -> None:
+        try:
+            entity_type, entity = znodes.decode_config_change(path, data)
+        except BadNode as error:
+            logger.error("Ignored an invalid config change notification error=%s", error)
+        else:
+            await self._reread(entity_type, entity)
+
+    async def _reload(self) -> None:
+        """Apply every difference between the store and the cache."""
+        for kind in _ENTITY_TYPES:
+            stored, cached = await self.read_all(kind), self._cache[kind]
+            # A topic without a znode is being deleted, and must not get the default retention.
+            for name in list(stored if kind == "topics" else {**cached, **stored}):
+                if stored.get(name, _NO_OVERRIDES) != cached.get(name, _NO_OVERRIDES):
+                    await self._reread(kind, name)  # ``stored`` may be outdated by now
 
     async def _reread(self, entity_type: str, name: str) -> None:
         for known in _ENTITY_TYPES:

@@ -2,10 +2,11 @@
 
 A writer creates a sequential znode under the path for that kind of change. Every broker watches the
 path and handles the sequence numbers above the last one it has seen. Any broker deletes the znodes
-that are older than fifteen minutes.
+that it has known for fifteen minutes. A broker that finds a number missing reloads all the data.
 """
 
 import asyncio
+import contextlib
 import re
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
@@ -26,18 +27,95 @@ from kavka.runtime.supervision import start_restarting
 logger = get_logger("kavka.store")
 
 KEPT_MS: Final = 15 * 60 * 1000
+KEPT_MAX: Final = 10_000  # bounds the znodes even if no broker ever runs for KEPT_MS
 RETRY_SECONDS: Final = 1.0
 _SEQUENCE_NUMBER: Final = re.compile(r"[0-9]{10}$")
+
+
+class NotificationReader:
+    """A broker's position in the notifications under one znode.
+
+    ``handle(path, data)`` is awaited for each new notification, in order. If any have been deleted
+    unread, ``reload`` is awaited instead. If either raises StoreError, the position does not move.
+    Any other exception from ``handle`` is logged, and the notification is skipped.
+    """
+
+    def __init__(
+        self,
+        store: MetadataStore,
+        clock: Clock,
+        path: str,
+        prefix: str,
+        handle: Callable[[str, bytes], Awaitable[None]],
+        reload: Callable[[], Awaitable[None]],
+    ) -> None:
+        self._store = store
+        self._clock = clock
+        self._path = path
+        self._prefix = prefix
+        self._handle = handle
+        self._reload = reload
+        self._next = 0
+        self._first_seen: dict[str, float] = {}  # monotonic time by path, in sequence order
+        self._lock = asyncio.Lock()
+
+    async def skip_existing(self, watch: Callable[[WatchEvent], None]) -> None:
+        """Set ``watch``, and move past all existing notifications. Raises StoreError."""
+        async with self._lock:
+            _, self._next = await self._list(watch)
+
+    async def read(self, watch: Callable[[WatchEvent], None]) -> None:
+        """Set ``watch``, handle new notifications and delete old ones. Raises StoreError."""
+        async with self._lock:
+            paths, end = await self._list(watch)
+            while self._next < end:
+                # A notification that is not listed may have been created since the listing.
+                path = paths.get(self._next, f"{self._path}/{self._prefix}{self._next:010d}")
+                try:
+                    data, _ = await self._store.get(path)
+                except NoNode:
+                    break
+                await self._handle_one(path, data)
+                self._next += 1
+            if self._next != end:
+                logger.warning("Missed change notifications and will reload path=%s", self._path)
+                await self._reload()
+                self._next = end
+            await self._purge()
+
+    async def _list(self, watch: Callable[[WatchEvent], None]) -> tuple[dict[int, str], int]:
+        """Return the notifications' paths by number, and the number that the next one will get."""
+        paths = by_sequence_number(self._path, await self._store.children(self._path, watch))
+        now = self._clock.monotonic()
+        self._first_seen = {path: self._first_seen.get(path, now) for path in paths.values()}
+        # The names would not show that the newest notifications were deleted. A sequence number
+        # counts the children ever created, and cversion counts creations plus deletions.
+        _, stat = await self._store.get(self._path)
+        return paths, (stat.cversion + stat.num_children) // 2
+
+    async def _handle_one(self, path: str, data: bytes) -> None:
+        try:
+            await self._handle(path, data)
+        except StoreError:
+            raise
+        except Exception:
+            logger.exception("Failed to apply a change notification path=%s", path)
+
+    async def _purge(self) -> None:
+        oldest = self._clock.monotonic() - KEPT_MS / 1000
+        excess = len(self._first_seen) - KEPT_MAX
+        for index, (path, seen) in enumerate(self._first_seen.items()):
+            if seen < oldest or index < excess:
+                with contextlib.suppress(NoNode):  # another broker was first
+                    await self._store.delete(path)
 
 
 class ChangeNotificationListener:
     """The listener for the change notifications that brokers write under one znode.
 
-    ``handle(path, data)`` is awaited for each new notification, in order. If ``handle`` raises
-    StoreError, it is retried. Any other exception is logged, and the notification is skipped.
-
-    Notifications may be missed when the store session expires. ``reload`` is then awaited, and must
-    reread all the data whose changes are announced under this znode.
+    It runs a :class:`NotificationReader` after each change, and retries on StoreError. ``reload``
+    must reread all the data whose changes are announced under this znode. It is also awaited after
+    the store session has expired.
     """
 
     def __init__(
@@ -50,12 +128,9 @@ class ChangeNotificationListener:
         reload: Callable[[], Awaitable[None]],
     ) -> None:
         self.path = path
-        self._store = store
-        self._clock = clock
         self._prefix = prefix
-        self._handle = handle
         self._reload = reload
-        self._last = -1
+        self._reader = NotificationReader(store, clock, path, prefix, handle, reload)
         self._work: asyncio.Task[None] | None = None
         self._again = False
         self._missed = False  # the session expired, so notifications may have been missed
@@ -76,8 +151,7 @@ class ChangeNotificationListener:
         Notifications that already exist are skipped. The caller must therefore load the current
         data after this call, not before. Raises StoreError.
         """
-        names = await across_sessions(lambda: self._store.children(self.path, self._on_change))
-        self._last = max(by_sequence_number(self.path, names), default=-1)
+        await across_sessions(lambda: self._reader.skip_existing(self._on_change))
 
     async def stop(self) -> None:
         """Stop handling notifications."""
@@ -113,11 +187,9 @@ class ChangeNotificationListener:
             self._again = False
             try:
                 if self._missed:
-                    await self.start()
-                    self._missed = False
-                    await self._reload()
+                    await self._start_again()
                 else:
-                    await self._handle_new()
+                    await self._reader.read(self._on_change)
             except StoreError as error:
                 # Keep retrying: a missed notification could leave a revoked permission in force.
                 logger.warning(
@@ -130,29 +202,14 @@ class ChangeNotificationListener:
             if not self._again:
                 return
 
-    async def _handle_new(self) -> None:
-        names = await self._store.children(self.path, self._on_change)
-        for number, path in by_sequence_number(self.path, names).items():
-            try:
-                data, stat = await self._store.get(path)
-            except NoNode:
-                continue  # expired, and another broker has just deleted it
-            if number > self._last:
-                await self._handle_one(path, data)
-                self._last = number
-            elif self._clock.wall_ms() - stat.ctime_ms > KEPT_MS:
-                try:
-                    await self._store.delete(path)
-                except NoNode:
-                    continue
-
-    async def _handle_one(self, path: str, data: bytes) -> None:
+    async def _start_again(self) -> None:
+        await self.start()
+        self._missed = False  # before the reload, during which the session may expire again
         try:
-            await self._handle(path, data)
-        except StoreError:
-            raise
+            await self._reload()
         except Exception:
-            logger.exception("Failed to apply a change notification path=%s", path)
+            self._missed = True
+            raise
 
 
 def by_sequence_number(parent: str, names: Iterable[str]) -> dict[int, str]:

@@ -68,7 +68,7 @@ class AclStore:
         self._rng = rng
         self._changes = {
             kind: ChangeNotificationListener(
-                store, clock, path, nodes.CHANGE_PREFIX, self._on_notification, self._load
+                store, clock, path, nodes.CHANGE_PREFIX, self._on_notification, self._reload
             )
             for kind, path in (
                 (PatternType.LITERAL, nodes.LITERAL_CHANGES),
@@ -196,16 +196,35 @@ class AclStore:
     # -- change notifications -----------------------------------------------------------------
 
     async def _load(self) -> None:
+        """Load all valid ACLs. Raises StoreError, or BadNode at the end if a znode is invalid."""
+        invalid: list[BadNode] = []
         patterns: list[ResourcePattern] = []
         for kind, root in nodes.ROOTS.items():
             for word in await self._store.children(root):
                 resource = nodes.RESOURCES.get(word)
                 if resource is None:
-                    raise BadNode(f"{root}/{word} holds ACLs of an unknown type of resource")
+                    problem = f"{root}/{word} holds ACLs of an unknown type of resource"
+                    invalid.append(BadNode(problem))
+                    continue
                 names = await self._store.children(f"{root}/{word}")
                 patterns.extend(ResourcePattern(resource, name, kind) for name in names)
+
+        async def refresh(pattern: ResourcePattern) -> None:
+            try:
+                await self._refresh(pattern)
+            except BadNode as error:
+                invalid.append(error)
+
         # Known patterns are refreshed too, in case they have been deleted.
-        await asyncio.gather(*map(self._refresh, dict.fromkeys((*patterns, *self.table))))
+        await asyncio.gather(*map(refresh, dict.fromkeys((*patterns, *self.table))))
+        if invalid:
+            raise invalid[0]
+
+    async def _reload(self) -> None:
+        try:
+            await self._load()
+        except BadNode as error:  # retrying would not help
+            log.error("Ignored an invalid ACL change error=%s", error)
 
     async def _on_notification(self, path: str, data: bytes) -> None:
         try:

@@ -9,7 +9,7 @@ import pytest
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication import znodes
-from kavka.replication.controller.override_store import CHANGE_RETENTION_MS, OverrideStore
+from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.controller.producer_ids import ProducerIds
 from kavka.replication.registration import (
     RegistrationError,
@@ -20,6 +20,7 @@ from kavka.replication.registration import (
 )
 from kavka.replication.store.base import NodeExists
 from kavka.replication.store.local import LocalStore
+from kavka.replication.store.notifications import KEPT_MS
 from tests.unit.replication.harness import Harness, registration, run
 
 Changes = list[tuple[str, dict[str, str]]]
@@ -68,11 +69,12 @@ def test_changes_by_other_brokers_reach_subscribers(tmp_path: Path) -> None:
     async def scenario() -> None:
         topics = listen(harness.override_store, "topics")
         brokers = listen(harness.override_store, "brokers")
+        await harness.store.create("/config/changes/made-by-hand")
+        await until_read(harness)  # it takes a sequence number, which causes a reload
         for path, entity in (("topics", "t"), ("brokers", "<default>"), ("brokers", "1")):
             await harness.store.create(
                 f"/config/{path}/{entity}", znodes.encode_config({"k": entity})
             )
-        await harness.store.create("/config/changes/made-by-hand")
         for body in (
             b'{"version":1,"entity_type":"topics","entity_name":"t"}',
             b'{"version":2,"entity_path":"brokers/<default>"}',
@@ -176,7 +178,7 @@ def test_old_notifications_are_deleted(tmp_path: Path) -> None:
     async def scenario() -> None:
         await harness.override_store.alter("topics", "t", {"a": "1"})
         await until_read(harness)
-        harness.clock.advance(CHANGE_RETENTION_MS / 1000 + 1)
+        harness.clock.advance(KEPT_MS / 1000 + 1)
         await harness.override_store.alter("topics", "t", {"a": "2"})
         await until_read(harness)
         assert len(await harness.store.children(znodes.CONFIG_CHANGES)) == 1

@@ -45,7 +45,7 @@ class OffsetClock:
         return self._clock.wall_ms() + self.ahead_ms
 
     def monotonic(self) -> float:
-        return self._clock.monotonic()
+        return self._clock.monotonic() + self.ahead_ms / 1000
 
 
 class Member:

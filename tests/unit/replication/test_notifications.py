@@ -1,0 +1,118 @@
+"""Change notifications that are deleted before a broker has read them."""
+
+import asyncio
+import random
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+
+import pytest
+
+from kavka.broker.security.acl import nodes
+from kavka.broker.security.acl.store import AclStore
+from kavka.replication import znodes
+from kavka.replication.controller.override_store import OverrideStore
+from kavka.replication.registration import prepare_store
+from kavka.replication.store import notifications
+from kavka.replication.store.base import Create, Delete, MetadataStore, SetData, StoreUnavailable
+from kavka.replication.store.in_memory import SharedTree
+from kavka.runtime.clock import ManualClock
+from tests.unit.broker.security.acl.store_scenarios import ALICE_READS, ORDERS
+
+
+@asynccontextmanager
+async def new_store() -> AsyncIterator[MetadataStore]:
+    tree = SharedTree()
+    store = await tree.open(ManualClock())
+    try:
+        await prepare_store(store)
+        yield store
+    finally:
+        await store.close()
+        tree.close()
+
+
+def purged(parent: str, number: int) -> tuple[Create, Delete]:
+    return Create(f"{parent}/n", b"", sequence=True), Delete(f"{parent}/n{number:010d}")
+
+
+@pytest.mark.parametrize("invalid", [None, "/kafka-acl/Unknown", "/kafka-acl/Topic/broken"])
+def test_a_revocation_applies_without_its_notification(invalid: str | None) -> None:
+    async def scenario() -> None:
+        async with new_store() as store:
+            acls = AclStore(store, ManualClock(), random.Random(1))
+            await acls.start()
+            await acls.add(ORDERS, [ALICE_READS])
+            await acls.settled()
+            if invalid:
+                await store.create(invalid, b"{")
+            revoke = Delete(nodes.pattern_path(ORDERS))
+            await store.multi([revoke, *purged(nodes.LITERAL_CHANGES, 1)])
+            await store.exists("/")
+            await acls.settled()
+            assert not acls.table.entries(ORDERS)
+
+    asyncio.run(scenario())
+
+
+def test_only_changed_overrides_are_applied_after_a_gap() -> None:
+    async def scenario() -> None:
+        async with new_store() as store:
+            overrides = OverrideStore(store, ManualClock())
+            for user in ("ann", "bob", "eve"):
+                await overrides.alter("users", user, {"a": "1"})
+            await overrides.start()
+            changes: dict[str, Mapping[str, str]] = {}
+            overrides.subscribe("users", changes.__setitem__)
+            change = SetData("/config/users/ann", znodes.encode_config({"a": "2"}))
+            delete = Delete("/config/users/eve")
+            await store.multi([change, delete, *purged(znodes.CONFIG_CHANGES, 3)])
+            await overrides.resume()
+            await overrides.stop()
+            assert changes == {"ann": {"a": "2"}, "eve": {}}
+
+    asyncio.run(scenario())
+
+
+def test_a_fast_clock_purges_only_the_excess(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(notifications, "KEPT_MAX", 3, raising=False)
+
+    async def scenario() -> None:
+        async with new_store() as store:
+            overrides = OverrideStore(store, ManualClock(wall_ms=2_000_000_000_000))
+            await overrides.start()
+            for number in range(5):
+                await overrides.alter("users", "ann", {"a": str(number)})
+                await overrides.resume()
+            await overrides.stop()
+            left = await store.children(znodes.CONFIG_CHANGES)
+            assert sorted(name[-1] for name in left) == ["2", "3", "4"]
+
+    asyncio.run(scenario())
+
+
+def test_a_failed_reload_is_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(notifications, "RETRY_SECONDS", 0)
+    calls = []
+
+    async def handle(path: str, data: bytes) -> None:
+        calls.append("handle")
+
+    async def reload() -> None:
+        calls.append("reload")
+        if len(calls) == 1:
+            raise StoreUnavailable("down")
+
+    async def scenario() -> None:
+        async with new_store() as store:
+            await store.create("/c")
+            listener = notifications.ChangeNotificationListener(
+                store, ManualClock(), "/c", "n", handle, reload
+            )
+            await listener.start()
+            for gap in (purged("/c", 0), ()):
+                await store.multi([*gap, listener.notification(b"")])
+                await store.exists("/")
+                await listener.settled()
+            assert calls == ["reload", "reload", "handle"]
+
+    asyncio.run(scenario())
