@@ -24,6 +24,8 @@ from kavka.config.option import ConfigError
 from kavka.replication.registration import RegistrationError
 from kavka.replication.store.base import StoreError
 from kavka.runtime import log_format, platform
+from kavka.runtime.clock import SystemClock
+from kavka.runtime.clock_jumps import GuardedClock
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import FatalError, handling_fatal_errors, start_essential
 from kavka.storage.directories.meta import LogDirectoryError
@@ -91,6 +93,8 @@ class Server:
         """
         world = world or World()
         world = world._replace(clock=clock or world.clock, disk=fs or world.disk)
+        if type(world.clock) is SystemClock:  # any other clock moves as its owner intends
+            world = world._replace(clock=GuardedClock())
         self._assembly = Assembly(config, world)
         self._supervising = contextlib.ExitStack()
         self._crashed = asyncio.Event()

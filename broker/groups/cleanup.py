@@ -30,6 +30,7 @@ from kavka.broker.groups.offsets.committed import NO_EXPIRY, CommittedOffset
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
+from kavka.runtime.clock_jumps import expiry_time_ms
 from kavka.runtime.loggers import get_logger
 
 if TYPE_CHECKING:
@@ -277,7 +278,7 @@ class GroupCleanup:
 
     def _expire_in(self, owned: GroupPartition) -> None:
         retention_ms = self._settings.offsets_retention_minutes * 60_000
-        now_ms = self._clock.wall_ms()
+        now_ms = expiry_time_ms(self._clock)
         removals: list[tuple[AnyGroup, Collection[TopicPartition]]] = []
         count = 0
         for group in owned.groups.values():

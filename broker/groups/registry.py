@@ -14,6 +14,7 @@ from kavka.broker.groups.settings import GroupSettings
 from kavka.config import limits
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.clock import Clock
+from kavka.runtime.clock_jumps import expiry_time_ms
 from kavka.runtime.loggers import get_logger
 
 if TYPE_CHECKING:
@@ -217,6 +218,10 @@ class GroupRegistry:
 
     def now(self) -> Moment:
         return Moment(self._clock.monotonic(), self._clock.wall_ms())
+
+    def oldest_retained_ms(self) -> int:
+        """Return the commit time before which offsets are older than their retention."""
+        return expiry_time_ms(self._clock) - self.settings.offsets_retention_minutes * 60_000
 
     def watch(self, group: "AnyGroup | ShareGroup", earliest: float = 0.0) -> None:
         """Schedule the group's next deadline, but not before ``earliest`` (monotonic seconds)."""

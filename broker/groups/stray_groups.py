@@ -32,7 +32,7 @@ def relocate(registry: "GroupRegistry", journal: Journal) -> None:
     whose offsets have all expired is deleted instead. The old records are deleted only after the
     new records are replicated, so after a failure the next load finds the group again.
     """
-    oldest_ms = registry.now().wall_ms - registry.settings.offsets_retention_minutes * 60_000
+    oldest_ms = registry.oldest_retained_ms()
     for owned in registry.partitions():
         for group_id, stray in list(owned.strays.items()):
             if stray.offsets.open_producers:

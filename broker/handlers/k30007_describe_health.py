@@ -23,6 +23,7 @@ from kavka.protocol.messages.k30007_describe_health import (
     ShortIsr,
     ZooKeeperState,
 )
+from kavka.runtime.clock_jumps import GuardedClock
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -57,6 +58,9 @@ async def handle(
     bandwidth, _ = bandwidths(broker.config, len(broker.metadata.brokers))
     if bandwidth is not None:
         response.bandwidth = int(bandwidth)
+    if isinstance(broker.clock, GuardedClock):  # after all waits, which would look like skew
+        response.wall_ms = broker.clock.wall_ms()
+        response.clock_jump_ms = broker.clock.jump_ms()
     return response
 
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.sasl import scram
 from kavka.protocol.sasl.scram import ScramCredential, ScramMechanism
+from kavka.runtime.clock_jumps import expiry_time_ms
 
 if TYPE_CHECKING:
     from kavka.runtime.clock import Clock
@@ -197,8 +198,9 @@ class DelegationTokenCache:
         ]
 
     def expired_tokens(self) -> list[DelegationToken]:
-        """Return the expired tokens."""
-        return [token for token in self._tokens.values() if self._is_expired(token)]
+        """Return the expired tokens that may be deleted."""
+        now = expiry_time_ms(self._clock)
+        return [each for each in self._tokens.values() if min(each.max_ms, each.expiry_ms) < now]
 
     def _find_valid(self, caller: Principal, secret: bytes) -> DelegationToken:
         token_id = self._by_hmac.get(secret)

@@ -12,6 +12,7 @@ from kavka.broker.transactions.model import TransactionEffect, TransactionSettin
 from kavka.broker.transactions.transaction import Transaction
 from kavka.protocol.errors import ErrorCode
 from kavka.runtime.clock import Clock
+from kavka.runtime.clock_jumps import expiry_time_ms
 from kavka.runtime.loggers import get_logger
 
 log = get_logger("kavka.transactions")
@@ -102,7 +103,7 @@ class TransactionExpiration:
 
     def expire(self) -> None:
         """Write tombstones for the ids idle for longer than ``transactional.id.expiration.ms``."""
-        now_ms = self._clock.wall_ms()
+        now_ms = expiry_time_ms(self._clock)
         expiration_ms = self._settings.id_expiration_ms
         for owned in self._partitions:
             expired = [

@@ -30,6 +30,7 @@ from kavka.management.metrics.names import (
     TOPIC,
 )
 from kavka.management.metrics.values import Key, Values
+from kavka.runtime.clock_jumps import GuardedClock
 from kavka.runtime.loggers import get_logger
 
 log = get_logger("kavka.management")
@@ -68,6 +69,7 @@ class History:
     """
 
     def __init__(self, path: str) -> None:
+        self._clock = GuardedClock()
         self._lock = threading.Lock()
         self._open(path)
         self._ids: dict[Series, int] = {}
@@ -197,6 +199,7 @@ class History:
             self._put(series, step, start, sum(known) / len(known))
 
     def _delete_expired(self, now: int) -> None:
+        now -= self._clock.jump_ms() // 1000
         for step, seconds in STEPS.items():
             oldest = now - seconds - step * _PER_ROW
             self._db.execute("DELETE FROM points WHERE step = ? AND start < ?", (step, oldest))

@@ -39,6 +39,7 @@ from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
+from kavka.runtime.clock_jumps import expiry_time_ms
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import restart_on_failure, start_logged
 from kavka.runtime.thread_pool import ThreadPool, ThreadPoolFactory
@@ -251,7 +252,7 @@ class LogCleaner:
         )
         try:
             return cleanable.dirty_range(
-                candidate.segments, state, _rules(candidate), self._clock.wall_ms()
+                candidate.segments, state, _rules(candidate), expiry_time_ms(self._clock)
             )
         except (OSError, KafkaError, CorruptIndex) as error:
             self._mark_uncleanable(topic_partition, str(error))

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import KafkaError
+from kavka.runtime.clock_jumps import expiry_time_ms, jump_ms
 from kavka.storage.compaction.cleanable import DirtyRange
 from kavka.storage.compaction.job import (
     CleanedGroup,
@@ -64,8 +65,9 @@ def make_job(
             ProducerLastBatch(entry.producer_id, entry.epoch, entry.last_offset)
             for entry in cleaned.producers.entries()
         ),
-        now_ms=cleaned.clock.wall_ms(),
-        delete_retention_ms=topic.delete_retention_ms,
+        now_ms=expiry_time_ms(cleaned.clock),
+        # New delete horizons must also hold if a jump of the clock turns out to be right.
+        delete_retention_ms=topic.delete_retention_ms + jump_ms(cleaned.clock),
         segment_bytes=topic.segment_bytes,
         segment_index_bytes=topic.segment_index_bytes,
         index_interval_bytes=topic.index_interval_bytes,

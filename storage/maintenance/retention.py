@@ -9,6 +9,7 @@ from typing import Protocol
 
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.clock import Clock
+from kavka.runtime.clock_jumps import expiry_time_ms
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import report
 from kavka.storage.log.deletion import (
@@ -56,7 +57,7 @@ async def expire(
             at_most = sum(segment.base_offset <= each.log_start_offset for segment in following)
         return len(old_segments(each, now_ms, at_most))
 
-    now_ms, end = clock.wall_ms(), each.log_end_offset
+    now_ms, end = expiry_time_ms(clock), each.log_end_offset
     try:
         if may_continue(each):
             roll_if_mostly_deleted(each)

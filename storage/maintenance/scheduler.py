@@ -8,6 +8,7 @@ from typing import Final, Protocol
 from kavka.config.broker import BrokerConfig
 from kavka.config.option import LONG_MAX
 from kavka.runtime.clock import Clock
+from kavka.runtime.clock_jumps import expiry_time_ms
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 from kavka.runtime.time_slicing import iterate_in_slices
@@ -158,7 +159,7 @@ class LogMaintenance:
 
     async def expire_producers(self) -> None:
         """Remove expired producer ids from all logs."""
-        now_ms = self._clock.wall_ms()
+        now_ms = expiry_time_ms(self._clock)
         async for each in iterate_in_slices(self._logs, _LOGS_AT_ONCE):
             each.producers.remove_expired(now_ms)
 

@@ -17,6 +17,7 @@ from kavka.client.connection import (
     describe_os_error,
     format_address,
 )
+from kavka.client.diagnostics.clocks import check_clocks
 from kavka.client.diagnostics.findings import (
     Finding,
     Identity,
@@ -104,7 +105,12 @@ async def diagnose(settings: ClientSettings) -> AsyncIterator[Finding]:
             if visit.failure is None:
                 reports.setdefault(address.node_id, visit.identity.report)
         cluster, metadata, _ = sessions[0]
-        for finding in await check_health(cluster, metadata, reports):
+        identities = [each.identity for each in sessions] + [each.identity for each in visits]
+        clocks = list(check_clocks(identities))
+        health = await check_health(cluster, metadata, reports)
+        if not all(each.good for each in clocks):  # do not say that all checks passed
+            health = [each for each in health if not (each.good and each.conclusive)]
+        for finding in health + clocks:
             yield finding
 
 

@@ -1,6 +1,7 @@
 """The findings that ``kavka doctor`` prints, and the collection of data for its health checks."""
 
 import asyncio
+import time
 from collections.abc import Iterator
 from typing import Final, Literal, NamedTuple
 
@@ -54,6 +55,7 @@ class Identity(NamedTuple):
 
     broker_id: int | None = None
     report: DescribeHealthResponse | None = None
+    clock_ahead_ms: int | None = None  # relative to this machine
 
 
 def broker_ids(metadata: MetadataResponse) -> list[int]:
@@ -90,7 +92,10 @@ async def identify(cluster: ClusterClient, candidates: list[int]) -> Identity:
     for each in results:
         if each.error_code == ErrorCode.NONE:
             report = await read_report(cluster, None) if each.configs else None
-            return Identity(int(each.resource_name), report)
+            ahead_ms = None
+            if report is not None and report.wall_ms >= 0:
+                ahead_ms = report.wall_ms - time.time_ns() // 1_000_000
+            return Identity(int(each.resource_name), report, ahead_ms)
     return Identity()
 
 

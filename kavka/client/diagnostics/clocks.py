@@ -1,0 +1,46 @@
+"""The clock checks of ``kavka doctor``: jumps, and skew between machines."""
+
+from collections.abc import Iterable, Iterator
+from datetime import timedelta
+from typing import Final
+
+from kavka.client.diagnostics.findings import Finding, Identity
+
+_SKEW_MS: Final = 30_000  # well above the time that a report may take to arrive
+_CLIENT_SKEW_MS: Final = 3_600_000  # the default of message.timestamp.after.max.ms
+_SYNCHRONIZE: Final = "Synchronize the clocks with NTP. A fast broker deletes records too early"
+
+
+def check_clocks(identities: Iterable[Identity]) -> Iterator[Finding]:
+    """Yield a finding for each problem with the clocks of the brokers that report their time."""
+    ahead: dict[int, int] = {}
+    for node, report, ahead_ms in identities:
+        if node is None or report is None or ahead_ms is None or node in ahead:
+            continue
+        ahead[node] = ahead_ms
+        if report.clock_jump_ms:
+            detail = (
+                f"The clock of broker {node} jumped ahead by {_duration(report.clock_jump_ms)}. "
+                "Deletion by age ignores the jump for now"
+            )
+            advice = "Correct the clock. Restart the broker only if the new time is right"
+            yield Finding("health", "Clocks", False, detail, advice)
+    spread_ms = max(ahead.values(), default=0) - min(ahead.values(), default=0)
+    furthest_ms = max(map(abs, ahead.values()), default=0)
+    if max(spread_ms, furthest_ms) > _SKEW_MS:
+        detail = "Compared with this machine: " + "; ".join(
+            f"broker {node} {_position(ms)}" for node, ms in sorted(ahead.items())
+        )
+        # If the brokers agree, this machine's clock is probably the wrong one.
+        fails = spread_ms > _SKEW_MS or furthest_ms > _CLIENT_SKEW_MS
+        yield Finding("health", "Clocks", not fails, detail, _SYNCHRONIZE, conclusive=fails)
+
+
+def _position(ahead_ms: int) -> str:
+    if abs(ahead_ms) < 1000:
+        return "agrees"
+    return f"is {_duration(abs(ahead_ms))} {'ahead' if ahead_ms > 0 else 'behind'}"
+
+
+def _duration(ms: int) -> str:
+    return str(timedelta(seconds=round(ms / 1000)))

@@ -1,0 +1,73 @@
+"""Protection of data against a wall clock that jumps ahead.
+
+Code that deletes anything because of its age reads the time from :func:`expiry_time_ms`. Timestamps
+and the validity of credentials still follow the wall clock.
+"""
+
+import threading
+from collections.abc import Callable
+from typing import Final
+
+from kavka.runtime.clock import Clock, SystemClock, real_uptime, real_wall_ms
+from kavka.runtime.loggers import get_logger
+
+log = get_logger("kavka.clock")
+
+TOLERANCE_MS: Final = 5 * 60_000  # covers NTP steps and short pauses of a virtual machine
+HOLD_DAYS: Final = 7
+"""The time after which a jump that nobody has undone is accepted.
+
+The jump may have corrected a slow clock, and an endless hold would then fill the disk. After this
+time, whatever the slow clock stamped has reached the default retention anyway.
+"""
+
+
+class GuardedClock(SystemClock):
+    """The system clock, with a record of the forward jumps that elapsed time does not explain.
+
+    A date that freezegun or time-machine has changed is not a jump.
+    """
+
+    def __init__(
+        self, wall_ms: Callable[[], int] = real_wall_ms, uptime: Callable[[], float] = real_uptime
+    ) -> None:
+        self._wall_ms = wall_ms
+        self._uptime = uptime
+        self._lock = threading.Lock()
+        self._boot_ms = wall_ms() - round(uptime() * 1000)  # changes only if the wall clock is set
+        self._jump_ms = 0
+        self._hold_until = 0.0
+
+    def jump_ms(self) -> int:
+        """Return how far the wall clock has jumped ahead, or 0 if it is trusted."""
+        with self._lock:
+            now = self._uptime()
+            boot_ms = self._wall_ms() - round(now * 1000)
+            step_ms, self._boot_ms = boot_ms - self._boot_ms, boot_ms
+            if step_ms > TOLERANCE_MS:
+                self._jump_ms += step_ms
+                self._hold_until = now + HOLD_DAYS * 86_400
+                log.error(
+                    "The system clock jumped ahead. Deletion by age ignores the jump for %d days. "
+                    "Correct the clock, or restart the broker if the new time is right seconds=%d",
+                    HOLD_DAYS,
+                    round(step_ms / 1000),
+                )
+            elif self._jump_ms:
+                self._jump_ms += step_ms
+                if self._jump_ms <= TOLERANCE_MS or now >= self._hold_until:
+                    self._jump_ms = 0
+                    log.warning("Deletion by age follows the system clock again")
+            return self._jump_ms
+
+
+def jump_ms(clock: Clock) -> int:
+    """Return how far ``clock`` has jumped ahead. A clock that a test controls is always trusted."""
+    return clock.jump_ms() if isinstance(clock, GuardedClock) else 0
+
+
+def expiry_time_ms(clock: Clock) -> int:
+    """Return the time for deletion by age: the wall clock without its unexplained jumps."""
+    before_ms = clock.wall_ms()
+    ahead_ms = jump_ms(clock)
+    return min(before_ms, clock.wall_ms()) - ahead_ms  # the clock may be set between the readings

@@ -1,0 +1,119 @@
+"""Deletion by age, and ``kavka doctor``, when the system clock is wrong."""
+
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+
+import pytest
+import time_machine
+from confluent_kafka import Consumer, Producer, TopicPartition
+from freezegun import freeze_time
+
+from kavka.broker.embed import EmbeddedBroker
+from kavka.client.diagnostics.clocks import check_clocks
+from kavka.client.diagnostics.findings import Identity
+from kavka.protocol.messages.k30007_describe_health import DescribeHealthResponse
+from kavka.runtime import clock, clock_jumps
+from kavka.runtime.clock import SystemClock
+from kavka.runtime.clock_jumps import GuardedClock, expiry_time_ms
+from kavka.storage.compaction.cleanable import DirtyRange
+from kavka.storage.compaction.cleaning_pass import make_job
+
+DAY = 86_400
+YEAR = 365 * DAY
+
+
+@pytest.mark.parametrize(
+    "steps",  # seconds that pass, seconds by which the clock is set, the expected jump
+    [
+        pytest.param([(YEAR, 0, 0)], id="suspended"),
+        pytest.param([(1, 200, 0), (DAY, 200, 0)], id="small steps"),
+        pytest.param([(1, YEAR, YEAR), (DAY, 0, YEAR), (1, 3 - YEAR, 0)], id="corrected"),
+        pytest.param([(1, DAY, DAY), (1, DAY, 2 * DAY), (1, -DAY, DAY)], id="twice"),
+        pytest.param([(1, -YEAR, 0), (1, YEAR, YEAR)], id="slow, then corrected"),
+        pytest.param([(1, YEAR, YEAR), (6 * DAY, 0, YEAR), (DAY, 0, 0)], id="accepted"),
+    ],
+)
+def test_only_unexplained_jumps_count(steps: list[tuple[int, int, int]]) -> None:
+    wall, uptime = 50 * YEAR, 0
+    guarded = GuardedClock(lambda: wall * 1000, lambda: uptime)
+    for elapsed, change, expected in steps:
+        wall, uptime = wall + elapsed + change, uptime + elapsed
+        assert guarded.jump_ms() == expected * 1000
+
+
+def test_a_patched_date_is_not_a_jump() -> None:
+    guarded = GuardedClock()
+    for patch in (freeze_time("2100-01-01"), time_machine.travel(4_102_444_800, tick=False)):
+        with patch:
+            assert expiry_time_ms(guarded) == 4_102_444_800_000
+
+
+@pytest.mark.parametrize(
+    ("seconds", "good"), [((0, 2), []), ((0, 40), [False]), ((90, 91), [True]), ((-DAY,), [False])]
+)
+def test_doctor_reports_skew(seconds: tuple[int, ...], good: list[bool]) -> None:
+    report = DescribeHealthResponse()
+    brokers = [Identity(node, report, each * 1000) for node, each in enumerate(seconds)]
+    older_release = Identity(9, report)
+    assert [each.good for each in check_clocks([*brokers, older_release])] == good
+
+
+def wait_until(condition: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.02)
+
+
+def test_nothing_expires_until_a_jump_is_accepted(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level("INFO", "kavka")
+    intervals = (
+        "log.initial.task.delay.ms",
+        "log.retention.check.interval.ms",
+        "offsets.retention.check.interval.ms",
+        "producer.id.expiration.check.interval.ms",
+        "transaction.remove.expired.transaction.cleanup.interval.ms",
+    )
+    monkeypatch.setattr(SystemClock, "wall_ms", lambda _: clock.real_wall_ms())
+    with EmbeddedBroker(dict.fromkeys(intervals, "20")) as broker:
+        servers = {"bootstrap.servers": broker.bootstrap}
+        producer = Producer(servers | {"transactional.id": "x"})
+        producer.list_topics("t", 30)
+        producer.init_transactions(30)
+        producer.begin_transaction()
+        producer.produce("t", b"v", partition=0)
+        producer.commit_transaction(30)
+        consumer = Consumer(servers | {"group.id": "g"})
+        consumer.commit(offsets=[TopicPartition("t", 0, 1)], asynchronous=False)
+        log = next(each for each in broker.parts.logs if each.topic_partition == ("t", 0))
+        wait_until(lambda: log.log_end_offset == 2)  # with the commit marker
+
+        def kept() -> dict[str, bool]:
+            return {
+                "records": log.log_start_offset == 0,
+                "producer id": bool(list(log.producers.entries())),
+                "offset": consumer.committed([TopicPartition("t", 0)], 30)[0].offset == 1,
+                "transactional id": "Transactional ids expired" not in caplog.text,
+            }
+
+        assert all(kept().values())
+        monkeypatch.setattr(clock, "_time_ns", lambda: time.time_ns() + YEAR * 10**9)
+        wait_until(lambda: "clock jumped ahead" in caplog.text)
+        command = [sys.executable, "-m", "kavka", "doctor", "--bootstrap-server", broker.bootstrap]
+        doctor = subprocess.run(command, capture_output=True, text=True, check=False)
+        assert doctor.returncode == 1
+        assert "jumped ahead by 365 days" in doctor.stdout
+        assert "checks passed" not in doctor.stdout
+        assert "Compared with this machine" in doctor.stdout
+        assert all(kept().values()), kept()
+        job = make_job(log, DirtyRange(0, 0, 0, 0, 0), broker.parts.config)
+        assert job.now_ms < (time.time() + DAY) * 1000  # old tombstones stay
+        assert job.now_ms + job.delete_retention_ms > clock.real_wall_ms()  # and so do new ones
+
+        monkeypatch.setattr(clock_jumps, "TOLERANCE_MS", 2 * YEAR * 1000)
+        wait_until(lambda: not any(kept().values()))
+        consumer.close()
