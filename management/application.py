@@ -30,6 +30,7 @@ from kavka.management.http.proxies import ProxyMiddleware
 from kavka.management.http.routes import Call, Route, address_of, routes_in
 from kavka.management.http.signature import DRY_RUN, arguments
 from kavka.management.http.state import AppState
+from kavka.management.http.streams import guard
 from kavka.management.problems import Problem, problem_of, problem_response
 from kavka.management.web.page import problem_page
 from kavka.runtime.loggers import get_logger
@@ -162,6 +163,9 @@ def _bind_route(app: AppState, route: Route, path: str, *, api: bool) -> _PathRo
             # mistake a partial result for a complete one.
             if call.is_page and route.method == "GET" and route.needs_login:
                 await call.skip_unresponsive_brokers()
+            if call.session and route.needs_login and route.method != "GET":
+                await request.body()  # a slow body can outlast the login
+                await _require_login(app, request)
             kwargs = await arguments(call, route.signature)
             audit.is_dry_run = kwargs.get(DRY_RUN, False)
             result = await route.handler(call, **kwargs)
@@ -193,7 +197,7 @@ def _bind_route(app: AppState, route: Route, path: str, *, api: bool) -> _PathRo
         response = result if isinstance(result, Response) else _json(result)
         if audit.is_dry_run:
             response.headers["kavka-dry-run"] = "true"
-        return response
+        return guard(response, lambda: _require_login(app, request)) if call.session else response
 
     return _PathRoute(path, endpoint, methods=[route.method])
 
@@ -211,14 +215,20 @@ async def _authenticate(app: AppState, request: Request, *, needs_login: bool) -
         login = await app.logins.find(secret.strip(), "token", is_scrape=is_scrape)
         if login is None:
             raise Problem(401, "WRONG_TOKEN", tr("The API token is invalid, expired or revoked"))
-        return Call(request, app, ConsoleUser(login[1].user, address, by_token=True), login[0])
+        return Call(request, app, login[1].user_at(address), login[0])
     if await has_local_access(app, request):
         return Call(request, app, ConsoleUser(ANONYMOUS, address))
     if cookie := request.cookies.get(app.cookie):
         login = await app.logins.find(cookie, "session")
         if login is not None:
-            return Call(request, app, ConsoleUser(login[1].user, address), login[0])
+            return Call(request, app, login[1].user_at(address), login[0])
     return None if needs_login else Call(request, app, None)
+
+
+async def _require_login(app: AppState, request: Request) -> None:
+    """Raise Problem if the session or API token of a request in progress has ended."""
+    if await _authenticate(app, request, needs_login=True) is None:
+        raise _not_logged_in(app)
 
 
 def _not_logged_in(app: AppState) -> Problem:

@@ -59,6 +59,8 @@ class ConsoleUser(NamedTuple):
     """Kafka user name, or ``ANONYMOUS`` if the console requires no login."""
     address: str
     by_token: bool = False
+    credentials: tuple[str, ...] | None = None
+    """Fingerprints from the login, which the user's new tokens and tasks inherit."""
 
     @property
     def principal(self) -> str:

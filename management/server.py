@@ -31,6 +31,7 @@ from kavka.management.http.libraries import (
 )
 from kavka.runtime import platform
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.supervision import start_restarting
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
@@ -284,6 +285,7 @@ async def serve(params: "StartupParams", shutdown: "Future[None]") -> None:
         sources = rules_of(config, MANAGEMENT, of_brokers=False)
     tls = await asyncio.to_thread(server_context, config)
     app = AppState(params, secure=tls is not None)
+    binder = start_restarting(app.logins.bind_earlier_logins)
     servers = []
     if params.registry_listening:
         from kavka.management.registry.hosted import attach
@@ -303,6 +305,7 @@ async def serve(params: "StartupParams", shutdown: "Future[None]") -> None:
     await asyncio.wait(
         (reloader, asyncio.wrap_future(shutdown)), return_when=asyncio.FIRST_COMPLETED
     )
+    binder.cancel()
     if shutdown.done():
         await asyncio.gather(*(each.shutdown() for each in servers))
         os._exit(0)  # the next process resumes the tasks, as after a crash
@@ -320,7 +323,11 @@ async def _console(app: "AppState") -> "ASGIApp":
     config = app.config
     app.metrics = await MetricsService.start(app.brokers, config.log_dirs[0])
     app.tasks = TaskEngine(
-        app.brokers, app.cluster_for, config.log_dirs[0], schemas_for=app.schemas_for
+        app.brokers,
+        app.cluster_for,
+        config.log_dirs[0],
+        schemas_for=app.schemas_for,
+        credentials=app.credentials,
     )
     app.tasks.start()
     app.alarms = AlarmMonitor(

@@ -222,3 +222,12 @@ async def has_background_jobs(store: "MetadataStore") -> bool:
             return True
     tasks = await read(store, _TASKS, None)
     return any(json.loads(each.data).get("state") == _EXECUTING for each in tasks)
+
+
+async def has_unbound_logins(store: "MetadataStore") -> bool:
+    """Return whether a version before 0.5.0 has left sessions or API tokens. Raises KafkaError.
+
+    The console must tie them to their users' passwords before those change.
+    """
+    logins = await read(store, "logins", None)
+    return any(json.loads(each.data).get("credentials") is None for each in logins)

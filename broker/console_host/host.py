@@ -203,14 +203,22 @@ class ManagementHost:
         check is repeated periodically, because another broker's console may create alarms or tasks.
         """
         await asyncio.sleep(_CLIENTS_FIRST_SECONDS)
-        from kavka.broker.console_host.data import has_background_jobs, keep_copy
+        from kavka.broker.console_host.data import (
+            has_background_jobs,
+            has_unbound_logins,
+            keep_copy,
+        )
 
         keep_copy(self._broker)
+        store, is_first = self._broker.store, True
         while self._watched:
             try:
-                if await has_background_jobs(self._broker.store):
+                if await has_background_jobs(store) or (
+                    is_first and await has_unbound_logins(store)
+                ):
                     self._start_child()
                     return
+                is_first = False
             except KafkaError as error:
                 log.debug("Failed to check for the console's background jobs: %s", error)
             await asyncio.sleep(_JOB_CHECK_SECONDS)

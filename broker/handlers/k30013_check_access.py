@@ -1,13 +1,16 @@
 """CheckAccess (private API): evaluate the ACLs for a user of the management process.
 
 The schema registry uses this API to authorize access to subjects, because no regular Kafka request
-refers to a subject. Denials are audited by the registry, not by this handler.
+refers to a subject. Denials are audited by the registry, not by this handler. The console uses the
+API to notice that a user's credentials have changed.
 """
 
+from hashlib import sha256
 from typing import TYPE_CHECKING
 
 from kavka.broker.console_host.trust import has_users, is_from_cluster
 from kavka.broker.security.authorization import Operation, Resource
+from kavka.broker.security.authorizer_factory import INTERNAL_PRINCIPAL
 from kavka.config.listeners import MANAGEMENT
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30013_check_access import (
@@ -24,6 +27,10 @@ if TYPE_CHECKING:
 def handle(broker: "Broker", request: "Request", body: CheckAccessRequest) -> CheckAccessResponse:
     if not is_from_cluster(broker, request):
         raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+    if body.credentials_of:
+        if request.connection.principal != INTERNAL_PRINCIPAL:  # the digests stay on this host
+            raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+        return _digests(broker, body.credentials_of)
     if not body.names:
         return CheckAccessResponse(has_no_users=not has_users(broker))
     try:
@@ -44,6 +51,15 @@ def handle(broker: "Broker", request: "Request", body: CheckAccessRequest) -> Ch
             if authorizer.allowed(body.principal, body.host, operation, resource, name)
         ]
     )
+
+
+def _digests(broker: "Broker", user: str) -> CheckAccessResponse:
+    """Return digests of the credentials against which the user's console login is checked."""
+    password = broker.authentication.console_jaas_users().get(user)
+    if password is not None:
+        return CheckAccessResponse(jaas_digest=sha256(password.encode()).hexdigest())
+    stored = broker.authentication.users.credentials(user).values()
+    return CheckAccessResponse(scram_digests=[sha256(c.stored_key).hexdigest() for c in stored])
 
 
 def error_response(code: ErrorCode, body: CheckAccessRequest) -> CheckAccessResponse:

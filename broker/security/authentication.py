@@ -78,6 +78,10 @@ class Authentication:
         """Return the service for a connection on which the console verifies a user's password."""
         return self._get_factory().for_console(connection)
 
+    def console_jaas_users(self) -> Mapping[str, str]:
+        """Return the passwords of the JAAS users who can log in to the console."""
+        return self._get_factory().console_jaas_users()
+
     def prepare(self, endpoint: "Endpoint") -> None:
         """Load and validate the settings of a SASL listener. Raises ConfigError."""
         self._get_factory().prepare(endpoint)

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Annotated, Final, Literal
 
 import msgspec
-from starlette.responses import Response, StreamingResponse
+from starlette.responses import Response
 
 from kavka.client.admin.offsets import LATEST
 from kavka.client.consumer.deserializers import (
@@ -36,6 +36,7 @@ from kavka.client.consumer.search import (
 from kavka.client.consumer.tail import TailReader, take_records
 from kavka.client.producer import ProducerRecord, produce_one
 from kavka.management.http.routes import Call, get, post
+from kavka.management.http.streams import GuardedStream
 from kavka.management.problems import Problem
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.records.record import INT64_MAX
@@ -432,9 +433,7 @@ async def live_tail(call: Call, topic: str, query: TailQuery, encode: EventEncod
     reader = TailReader(call.cluster, committed=query.committed, outcomes=True)
     await reader.assign(dict.fromkeys(tps, LATEST))
     _tails += 1
-    return StreamingResponse(
-        _events(topic, reader, matcher, encode), media_type="text/event-stream"
-    )
+    return GuardedStream(_events(topic, reader, matcher, encode), media_type="text/event-stream")
 
 
 async def _events(

@@ -3,7 +3,9 @@
 import msgspec
 from starlette.responses import Response
 
+from kavka.management.credentials import Fingerprints
 from kavka.management.http import auditing
+from kavka.management.http.passwords import LENGTH_MAX
 from kavka.management.http.routes import Call, delete, get, post
 from kavka.management.problems import Problem
 from kavka.runtime.texts import tr
@@ -52,14 +54,18 @@ async def log_in(call: Call, name: str, password: str, response: Response) -> No
         raise Problem(
             409, "NO_LOGIN_NEEDED", tr("This console does not require a login for local users")
         )
+    # Read first, so that the old password cannot get a session with a new password's fingerprint.
+    credentials = await app.credentials.current(name[:LENGTH_MAX])
     await app.passwords.check(name, password, call.address)
-    await start_session(call, name, response)
+    await start_session(call, name, response, credentials)
 
 
-async def start_session(call: Call, name: str, response: Response) -> None:
+async def start_session(
+    call: Call, name: str, response: Response, credentials: Fingerprints = ()
+) -> None:
     """Create a session for an authenticated user, and set its cookie on ``response``."""
     app = call.app
-    secret = await app.logins.begin(name, call.address)
+    secret = await app.logins.begin(name, call.address, credentials)
     auditing.log_login(name)
     response.set_cookie(app.cookie, secret, httponly=True, samesite="strict", secure=app.secure)
 

@@ -17,6 +17,7 @@ from kavka.management.http import auditing
 from kavka.management.http.downloads import download as stream_download
 from kavka.management.http.permissions import has_role, require_role
 from kavka.management.http.routes import Call, delete, get, post
+from kavka.management.http.streams import guard
 from kavka.management.instances.history import OperationRecord, operations_of
 from kavka.management.instances.views import own_folder
 from kavka.management.problems import Problem
@@ -260,9 +261,10 @@ async def download(call: Call, task: str) -> Response:
     call.cluster.invalidate_metadata()  # refresh the metadata, since the broker may have restarted
     try:
         await _require_read(call, parameters.topic, export_task.broker)
-        return await stream_download(
+        response = await stream_download(
             call.request, f"{parameters.topic}-{task}{path.suffix}", task, read
         )
+        return guard(response, lambda: _require_read(call, parameters.topic, export_task.broker))
     except (BrokerUnavailable, KafkaError) as error:
         if isinstance(error, KafkaError) and error.code != ErrorCode.BROKER_NOT_AVAILABLE:
             raise

@@ -9,6 +9,7 @@ import msgspec
 
 from kavka.management.http import auditing
 from kavka.management.http.logins import Login
+from kavka.management.http.permissions import has_role, require_role
 from kavka.management.http.routes import Call, delete, get, post
 from kavka.management.problems import Problem
 from kavka.runtime.texts import tr
@@ -32,10 +33,11 @@ class Token(msgspec.Struct):
     address: str
     created_ms: int
     expires_ms: int
+    user: str
 
 
 class Tokens(msgspec.Struct):
-    """API tokens of the current user."""
+    """List of API tokens."""
 
     tokens: list[Token]
 
@@ -49,7 +51,18 @@ class TokenSecret(msgspec.Struct):
 @get("/tokens")
 async def list_tokens(call: Call) -> Tokens:
     """List the current user's API tokens."""
-    tokens = await call.app.logins.tokens(call.user.name)
+    return await _tokens_of(call, call.user.name)
+
+
+@get("/tokens:all")
+async def list_all(call: Call) -> Tokens:
+    """List the API tokens of all users. Requires the admin role."""
+    await require_role(call, "admin")
+    return await _tokens_of(call, None)
+
+
+async def _tokens_of(call: Call, user: str | None) -> Tokens:
+    tokens = await call.app.logins.tokens(user)
     return Tokens([_token_info(name, each) for name, each in sorted(tokens.items())])
 
 
@@ -63,7 +76,7 @@ async def create(call: Call, body: NewToken) -> TokenSecret:
             tr("An API token cannot create other tokens. Log in with a password"),
         )
     secret = await call.app.logins.create_token(
-        call.user.name, call.address, body.days * _MS_PER_DAY, body.label
+        call.user.name, call.address, body.days * _MS_PER_DAY, body.label, call.user.credentials
     )
     auditing.log("CreateToken", f"Token:{body.label}")
     return TokenSecret(secret)
@@ -71,10 +84,17 @@ async def create(call: Call, body: NewToken) -> TokenSecret:
 
 @delete("/tokens/{token}")
 async def revoke(call: Call, token: str, *, dry_run: bool = False) -> None:
-    """Revoke an API token. Other brokers' consoles stop accepting it within seconds."""
-    await call.app.logins.end(call.user.name, token, dry_run=dry_run)
+    """Revoke an API token. Other brokers' consoles stop accepting it within seconds.
+
+    An admin can revoke any user's token.
+    """
+    owner = call.user.name
+    login = (await call.app.logins.tokens(None)).get(token)
+    if login is not None and login.user != owner and await has_role(call, "admin"):
+        owner = login.user
+    await call.app.logins.end(owner, token, dry_run=dry_run)
     auditing.log("RevokeToken", f"Token:{token}")
 
 
 def _token_info(name: str, login: Login) -> Token:
-    return Token(name, login.label, login.address, login.created_ms, login.expires_ms)
+    return Token(name, login.label, login.address, login.created_ms, login.expires_ms, login.user)

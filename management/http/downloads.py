@@ -7,19 +7,16 @@ because the ETag is the same everywhere.
 
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
-from starlette.responses import Response, StreamingResponse
+from starlette.responses import Response
 
-from kavka.protocol.errors import KafkaError
+from kavka.management.http.streams import GuardedStream, StreamAborted
 from kavka.runtime.loggers import get_logger
-from kavka.wire_client import BrokerUnavailable
 
 if TYPE_CHECKING:
     from starlette.requests import Request
-    from starlette.types import Receive, Scope, Send
 
 log = get_logger("kavka.management")
 
@@ -54,23 +51,7 @@ async def download(request: "Request", filename: str, tag: str, read: ChunkReade
     if request.method == "HEAD":
         return Response(status_code=status, headers=headers)
     body = _chunks(read, start, end, first if start == 0 else b"")
-    return _Download(body, status, headers, "application/octet-stream")
-
-
-class _DownloadAborted(Exception):
-    """The file ended or became unreadable before Content-Length bytes were sent."""
-
-
-class _Download(StreamingResponse):
-    """Streaming response for a file download.
-
-    If the download is aborted, the connection is closed, so that the client notices that the file
-    is incomplete.
-    """
-
-    async def __call__(self, scope: "Scope", receive: "Receive", send: "Send") -> None:
-        with suppress(_DownloadAborted):
-            await super().__call__(scope, receive, send)
+    return GuardedStream(body, status, headers, "application/octet-stream")
 
 
 def _bounds(first: str, last: str, size: int) -> tuple[int, int]:
@@ -86,14 +67,10 @@ def _bounds(first: str, last: str, size: int) -> tuple[int, int]:
 async def _chunks(read: ChunkReader, start: int, end: int, chunk: bytes) -> AsyncIterator[bytes]:
     while start < end:
         if not chunk:
-            try:
-                chunk, _ = await read(start)
-            except (KafkaError, BrokerUnavailable) as error:
-                log.warning("Download aborted: %s", error)
-                raise _DownloadAborted from None
+            chunk, _ = await read(start)
             if not chunk:
                 log.warning("Download aborted because the file was truncated")
-                raise _DownloadAborted
+                raise StreamAborted
         sent = chunk[: end - start]
         start += len(sent)
         chunk = b""

@@ -5,23 +5,30 @@ survive a restart and are valid at every broker's console. Only the hash of each
 so read access to the store does not reveal usable credentials. Each console caches its lookups, so
 a logout at one console takes a few seconds to apply at the others.
 
+A login is valid only with its user's credentials (see :mod:`kavka.management.credentials`). If
+they differ, it is refused but kept, because this broker's credentials may be the outdated ones.
+
 While ZooKeeper is not responding, a new session exists only in the console that created it. Such a
 session ends when ZooKeeper is back, because the other consoles could not revoke it. Stored logins
 are accepted only for a limited time, because they may have been revoked at another broker.
 """
 
+import asyncio
 import hashlib
 import hmac
 import secrets
 import time
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Literal
 
 import msgspec
 
-from kavka.management.forwarding import ANONYMOUS
+from kavka.management.credentials import ANY_JAAS_PASSWORD, CredentialChecker, Fingerprints
+from kavka.management.forwarding import ANONYMOUS, ConsoleUser
 from kavka.management.store import Store
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.texts import tr
+from kavka.wire_client import BrokerUnavailable
 
 if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
@@ -31,6 +38,7 @@ PREFIX: Final = "kavka_"  # lets secret scanners recognize a leaked token
 ID_CHARACTERS: Final = 16
 _SECRET_BYTES: Final = 32
 _CACHE_SECONDS: Final = 5.0
+_RETRY_SECONDS: Final = 5.0
 _CACHE_SIZE: Final = 1_000
 _PER_USER_MAX: Final = 100  # applies separately to sessions and tokens
 _MS: Final = 1000
@@ -38,6 +46,7 @@ _MS_PER_MINUTE: Final = 60_000
 _MS_PER_HOUR: Final = 3_600_000
 # Monitoring is needed most during an outage, and a revoked token can do little harm with metrics.
 _SCRAPE_OUTAGE_MS: Final = 24 * _MS_PER_HOUR
+_UNBOUND: Final = (None, ANY_JAAS_PASSWORD)
 
 
 class Login(msgspec.Struct, frozen=True):
@@ -50,14 +59,24 @@ class Login(msgspec.Struct, frozen=True):
     expires_ms: int
     seen_ms: int  # approximate time of last use; only sessions have an idle timeout
     label: str = ""
+    credentials: Fingerprints | None = None  # None if a version before 0.5.0 wrote the entry
+
+    def user_at(self, address: str) -> ConsoleUser:
+        """Return the user of a request that presents this login."""
+        return ConsoleUser(self.user, address, self.kind == "token", self.credentials)
 
 
 class LoginManager:
     """The cluster's sessions and tokens. Methods raise KafkaError and BrokerUnavailable."""
 
     def __init__(
-        self, brokers: "BrokerPool", config: "BrokerConfig", startup_token: str = ""
+        self,
+        brokers: "BrokerPool",
+        config: "BrokerConfig",
+        credentials: CredentialChecker,
+        startup_token: str = "",
     ) -> None:
+        self._credentials = credentials
         self._startup_token = startup_token
         self._outage_ms = config.get_int("management.login.outage.seconds") * _MS
         self._store = Store(brokers, "logins", Login)
@@ -66,12 +85,19 @@ class LoginManager:
         self._cache: dict[str, tuple[Login | None, float]] = {}  # by hash, with lookup time
         self._outage_sessions: dict[str, Login] = {}  # by hash
 
-    async def begin(self, user: str, address: str) -> str:
+    async def begin(self, user: str, address: str, credentials: Fingerprints = ()) -> str:
         """Create a browser session and return its secret."""
         await self._prune(user, "session")
-        return await self._add(user, "session", address, self._session_ms, "")
+        return await self._add(user, "session", address, self._session_ms, "", credentials)
 
-    async def create_token(self, user: str, address: str, lifetime_ms: int, label: str) -> str:
+    async def create_token(
+        self,
+        user: str,
+        address: str,
+        lifetime_ms: int,
+        label: str,
+        credentials: Fingerprints | None = (),
+    ) -> str:
         """Create an API token and return it. It cannot be retrieved later."""
         if await self._prune(user, "token") >= _PER_USER_MAX:
             raise KafkaError(
@@ -81,7 +107,7 @@ class LoginManager:
                     limit=_PER_USER_MAX,
                 ),
             )
-        return PREFIX + await self._add(user, "token", address, lifetime_ms, label)
+        return PREFIX + await self._add(user, "token", address, lifetime_ms, label, credentials)
 
     def is_startup_token(self, secret: str) -> bool:
         """Return whether ``secret`` is the token of the login link that the broker printed."""
@@ -120,17 +146,33 @@ class LoginManager:
             if self._store.is_writable:
                 await self._delete(name)
             return None
-        if now - login.seen_ms > self._idle_ms // 4:
+        if not await self._credentials.is_valid(login.user, login.credentials):
+            return None
+        if now - login.seen_ms > self._idle_ms // 4 or login.credentials in _UNBOUND:
             await self._touch(name, now)
         return name[:ID_CHARACTERS], login
 
-    async def tokens(self, user: str) -> dict[str, Login]:
-        """Return a user's unexpired tokens by ID."""
+    async def bind_earlier_logins(self) -> None:
+        """Tie the logins that earlier versions stored to their users' current credentials."""
+        while True:
+            with suppress(KafkaError, BrokerUnavailable):
+                for name, login in (await self._store.all()).items():
+                    if login.credentials in _UNBOUND:
+                        await self._touch(name, login.seen_ms)
+                if self._store.is_writable:
+                    return
+            await asyncio.sleep(_RETRY_SECONDS)
+
+    async def tokens(self, user: str | None) -> dict[str, Login]:
+        """Return the valid tokens of a user, or of all users, by ID."""
         now = _now_ms()
         return {
             name[:ID_CHARACTERS]: login
             for name, login in (await self._store.all()).items()
-            if login.user == user and login.kind == "token" and not self._is_expired(login, now)
+            if user in (None, login.user)
+            and login.kind == "token"
+            and not self._is_expired(login, now)
+            and await self._credentials.is_valid(login.user, login.credentials)
         }
 
     async def end(self, user: str, login_id: str, *, dry_run: bool = False) -> None:
@@ -171,10 +213,11 @@ class LoginManager:
         address: str,
         lifetime_ms: int,
         label: str,
+        credentials: Fingerprints | None,
     ) -> str:
         secret = secrets.token_urlsafe(_SECRET_BYTES)
         now = _now_ms()
-        login = Login(user, kind, address, now, now + lifetime_ms, now, label)
+        login = Login(user, kind, address, now, now + lifetime_ms, now, label, credentials)
         if kind == "session" and not self._store.is_writable:
             self._outage_sessions[_hash(secret)] = login
             if len(self._outage_sessions) > _CACHE_SIZE:
@@ -191,6 +234,8 @@ class LoginManager:
         if stored is None or not self._store.is_writable:
             return
         login = msgspec.structs.replace(stored[0], seen_ms=now)
+        if login.credentials in _UNBOUND:
+            login = msgspec.structs.replace(login, credentials=await self._binding(login))
         self._cache_put(name, login)
         try:
             await self._store.put(name, login, stored[1])
@@ -199,6 +244,17 @@ class LoginManager:
                 raise
             # It may have been revoked concurrently, so reload it instead of retrying.
             self._cache.pop(name, None)
+
+    async def _binding(self, login: Login) -> Fingerprints:
+        """Return the fingerprints for a login that an earlier version stored."""
+        if login.user == ANONYMOUS:
+            return ()
+        current = await self._credentials.current(login.user)
+        if current and set(login.credentials or ()) <= set(current):
+            return current
+        # An unknown user may be in another broker's JAAS settings. A stored user who gets the name
+        # later must not inherit the login.
+        return ANY_JAAS_PASSWORD
 
     async def _delete(self, name: str) -> None:
         if self._outage_sessions.pop(name, None) is None:
@@ -223,17 +279,23 @@ class LoginManager:
         limit, that user's least recently used sessions are deleted too, to make room for a new
         session.
 
-        Returns how many unexpired logins of the given kind ("session" or "token") the user had
+        Returns how many valid logins of the given kind ("session" or "token") the user had
         before this call.
         """
         now = _now_ms()
         user_logins = []
         obsolete = []
+        revoked = []
         for name, login in (await self._store.all()).items():
             if self._is_expired(login, now):
                 obsolete.append(name)
             elif (login.user, login.kind) == (user, kind):
-                user_logins.append((login.seen_ms, name))
+                if await self._credentials.is_valid(user, login.credentials):
+                    user_logins.append((login.seen_ms, name))
+                else:
+                    revoked.append(name)
+        if len(user_logins) + len(revoked) >= _PER_USER_MAX:
+            obsolete += revoked
         if kind == "session":
             obsolete += (name for _, name in sorted(user_logins)[: -_PER_USER_MAX + 1])
         for name in obsolete if self._store.is_writable else ():

@@ -89,7 +89,7 @@ class LoginThrottle:
 
 
 _MECHANISM = "PLAIN"  # safe here, because no other process can read the socket pair
-_LENGTH_MAX = 1000
+LENGTH_MAX = 1000
 
 
 class PasswordChecker:
@@ -124,7 +124,7 @@ class PasswordChecker:
             self._throttle.record_success(name, address)
 
     async def _verify(self, name: str, password: str, address: str) -> bool:
-        if not name or "\0" in name + password or len(name) + len(password) > _LENGTH_MAX:
+        if not name or "\0" in name + password or len(name) + len(password) > LENGTH_MAX:
             return False
         try:
             client = await self._broker.connect(LOGIN, address)

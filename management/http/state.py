@@ -5,6 +5,7 @@ import ipaddress
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final
 
+from kavka.management.credentials import CredentialChecker
 from kavka.management.forwarding import BrokerPool, cluster_for
 from kavka.management.http.logins import LoginManager
 from kavka.management.http.passwords import PasswordChecker
@@ -44,7 +45,10 @@ class AppState:
         self.brokers = BrokerPool(LocalBroker(params.broker_id, params.control), params.config)
         self.open = is_open(params.config)
         """Whether the broker gives every local user full access (see :func:`is_open`)."""
-        self.logins = LoginManager(self.brokers, params.config, params.startup_token)
+        self.credentials = CredentialChecker(self.brokers, params.cluster_id)
+        self.logins = LoginManager(
+            self.brokers, params.config, self.credentials, params.startup_token
+        )
         self.passwords = PasswordChecker(self.brokers.own)
         self.cookie = f"kavka-{params.cluster_id}"
         """The name of the session cookie.

@@ -121,7 +121,7 @@ class Authenticator:
 
     async def _token_user(self, token: str, address: str) -> ConsoleUser | None:
         login = await self._app.logins.find(token, "token")
-        return None if login is None else ConsoleUser(login[1].user, address, by_token=True)
+        return None if login is None else login[1].user_at(address)
 
     async def _basic_user(self, credentials: str, address: str) -> ConsoleUser:
         try:

@@ -47,6 +47,8 @@ def application(
         try:
             caller = await authenticate(request)
             body = await _read_body(request)
+            if body and "authorization" in request.headers:
+                caller = await authenticate(request)  # a slow body can outlast the credentials
             if request.method not in SAFE_METHODS:
                 # Confluent's API has no dry runs, and its clients send names that we do not know.
                 refuse_dry_run([*request.query_params, *_field_names(body)])

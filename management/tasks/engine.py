@@ -10,6 +10,7 @@ import asyncio
 import secrets
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -17,6 +18,7 @@ import msgspec
 
 from kavka.client.connection import RETRIABLE_ERRORS
 from kavka.config.limits import TASKS_EXECUTING_MAX, TASKS_KEPT_MAX
+from kavka.management.credentials import CredentialChecker
 from kavka.management.forwarding import ConsoleUser
 from kavka.management.problems import Problem
 from kavka.management.store import Store
@@ -43,6 +45,7 @@ _SILENCE_SECONDS: Final = 60.0  # time without a heartbeat before a task is take
 _RETRY_SECONDS: Final = 5.0
 _TRIES: Final = 120  # consecutive attempts without progress
 _BEGIN_SECONDS: Final = 25.0
+_REVOCATION: Final = "(revocation)"  # in place of the user who cancelled a task
 _ID_BYTES: Final = 6
 _MS: Final = 1000
 
@@ -62,7 +65,9 @@ class TaskEngine:
         *,
         silence: float = _SILENCE_SECONDS,
         schemas_for: "Callable[[ConsoleUser], SchemaCodec | None]" = lambda user: None,
+        credentials: CredentialChecker | None = None,
     ) -> None:
+        self._credentials = credentials
         self._store = Store(brokers, STORED_AS, Task)
         self._broker = brokers.own.broker_id
         self._cluster_for = cluster_for
@@ -93,6 +98,7 @@ class TaskEngine:
             person=user.name,
             address=user.address,
             by_token=user.by_token,
+            credentials=user.credentials,
             parameters=msgspec.to_builtins(parameters, str_keys=True, enc_hook=plain),
             texts=stored(*msgspec.structs.astuple(parameters)),
             broker=self._broker,
@@ -140,6 +146,11 @@ class TaskEngine:
 
         Raises Problem if the task has already finished.
         """
+        await self._mark_cancelled(name, user.name, dry_run=dry_run)
+        if name in self._jobs and not dry_run:
+            await self._heartbeat(self._jobs[name])
+
+    async def _mark_cancelled(self, name: str, by: str, *, dry_run: bool = False) -> None:
         while True:
             task, version = await self._get(name)
             if not task.executing:
@@ -147,15 +158,13 @@ class TaskEngine:
             if dry_run:
                 return
             try:
-                cancelled = msgspec.structs.replace(task, cancelled_by=user.name)
+                cancelled = msgspec.structs.replace(task, cancelled_by=by)
                 await self._store.put(name, cancelled, version)
             except KafkaError as error:
                 if error.code == ErrorCode.INVALID_UPDATE_VERSION:
                     continue
                 raise
-            break
-        if name in self._jobs:
-            await self._heartbeat(self._jobs[name])
+            return
 
     async def remove(self, name: str, *, dry_run: bool = False) -> None:
         """Delete a finished background task and its files. Raises Problem if the task is
@@ -246,12 +255,23 @@ class TaskEngine:
 
     async def _heartbeat(self, job: Job) -> None:
         try:
+            await self._cancel_if_revoked(job)
             await job.persist()
         except (TaskTakenOver, TaskCancelled):
             if (working := self._working.get(job.name)) is not None:
                 working.cancel()
         except (KafkaError, BrokerUnavailable) as error:
             log.info("Failed to save task progress and will retry: %s task=%s", error, job.name)
+
+    async def _cancel_if_revoked(self, job: Job) -> None:
+        """Cancel a task whose user's credentials have changed, and then raise TaskCancelled."""
+        task = job.task
+        if self._credentials is None or task.cancelled_by:
+            return
+        if not await self._credentials.is_valid(task.person, task.credentials):
+            with suppress(Problem):  # the task has just ended
+                await self._mark_cancelled(job.name, _REVOCATION)
+            await job.persist()
 
     def _job(self, name: str, task: Task, version: int) -> Job:
         user = ConsoleUser(task.person, task.address, task.by_token)
@@ -295,8 +315,11 @@ class TaskEngine:
         while True:
             try:
                 kind = kind_of(job.task.kind)
+                await self._cancel_if_revoked(job)
                 if job.task.cancelled_by:
                     await kind.undo(job)
+                    if job.task.cancelled_by == _REVOCATION:
+                        raise TaskFailure(tr("Cancelled because the user's credentials changed"))
                     return {
                         "state": "failed",
                         "error": tr("Cancelled by %(user)s", user=job.task.cancelled_by),

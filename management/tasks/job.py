@@ -25,6 +25,7 @@ class Task(msgspec.Struct, frozen=True, kw_only=True):
     person: str  # user whose permissions the task runs with
     address: str
     by_token: bool
+    credentials: tuple[str, ...] | None = None  # see kavka.management.credentials
     parameters: dict[str, Any]
     broker: int  # broker whose console runs or last ran the task
     created_ms: int

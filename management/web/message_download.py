@@ -14,7 +14,7 @@ from decimal import Decimal
 from typing import Final, Literal, NamedTuple
 
 import msgspec
-from starlette.responses import Response, StreamingResponse
+from starlette.responses import Response
 
 from kavka.client.consumer.deserializers import RecordDecoder
 from kavka.client.consumer.filters import Subject
@@ -23,6 +23,7 @@ from kavka.client.consumer.search import LIMIT_MAX, Page
 from kavka.client.json_layout import compact
 from kavka.management.api.records import SearchQuery, search_page
 from kavka.management.http.routes import Call
+from kavka.management.http.streams import GuardedStream
 from kavka.management.problems import problem_of
 from kavka.management.tasks.formats import as_cell, headers_as_json, json_lines
 from kavka.management.web.message_columns import Column, cell_text
@@ -112,7 +113,7 @@ async def download(
     decoder = query.decoder(call)
     first = await search_page(call, topic, query)  # so that a bad query gets an error page
     encoder = _Csv(decoder, columns) if format == "csv" else _JsonLines(decoder)
-    return StreamingResponse(
+    return GuardedStream(
         _chunks(call, topic, query, first, encoder),
         media_type="text/csv" if format == "csv" else "application/jsonl",
         headers={"content-disposition": f'attachment; filename="{topic}-matches.{format}"'},

@@ -1,9 +1,10 @@
-"""The page of the current user's API tokens."""
+"""The page of API tokens. An admin sees those of all users."""
 
 import msgspec
 from starlette.responses import Response
 
-from kavka.management.api.tokens import NewToken, create, list_tokens, revoke
+from kavka.management.api.tokens import NewToken, create, list_all, list_tokens, revoke
+from kavka.management.http.permissions import has_role
 from kavka.management.http.routes import Call, get, post
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
 from kavka.runtime.texts import tr
@@ -18,7 +19,8 @@ async def show(call: Call) -> Response:
 
 
 async def _render(call: Call, error: str = "", secret: str = "") -> Response:
-    tokens = (await list_tokens(call)).tokens
+    list_ = list_all if await has_role(call, "admin") else list_tokens
+    tokens = (await list_(call)).tokens
     return page(call, "tokens", tokens=tokens, error=error, secret=secret)
 
 

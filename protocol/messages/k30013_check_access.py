@@ -14,6 +14,7 @@ class CheckAccessRequest(Message, key=30_013, versions=(0, 0), flexible=0):
     resource_type: int = int8()
     operation: int = int8()
     names: list[str] = array(string)
+    credentials_of: str = string(tag=0)  # a user name; asks for digests instead of a decision
 
 
 class CheckAccessResponse(Message, key=30_013, versions=(0, 0), flexible=0):
@@ -21,3 +22,5 @@ class CheckAccessResponse(Message, key=30_013, versions=(0, 0), flexible=0):
     error_code: int = int16()
     allowed: list[str] = array(string)  # the names on which the operation is allowed
     has_no_users: bool = boolean(tag=0)  # set only in response to a request without names
+    scram_digests: list[str] = array(string, tag=1)
+    jaas_digest: str = string(tag=2)  # an unsalted hash of the password, so never store it

@@ -25,7 +25,7 @@ PAGE_OF = {
     "/quotas": "/access/quotas",
     "/reassignments(:plan|:cancel)?": "/reassignments",
     "/session": "/login",
-    "/tokens(/{token})?": "/access/tokens",
+    "/tokens(/{token}|:all)?": "/access/tokens",
     "/topics(:delete|/{topic})?": "/topics",
     "/topics/{topic}/configs": "/topics/{topic}/settings",
     "/topics/{topic}/partitions": "/topics/{topic}",

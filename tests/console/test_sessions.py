@@ -9,6 +9,7 @@ from kavka.config.broker import BrokerConfig
 from kavka.management.http import logins
 from kavka.management.http.logins import Login, LoginManager
 from kavka.protocol.errors import KafkaError
+from tests.management.memory_store import AnyCredentials, MemoryCredentials
 
 MINUTE = 60_000
 HOUR = 60 * MINUTE
@@ -46,11 +47,12 @@ class Environment:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now = 0
+        self.credentials = AnyCredentials()
         self.store = MemoryStore()
         monkeypatch.setattr(logins, "_now_ms", lambda: self.now)
 
     def console(self) -> LoginManager:
-        created = LoginManager(None, BrokerConfig())  # type: ignore[arg-type]
+        created = LoginManager(None, BrokerConfig(), self.credentials)  # type: ignore[arg-type]
         created._store = self.store  # type: ignore[assignment]
         return created
 
@@ -95,6 +97,36 @@ def test_a_token_is_valid_for_its_requested_lifetime(monkeypatch: pytest.MonkeyP
         assert await console.find(secret, "session") is None, "a token is not a session"
         env.now += HOUR
         assert await console.find(secret, "token") is None
+
+    run(monkeypatch, test)
+
+
+def test_earlier_tokens_last_as_long_as_the_password(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test(env: Environment) -> None:
+        env.credentials = MemoryCredentials(alice=("a",), bob=("b",))
+        names = ("alice", "bob", "gone", "elsewhere", "ANONYMOUS")
+        tokens = {n: await env.console().create_token(n, "", HOUR, "", None) for n in names}
+        assert await env.console().find(tokens["alice"], "token")
+        assert not await env.console().find(tokens["gone"], "token")
+        await env.console().bind_earlier_logins()
+        env.credentials.users |= {"bob": ("new",), "gone": ("g",), "elsewhere": ("jaas", "e")}
+        await env.console().bind_earlier_logins()
+        valid = [n for n in names if await env.console().find(tokens[n], "token")]
+        assert valid == ["alice", "elsewhere", "ANONYMOUS"]
+        env.credentials.users["elsewhere"] = ("jaas", "new")
+        assert not await env.console().find(tokens["elsewhere"], "token")
+
+    run(monkeypatch, test)
+
+
+def test_revoked_tokens_make_room_for_new_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test(env: Environment) -> None:
+        for password in "ab":
+            env.credentials = MemoryCredentials(alice=(password,))
+            console = env.console()
+            for _ in range(100):
+                await console.create_token("alice", "", HOUR, "", (password,))
+        assert len(env.store.values) == 100
 
     run(monkeypatch, test)
 

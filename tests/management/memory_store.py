@@ -2,6 +2,7 @@
 
 from types import SimpleNamespace
 
+from kavka.management.credentials import CredentialChecker
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k30002_read_management_data import (
     Entry,
@@ -58,3 +59,25 @@ class MemoryStore:
         else:
             self.kept[key] = request.data, 0 if version == NEW else version + 1
         return WriteManagementDataResponse()
+
+
+class MemoryCredentials(CredentialChecker):
+    """A checker without a cache, whose users' fingerprints are in the dict ``users``."""
+
+    def __init__(self, **users: tuple[str, ...]) -> None:
+        super().__init__(None, "")
+        self.users = users
+
+    async def current(self, user):
+        return self.users.get(user, ())
+
+    async def is_valid(self, user, fingerprints):
+        self._valid_until.clear()
+        return await super().is_valid(user, fingerprints)
+
+
+class AnyCredentials(MemoryCredentials):
+    """A checker for tests in which no credential changes."""
+
+    async def is_valid(self, user, fingerprints):
+        return True

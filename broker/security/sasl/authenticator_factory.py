@@ -68,7 +68,7 @@ class AuthenticatorFactory:
         self._users = users
         self._tokens = tokens
         self._policies: dict[str, ListenerPolicy] = {}
-        self._console: ListenerPolicy | None = None  # built at the first console login
+        self._console_users: dict[str, str] | None = None  # read on first use
         self._jwks_caches: dict[tuple[str, Options | None], JwksCache] = {}
         self._threads: ThreadPoolExecutor | None = None
         self._context = SaslContext(
@@ -103,9 +103,15 @@ class AuthenticatorFactory:
         The authenticator accepts the stored SCRAM users, and the users in the PLAIN JAAS entry of
         any listener.
         """
-        if self._console is None:
-            self._console = self._build_console_policy()
-        return SaslAuthenticator(self._context, self._console, connection.service)
+        mechanism = partial(PlainMechanism, self.console_jaas_users(), self._users)
+        policy = ListenerPolicy({settings.PLAIN: mechanism}, lambda _: 0)
+        return SaslAuthenticator(self._context, policy, connection.service)
+
+    def console_jaas_users(self) -> Mapping[str, str]:
+        """Return the passwords of the users in the PLAIN JAAS entries of all listeners."""
+        if self._console_users is None:
+            self._console_users = self._read_jaas_users()
+        return self._console_users
 
     def prepare(self, endpoint: "Endpoint") -> None:
         """Load a listener's SASL settings now, instead of at the listener's first connection.
@@ -137,7 +143,7 @@ class AuthenticatorFactory:
         }
         return ListenerPolicy(mechanisms, partial(settings.max_session_ms, config, listener))
 
-    def _build_console_policy(self) -> ListenerPolicy:
+    def _read_jaas_users(self) -> dict[str, str]:
         jaas_users: dict[str, str] = {}
         for endpoint in self._config.listeners:
             if not endpoint.protocol.startswith("SASL_"):
@@ -152,8 +158,7 @@ class AuthenticatorFactory:
                     "console: %s",
                     error.message,
                 )
-        mechanism = partial(PlainMechanism, jaas_users, self._users)
-        return ListenerPolicy({settings.PLAIN: mechanism}, lambda _: 0)
+        return jaas_users
 
     def _mechanism_factory(self, listener: str, name: str) -> Callable[[], Mechanism]:
         config = self._config
@@ -197,7 +202,7 @@ class AuthenticatorFactory:
         return partial(oauthbearer.OAuthBearerMechanism, signed)
 
     def _changed(self, names: frozenset[str]) -> None:
-        self._console = None
+        self._console_users = None
         for listener in self._policies:
             try:
                 self._policies[listener] = self._build_policy(listener)

@@ -23,7 +23,7 @@ from kavka.protocol.messages.k30007_describe_health import (
     ZooKeeperState,
 )
 from kavka.protocol.topics import TopicPartition
-from tests.management.memory_store import MemoryStore
+from tests.management.memory_store import AnyCredentials, MemoryStore
 from tests.unit.management.test_metric_values import broker
 
 LOST = ZooKeeperState.DISCONNECTED
@@ -256,7 +256,7 @@ def test_a_session_begun_without_zookeeper_lasts_until_zookeeper_is_back(monkeyp
 
     async def run() -> None:
         kept: dict = {}
-        logins = LoginManager(FailingStore(kept), BrokerConfig({}))
+        logins = LoginManager(FailingStore(kept), BrokerConfig({}), AnyCredentials())
         earlier = await logins.begin("alice", "127.0.0.1")
         kept.update(OUTAGE)
         during, ended = [await logins.begin("bob", "127.0.0.1") for _ in range(2)]
@@ -274,7 +274,7 @@ def test_a_revoked_outage_session_does_not_return_in_the_next_outage(monkeypatch
 
     async def run() -> None:
         kept: dict = dict(OUTAGE)
-        logins = LoginManager(FailingStore(kept), BrokerConfig({}))
+        logins = LoginManager(FailingStore(kept), BrokerConfig({}), AnyCredentials())
         secret = await logins.begin("bob", "127.0.0.1")
         del kept["outage", ""]
         await logins.end_all("bob")
@@ -292,7 +292,7 @@ def test_an_outage_session_in_use_does_not_become_idle(monkeypatch) -> None:
     async def run() -> None:
         nonlocal now_ms
         config = BrokerConfig({"management.session.idle.minutes": "10"})
-        logins = LoginManager(FailingStore(dict(OUTAGE)), config)
+        logins = LoginManager(FailingStore(dict(OUTAGE)), config, AnyCredentials())
         used, idle = [await logins.begin("bob", "127.0.0.1") for _ in range(2)]
         for _ in range(3):
             now_ms += 6 * 60_000

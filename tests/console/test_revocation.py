@@ -1,0 +1,174 @@
+"""Access ends with the user's credential, however that credential is changed."""
+
+import asyncio
+import http.client
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from kavka.client.admin.users import delete_user, set_password
+from kavka.management.forwarding import ConsoleUser
+from kavka.management.http import streams
+from kavka.management.problems import Problem
+from kavka.management.tasks import engine
+from kavka.management.tasks.setting import NewSetting
+from kavka.protocol.errors import ErrorCode
+from kavka.protocol.messages.k30013_check_access import CheckAccessRequest, CheckAccessResponse
+from tests import secured
+from tests.broker_process import BrokerProcess, free_port, running_broker, wait_for
+from tests.console.browser import Browser
+from tests.management.admin import run_admin
+from tests.management.memory_store import MemoryCredentials, MemoryStore
+from tests.wire import WireClient
+
+API = "/api/v1"
+PASSWORD = "Nests-in-9-chimneys"
+JAAS = "listener.name.sasl_plaintext.plain.sasl.jaas.config"
+
+
+@pytest.fixture(scope="module")
+def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
+    settings = secured.settings(["jaas", "alice"]) | {
+        "management.listener": "127.0.0.1:0",
+        "schema.registry.listener": f"127.0.0.1:{free_port()}",
+        "password.encoder.secret": "for dynamic passwords",
+    }
+    for name in ("ANONYMOUS", "deleted", "changed", "recreated", "extended", "jaas"):
+        settings["super.users"] += f";User:{name}"
+    with running_broker(tmp_path_factory.mktemp("revocation") / "data", settings) as running:
+        yield running
+
+
+class User:
+    """A user with a session and an API token."""
+
+    def __init__(self, broker: BrokerProcess, name: str, password: str = "") -> None:
+        self.broker = broker
+        self.browser = Browser(broker.console)
+        given = {"name": name, "password": password or secured.secret(name)}
+        assert self.browser.send("POST", f"{API}/session", given).status == 204
+        self.bearer = "Bearer " + self.browser.send("POST", f"{API}/tokens", {}).json["token"]
+
+    def statuses(self) -> set[int]:
+        console = Browser(self.broker.console)
+        registry = Browser("http://" + self.broker.settings["schema.registry.listener"])
+        return {
+            self.browser.get(f"{API}/me").status,
+            console.get(f"{API}/me", authorization=self.bearer).status,
+            console.get("/metrics", authorization=self.bearer).status,
+            registry.get("/subjects", authorization=self.bearer).status,
+        }
+
+    def start(self, method: str, path: str, **headers: str) -> http.client.HTTPConnection:
+        connection = http.client.HTTPConnection(self.browser.url.netloc, timeout=60)
+        connection.request(method, API + path, None, {"authorization": self.bearer, **headers})
+        return connection
+
+
+def test_every_entrance_closes_with_the_credential(broker: BrokerProcess) -> None:
+    def store(name: str, password: str = PASSWORD, mechanism: str = "SCRAM-SHA-512") -> None:
+        run_admin(broker, lambda c: set_password(c, name, password, mechanisms=[mechanism]))
+
+    users = []
+    for name in ("deleted", "changed", "recreated", "extended"):
+        store(name)
+        users.append(User(broker, name, PASSWORD))
+    extended, admin = users.pop(), User(broker, secured.ADMIN)
+    admin.browser.send("POST", f"{API}/topics", {"topics": [{"name": "t", "partitions": 1}]})
+    body = b'{"value": "late"}'
+    headers = {"content-type": "application/json", "content-length": str(len(body))}
+    slow = users[0].start("POST", "/topics/t/records", **headers)
+    tails = [each.start("GET", "/topics/t/records:follow") for each in users]
+    responses = [each.getresponse() for each in tails]
+    assert all(each.statuses() == {200} for each in users)
+
+    store("extended", mechanism="SCRAM-SHA-256")
+    store("changed", PASSWORD + "!")
+    run_admin(broker, lambda cluster: delete_user(cluster, "deleted"))
+    run_admin(broker, lambda cluster: delete_user(cluster, "recreated"))
+    store("recreated")
+
+    wait_for("the revocations", lambda: all(each.statuses() == {401} for each in users))
+    for connection, response in zip(tails, responses, strict=True):
+        with closing(connection):
+            assert b"event: error" in response.read(500)
+    with closing(slow):
+        slow.send(body)
+        assert slow.getresponse().status == 401
+    assert extended.statuses() == admin.statuses() == {200}
+    again = User(broker, "changed", PASSWORD + "!")
+    assert len(again.browser.get(f"{API}/tokens").json["tokens"]) == 1
+
+
+def test_only_an_admin_lists_and_revokes_the_tokens_of_others(broker: BrokerProcess) -> None:
+    alice, admin = User(broker, "alice").browser, User(broker, secured.ADMIN).browser
+    ids = {t["user"]: t["id"] for t in admin.get(f"{API}/tokens:all").json["tokens"]}
+    assert {t["user"] for t in admin.get(f"{API}/tokens").json["tokens"]} == {"admin"}
+    assert ids["alice"] in admin.get("/access/tokens").text
+    assert ids["admin"] not in alice.get("/access/tokens").text
+    assert alice.get(f"{API}/tokens:all").status == 403
+    assert alice.request("DELETE", f"{API}/tokens/{ids['admin']}").status == 404
+    assert admin.request("DELETE", f"{API}/tokens/{ids['alice']}").status == 204
+    assert alice.get(f"{API}/tokens").json["tokens"] == []
+
+
+@pytest.mark.parametrize(("password", "expected"), [("now", ["run", "undo"]), ("old", ["undo"])])
+def test_a_task_is_rolled_back(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, password: str, expected: list[str]
+) -> None:
+    credentials, steps = MemoryCredentials(bob=("now",)), []
+
+    class Endless:
+        async def run(self, job) -> None:
+            steps.append("run")
+            credentials.users["bob"] = ("next",)
+            await asyncio.Event().wait()
+
+        async def undo(self, job) -> None:
+            steps.append("undo")
+
+    async def run() -> str | None:
+        tasks = engine.TaskEngine(
+            MemoryStore({}), lambda _: None, str(tmp_path), credentials=credentials
+        )
+        user = ConsoleUser("bob", "", credentials=(password,))
+        name = await tasks.begin(user, "setting", NewSetting("a", "b"))
+        tasks.start()
+        return (await tasks.wait_until_started(name)).error
+
+    monkeypatch.setattr(engine, "kind_of", lambda _: Endless())
+    assert asyncio.run(run()) == "Cancelled because the user's credentials changed"
+    assert steps == expected
+
+
+def test_clients_get_no_digests_of_credentials(broker: BrokerProcess) -> None:
+    with WireClient(broker.port) as wire:  # a super user
+        response = wire.call(CheckAccessRequest(credentials_of="admin"), CheckAccessResponse, 0)
+    assert response == CheckAccessResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+
+
+def test_a_download_is_left_incomplete(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(streams, "_CHECK_SECONDS", 0)
+    sent = []
+
+    async def check() -> None:
+        if len(sent) > 1:
+            raise Problem(401, "WRONG_TOKEN", "revoked")
+
+    async def send(message: dict) -> None:
+        sent.append(message)
+
+    response = streams.guard(streams.GuardedStream([b"first", b"second"]), check)
+    asyncio.run(response({"type": "http"}, asyncio.Event().wait, send))
+    assert [(each["body"], each["more_body"]) for each in sent[1:]] == [(b"first", True)]
+
+
+def test_a_changed_jaas_password_ends_only_its_users_logins(broker: BrokerProcess) -> None:
+    user, admin = User(broker, "jaas"), User(broker, secured.ADMIN)
+    starts = broker.log().count("Console started")
+    change = {"configs": {JAAS: broker.settings[JAAS].replace("jaas-secret", "another")}}
+    assert admin.browser.send("PATCH", f"{API}/brokers/1/configs", change).status == 204
+    wait_for("the console's restart", lambda: broker.log().count("Console started") > starts)
+    assert (user.statuses(), admin.statuses()) == ({401}, {200})
