@@ -10,7 +10,6 @@ while any pause flag is set, so that TCP flow control slows the client down. A p
 closes only the offending connection, with one log line.
 """
 
-import errno
 import logging
 import socket
 from collections.abc import Callable
@@ -19,6 +18,7 @@ from struct import Struct
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.broker.network.client import ClientIdentity
+from kavka.broker.network.disconnects import WithoutResponses, is_disconnect
 from kavka.broker.network.reader import RequestReader, wrong_protocol
 from kavka.broker.network.responses import Disconnect, Pending, RequestFailed
 from kavka.broker.network.writer import ResponseWriter
@@ -47,19 +47,6 @@ _HANDSHAKE: Final = 64  # the TLS handshake is not finished
 
 _SIZE: Final = Struct(">i")
 _FLUSH_BYTES: Final = 1 << 18  # a batch's responses are sent early once they exceed this
-_PEER_GONE: Final = (
-    errno.ECONNABORTED,
-    errno.ECONNRESET,
-    errno.EHOSTDOWN,
-    errno.EHOSTUNREACH,
-    errno.ENETRESET,  # Windows: keepalive has failed
-    errno.ENETUNREACH,
-    errno.ENOTCONN,
-    errno.EPIPE,
-    errno.EPROTOTYPE,  # macOS: a send while the socket is being torn down
-    errno.ESHUTDOWN,  # Windows' EPIPE
-    errno.ETIMEDOUT,
-)
 
 
 class Service(Protocol):
@@ -459,8 +446,14 @@ class Connection(ClientIdentity):
         try:
             finished = writer.send()
         except OSError as error:
-            self.lost(error)
-            return
+            if not is_disconnect(error):
+                self.lost(error)
+                return
+            # The connection is closed when its remaining input has been read.
+            writer.drop_unsent()
+            finished = True
+            if not isinstance(self._service, WithoutResponses):
+                self.service = WithoutResponses(self._service.serve)
         except Disconnect as error:
             self.close(str(error), logging.INFO)
             return
@@ -603,7 +596,7 @@ class Connection(ClientIdentity):
     def lost(self, error: OSError) -> None:
         """Close after a socket or TLS error. An ordinary disconnect is logged only at DEBUG."""
         reason = self._tls.fail(error) if self._tls is not None else None
-        if reason is None and error.errno in _PEER_GONE:
+        if reason is None and is_disconnect(error):
             log.debug("Connection lost: %s %s", error, self.log_fields())
             self.close()
         else:

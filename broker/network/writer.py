@@ -184,9 +184,13 @@ class ResponseWriter:
 
     def clear(self) -> None:
         """Drop everything that has not been sent."""
+        self.drop_unsent()
+        self.cancel_held()
+
+    def drop_unsent(self) -> None:
+        """Drop the responses that are waiting for the socket."""
         self.ready.clear()
         self._offset = 0
-        self.cancel_held()
 
     def _add_ready(self, response: "bytes | list[Part]") -> int:
         """Queue a response for sending, and return how many bytes of memory it occupies."""

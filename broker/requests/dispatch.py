@@ -14,6 +14,7 @@ from inspect import iscoroutinefunction, isgeneratorfunction
 from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
+from kavka.broker.network.disconnects import expects_response
 from kavka.broker.network.writer import size_of
 from kavka.broker.requests import time_slicing
 from kavka.broker.requests.deferred import respond_in_task
@@ -504,7 +505,9 @@ class Dispatcher:
                     await started.wait()
             except TimeoutError:
                 raise Disconnect("the broker has no metadata from a controller yet") from None
-            if request.connection.closed:
+            if request.connection.closed and expects_response(
+                route.key, request.version, request.body
+            ):
                 return None
             response = self._call(route, request)
             if isinstance(response, Pending):

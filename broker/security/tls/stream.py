@@ -250,6 +250,11 @@ class TlsStream:
             self._offset = sent
         return True
 
+    def drop_unsent(self) -> None:
+        """Drop the queued ciphertext, because the peer has disconnected."""
+        self._unsent.clear()
+        self._offset = self.backlog = 0
+
     # -- closing ---------------------------------------------------------------------------
 
     def fail(self, error: OSError) -> str | None:
@@ -307,6 +312,11 @@ class TlsWriter(ResponseWriter):
         if not all(map(in_memory, self.ready)):
             backlog = max(backlog, TLS_CHUNK_BYTES)
         return super().unsent_bytes + backlog
+
+    def drop_unsent(self) -> None:
+        """Drop the plaintext and ciphertext that are waiting for the socket."""
+        super().drop_unsent()
+        self._stream.drop_unsent()
 
     def send(self) -> bool:
         """Encrypt and send as much as the socket accepts, and return whether nothing is left."""

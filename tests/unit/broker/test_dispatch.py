@@ -20,6 +20,7 @@ from kavka.broker.requests.request import Disconnect, Pending, Raw, RequestFaile
 from kavka.config.broker import BrokerConfig
 from kavka.protocol import codec, headers, keys
 from kavka.protocol.errors import ErrorCode, KafkaError, MalformedFrame
+from kavka.protocol.messages.k00_produce import ProduceRequest
 from kavka.protocol.messages.k03_metadata import MetadataRequest, MetadataResponse
 from kavka.protocol.messages.k12_heartbeat import HeartbeatRequest, HeartbeatResponse
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
@@ -377,6 +378,24 @@ def test_a_quick_generator_handler_responds_at_once(heartbeat) -> None:
 
     response = serve(heartbeat(handle=handle), request_frame(12, 4, HeartbeatRequest()))
     assert codec.decode(HeartbeatResponse, body_of(12, 4, response), 4).error_code == 5
+
+
+@pytest.mark.parametrize(("acks", "expected"), [(0, [0]), (1, [])])
+def test_a_held_request_outlives_its_client_only_with_acks_0(heartbeat, acks, expected) -> None:
+    handled = []
+    dispatcher = heartbeat(handle=lambda broker, request, body: handled.append(body.acks))
+
+    async def run() -> None:
+        dispatcher._broker.loop = asyncio.get_running_loop()
+        dispatcher.hold_clients()
+        pending = serve(dispatcher, request_frame(0, 7, ProduceRequest(acks=acks)))
+        pending.request.connection.closed = True
+        pending.cancel()
+        dispatcher.release_clients()
+        await dispatcher.drain(60)
+
+    asyncio.run(run())
+    assert handled == expected
 
 
 def test_shutdown_waits_for_coroutine_handlers(heartbeat) -> None:

@@ -13,6 +13,8 @@ from hypothesis import strategies as st
 
 from kavka.broker.network.buffers import BufferPool
 from kavka.config.limits import RECEIVE_BUFFER_BYTES
+from kavka.protocol import headers
+from kavka.protocol.messages.k00_produce import ProduceRequest
 
 from .conftest import Command, FileSlice, Network, frame, response
 
@@ -505,6 +507,22 @@ def test_requests_are_handled_if_the_client_leaves_as_a_pause_ends(network, paus
     client.shutdown(socket.SHUT_WR)  # the event loop reports this before the connection resumes
     network.loop.until(lambda: connection.closed)
     assert 99 in network.service.served
+
+
+@pytest.mark.parametrize("tcp", [False, True])
+def test_after_a_failed_write_only_requests_with_acks_0_are_handled(network, tcp) -> None:
+    def produce(number: int, acks: int) -> bytes:
+        return headers.encode_request(0, 7, number, "me", ProduceRequest(acks=acks))
+
+    client, connection = network.client(tcp)
+    # The unread response pauses the connection, and not all requests fit the receive buffer.
+    requests = b"".join(produce(number, acks=number % 2) for number in range(2, 100))
+    client.sendall(frame(Command.BIG, 1, b"20000000") + requests)
+    network.loop.until(lambda: connection.has_unsent)
+    assert network.service.served == [1]
+    client.close()
+    network.loop.until(lambda: connection.closed)
+    assert network.service.served == [1, *range(2, 100, 2)]
 
 
 def test_a_closed_connection_is_freed_without_the_garbage_collector(network: Network) -> None:
