@@ -90,11 +90,12 @@ class Cluster:
 
         wait_for("full ISRs", lambda: all(is_complete(self.metadata(at)) for at in self.brokers))
 
-    def erase(self, topic: str) -> None:
-        """Delete a topic and wait for its files to go (see :func:`bench.brokers.erase`)."""
+    def erase(self, *topics: str) -> None:
+        """Delete topics and wait for their files to go (see :func:`bench.brokers.erase`)."""
         admin = self._admin()
-        admin.delete_topics([topic])[topic].result(60)
-        await_removal((topic,), [broker.directory / "data" for broker in self.brokers.values()])
+        for deleted in admin.delete_topics(list(topics)).values():
+            deleted.result(60)
+        await_removal(topics, [broker.directory / "data" for broker in self.brokers.values()])
 
     def _admin(self) -> AdminClient:
         """Return a new client, which has no stale metadata and no reconnect backoff."""

@@ -36,13 +36,21 @@ def pinned_apart(pids: Iterable[int]) -> Iterator[None]:
     if len(cores) < 2:
         yield
         return
-    for pid in pids:
-        os.sched_setaffinity(pid, cores[:1])
+    pids = list(pids)
+    _pin(pids, cores[:1])
     os.sched_setaffinity(0, cores[1:2])
     try:
         yield
     finally:
         os.sched_setaffinity(0, cores)
+        _pin(pids, cores)
+
+
+def _pin(pids: Iterable[int], cores: list[int]) -> None:
+    for pid in pids:
+        for thread in Path(f"/proc/{pid}").glob("task/*"):
+            with contextlib.suppress(ProcessLookupError):
+                os.sched_setaffinity(int(thread.name), cores)
 
 
 def resident_mb(pid: int) -> float:
