@@ -102,6 +102,7 @@ class Broker:
         "replicas",
         "rng",
         "rollback",
+        "scheduler",
         "share_partitions_if_used",
         "share_state_on_demand",
         "started_ms",
@@ -155,6 +156,7 @@ class Broker:
         self.authorizer = authorizer  # None allows everything
         self.quota_manager = quota_manager
         self.network = network
+        self.scheduler = network.manager.scheduler
         self.listeners = listeners
         self.store = store
         self.store_monitor = store_monitor  # None on a standalone broker

@@ -46,8 +46,8 @@ Small responses therefore never wait for other clients.
 TLS_CHUNK_BYTES: Final = 128 * KIB
 """Bytes of a response that TLS encrypts at a time, and keeps while the socket is full."""
 
-REQUESTS_PER_TIME_SLICE_MAX: Final = 256
-"""Requests of one connection that are handled before yielding to the event loop."""
+SATURATION_CLIENTS_MAX: Final = 1_000
+"""Clients per second whose use of a saturated broker's time is recorded by name."""
 
 LISTEN_BACKLOG: Final = 4096
 """Connections that the kernel queues while the event loop is busy."""
@@ -102,9 +102,6 @@ FRAME_BYTES_PER_SECOND_MIN: Final = 16 * KIB
 
 A slower client is disconnected if other connections are waiting for memory.
 """
-
-ACCEPTS_PER_TIME_SLICE_MAX: Final = 256
-"""Connections accepted per event loop iteration: enough that a burst does not fill the backlog."""
 
 # -- down-conversion and decryption --------------------------------------------------------
 

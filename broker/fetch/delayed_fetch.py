@@ -179,16 +179,16 @@ class DelayedFetch(DelayedOperation):
 
     # -- the fast path for repeated empty polls ---------------------------------------------------
 
-    def take(self, view: memoryview, at: int, end: int, most: int) -> tuple[int, int]:
+    def take(self, view: memoryview, at: int, end: int) -> int:
         """Handle the request at position ``at`` of ``view``, if it repeats this empty fetch.
 
         The request must be identical, and its partitions must be unchanged. This delayed fetch then
-        re-enters the purgatory on behalf of the new request. Return the number of requests handled
-        (0 or 1) and the position at which the unhandled bytes begin.
+        re-enters the purgatory on behalf of the new request. Return the position at which the
+        unhandled bytes begin.
         """
         broker, poll, session = self._broker, self._empty_poll, self._context.session
         if poll is None or at + poll.frame_size > end or self.parked:
-            return 0, at
+            return at
         size, api, correlation_id, before_epoch, epoch, after_epoch = poll.read(view, at)
         if (
             (size, api, before_epoch, after_epoch) != poll.fixed_fields
@@ -196,14 +196,14 @@ class DelayedFetch(DelayedOperation):
             or poll.has_partition_changed()
             or broker.purgatory.watched + len(self._partitions) > DELAYED_FETCH_PARTITIONS_MAX
         ):
-            return 0, at
+            return at
         if session is None:
             if epoch != poll.epoch:
-                return 0, at
+                return at
         elif not broker.fetch_sessions.try_advance(session, int.from_bytes(epoch, "big")):
-            return 0, at
+            return at
         self._repeat(correlation_id, size)
-        return 1, at + poll.frame_size
+        return at + poll.frame_size
 
     def run(self) -> None:
         """Do nothing: :meth:`take` has done all the work."""

@@ -33,6 +33,7 @@ from kavka.broker.fetch.encoding import encode_response
 from kavka.broker.fetch.model import FetchOptions
 from kavka.broker.fetch.reader import read_partitions
 from kavka.broker.fetch.response import must_defer, respond, respond_later
+from kavka.broker.network import lanes
 from kavka.broker.requests.request import Pending, Raw
 from kavka.config.limits import (
     CONVERTED_FETCH_BYTES_MAX,
@@ -49,6 +50,8 @@ if TYPE_CHECKING:
     from kavka.broker.requests.request import Request
 
 KEY: Final = 1
+
+_BACKLOG_BYTES: Final = 1 << 16  # per partition, from which a consumer counts as far behind
 
 
 def handle_raw(broker: "Broker", request: "Request") -> Raw | bytes | Pending:
@@ -72,6 +75,10 @@ def handle(broker: "Broker", request: "Request", body: FetchRequest) -> Raw | by
         return Raw(encode_response(version, error.code, 0, ()))
     options = _options(broker, request, body, replica_id, context.incremental)
     result = read_partitions(broker, context.partitions, options, update_follower=is_follower)
+    if is_follower:
+        request.connection.lane = lanes.CLUSTER
+    elif result.size > _BACKLOG_BYTES * (len(result.slices) or len(result.reads)):
+        request.connection.lane = lanes.RESPONSES
     if (
         body.max_wait_ms > 0
         and context.partitions

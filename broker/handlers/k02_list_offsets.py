@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Final
 
 from kavka.broker.requests.deferred import respond_in_task
 from kavka.broker.requests.request import Pending
-from kavka.broker.requests.time_slicing import SlicedWork, run_to_completion
+from kavka.broker.requests.time_slicing import SlicedWork
 from kavka.broker.security.authorization import Operation, Resource, denied_among
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k02_list_offsets import (
@@ -101,7 +101,7 @@ async def _finish_in_threads(
 ) -> ListOffsetsResponse:
     while job is not None:
         await broker.conversions.run(job)
-        job = await run_to_completion(_until_job(work), broker.clock.monotonic)
+        job = await broker.scheduler.complete(_until_job(work))
     return response
 
 

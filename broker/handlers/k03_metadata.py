@@ -35,7 +35,7 @@ from weakref import WeakKeyDictionary
 from kavka.broker.handlers.metadata_cache import MetadataResponseCache
 from kavka.broker.requests.deferred import respond_in_task
 from kavka.broker.requests.request import Pending
-from kavka.broker.requests.time_slicing import SlicedWork, run_to_completion
+from kavka.broker.requests.time_slicing import SlicedWork
 from kavka.broker.security.authorization import (
     AUTHORIZED_OPERATIONS_OMITTED,
     CLUSTER_NAME,
@@ -225,7 +225,7 @@ def _auto_create_and_respond(
         existing = [name for name in known if name in topics]
         failed.extend(_unknown(name) for name in known if name not in topics)
         encoding = _encode(broker, request, body, existing, failed)
-        return await run_to_completion(encoding, broker.clock.monotonic)
+        return await broker.scheduler.complete(encoding)
 
     return respond_in_task(broker, create())
 

@@ -24,7 +24,7 @@ from kavka.broker.groups.offsets import zookeeper
 from kavka.broker.groups.offsets.committed import CommittedOffset
 from kavka.broker.requests.deferred import respond_in_task
 from kavka.broker.requests.request import Pending
-from kavka.broker.requests.time_slicing import SlicedWork, run_to_completion
+from kavka.broker.requests.time_slicing import SlicedWork
 from kavka.broker.security.authorization import (
     Operation,
     Resource,
@@ -266,6 +266,4 @@ async def _read_store(
         except KafkaError as error:
             code = error.code
         offsets.append(FetchedOffset(partition, value, code))
-    return OffsetFetchResponse(
-        topics=await run_to_completion(_topics(offsets), broker.clock.monotonic)
-    )
+    return OffsetFetchResponse(topics=await broker.scheduler.complete(_topics(offsets)))

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 
 from kavka.broker.coordination import internal_topics
 from kavka.broker.coordination.ownership import partition_for
-from kavka.broker.requests.time_slicing import SlicedWork, run_to_completion
+from kavka.broker.requests.time_slicing import SlicedWork
 from kavka.broker.security.authorization import (
     DENIED_BY_RESOURCE,
     DENIED_MESSAGES,
@@ -75,7 +75,7 @@ async def handle(
             key: _error(key, denied_code, DENIED_MESSAGES[denied_code]) for key in denied
         }
         lookup = _find_all(broker, request.listener, topic, count, keys, denied_results)
-        coordinators = await run_to_completion(lookup, broker.clock.monotonic)
+        coordinators = await broker.scheduler.complete(lookup)
     if request.version >= _FIRST_WITH_KEYS:
         return FindCoordinatorResponse(coordinators=coordinators)
     (only,) = coordinators
@@ -129,7 +129,7 @@ async def _find_share_coordinators(
             yield
         return coordinators
 
-    return await run_to_completion(find_all(), broker.clock.monotonic)
+    return await broker.scheduler.complete(find_all())
 
 
 def _find_all(

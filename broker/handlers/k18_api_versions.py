@@ -17,6 +17,7 @@ import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
+from kavka.broker.network import lanes
 from kavka.broker.requests.dispatch import console_versions
 from kavka.protocol import codec
 from kavka.protocol.errors import ErrorCode
@@ -48,6 +49,8 @@ def handle_raw(broker: "Broker", request: "Request") -> bytes | ApiVersionsRespo
         if not (_SOFTWARE.fullmatch(name) and _SOFTWARE.fullmatch(release)):
             return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
         request.connection.client_software = f"{name} {release}"
+    if request.client_id.isdigit():  # another broker's heartbeat
+        request.connection.lane = lanes.CLUSTER
     if request.client_id == CONSOLE_CLIENT_ID:
         return _encode_response(broker, console_versions(broker.config), version)
     # Cached, because every connection starts with this request and the response never changes.

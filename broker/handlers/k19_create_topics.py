@@ -21,7 +21,6 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from kavka.audit.log import audit_in_steps
-from kavka.broker.requests.time_slicing import run_to_completion
 from kavka.broker.security.authorization import (
     CLUSTER_NAME,
     Operation,
@@ -89,7 +88,7 @@ async def handle(
     if not body.validate_only:
         outcomes = ((f"Topic:{topic.name}", topic.error_code) for topic in topics)
         auditing = audit_in_steps(request, "CreateTopics", outcomes)
-        await run_to_completion(auditing, broker.clock.monotonic)
+        await broker.scheduler.complete(auditing)
     return CreateTopicsResponse(topics=topics)
 
 

@@ -18,7 +18,6 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 from kavka.audit.log import audit_in_steps
-from kavka.broker.requests.time_slicing import run_to_completion
 from kavka.broker.security.authorization import (
     CLUSTER_NAME,
     Operation,
@@ -96,7 +95,7 @@ async def handle(
             for result in results
         ),
     )
-    await run_to_completion(auditing, broker.clock.monotonic)
+    await broker.scheduler.complete(auditing)
     return DeleteTopicsResponse(responses=results)
 
 

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Protocol, TypeVar
 from kavka.audit.log import audit_in_steps
 from kavka.broker.config_changes import ConfigResourceType, collect_overrides
 from kavka.broker.handlers.k32_describe_configs import known_type, require_for, type_name
-from kavka.broker.requests.time_slicing import run_to_completion
 from kavka.broker.security.authorization import Operation
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.keys import api_name
@@ -91,5 +90,5 @@ async def alter_each(
                 for each in responses
             ),
         )
-        await run_to_completion(auditing, broker.clock.monotonic)
+        await broker.scheduler.complete(auditing)
     return responses

@@ -3,13 +3,16 @@
 from typing import TYPE_CHECKING
 
 from kavka.audit.log import ANONYMOUS
+from kavka.broker.network import lanes
+from kavka.broker.network.saturation import ClientName
+from kavka.broker.network.scheduler import Account
 from kavka.config.limits import CLIENT_ID_CHARACTERS_LOGGED
 
 if TYPE_CHECKING:
     from kavka.config.listeners import Endpoint
 
 
-class ClientIdentity:
+class ClientIdentity(Account):
     """A client's address, listener, principal and client id."""
 
     __slots__ = (
@@ -25,6 +28,7 @@ class ClientIdentity:
     )
 
     def __init__(self, address: tuple[str, int], endpoint: "Endpoint", *, encrypted: bool) -> None:
+        super().__init__(lanes.OTHER)
         self.address = address  # the client's host and port
         self.endpoint = endpoint
         self.encrypted = encrypted
@@ -49,6 +53,10 @@ class ClientIdentity:
     def client_host(self) -> str:
         """The client's address as Kafka prints it: ``/1.2.3.4``."""
         return f"/{self.address[0]}"
+
+    @property
+    def client_name(self) -> ClientName:
+        return self.principal, self.client_id[:CLIENT_ID_CHARACTERS_LOGGED], self.address[0]
 
     def log_fields(self) -> str:
         """Return ``key=value`` pairs that identify the client in a log line."""

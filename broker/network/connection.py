@@ -2,7 +2,8 @@
 
 A :class:`Connection` makes non-blocking socket calls directly from the event loop's readiness
 callbacks. An asyncio transport, stream or task would cost several times as much as a small request.
-All requests from one read are handled as a batch, and their responses leave in one write.
+The requests of one turn (see :mod:`.scheduler`) are handled as a batch, and their responses leave
+in one write.
 
 The :class:`RequestReader` owns the unhandled input and the :class:`ResponseWriter` the unsent
 output. Neither knows the connection, which decides when they run. The connection stops reading
@@ -17,12 +18,13 @@ from functools import partial
 from struct import Struct
 from typing import TYPE_CHECKING, Final, Protocol
 
+from kavka.broker.network import lanes
 from kavka.broker.network.client import ClientIdentity
 from kavka.broker.network.disconnects import WithoutResponses, is_disconnect
 from kavka.broker.network.reader import RequestReader, wrong_protocol
 from kavka.broker.network.responses import Disconnect, Pending, RequestFailed
 from kavka.broker.network.writer import ResponseWriter
-from kavka.config.limits import FRAME_BYTES_MIN, REQUESTS_PER_TIME_SLICE_MAX
+from kavka.config.limits import FRAME_BYTES_MIN
 from kavka.protocol.errors import MalformedFrame
 from kavka.runtime.loggers import get_logger
 
@@ -41,7 +43,7 @@ _EXCLUSIVE: Final = 1  # an exclusive request is pending
 _IN_FLIGHT: Final = 2  # too many requests are waiting behind a pending one
 _OUTPUT: Final = 4  # the client is not reading its responses
 _MEMORY: Final = 8  # the pool has no memory for a large frame
-_YIELDED: Final = 16  # other connections run first
+_YIELDED: Final = 16  # a turn is queued in the scheduler
 _MUTED: Final = 32  # the client has exceeded a quota
 _HANDSHAKE: Final = 64  # the TLS handshake is not finished
 
@@ -90,6 +92,7 @@ class Connection(ClientIdentity):
         "_paused",
         "_reader",
         "_reading",
+        "_scheduler",
         "_service",
         "_speaks_kafka",
         "_tls",
@@ -135,6 +138,7 @@ class Connection(ClientIdentity):
         self.response_budget = context.response_budget
         self._is_counted = False  # its queued responses count against the response budget
         self._context = context
+        self._scheduler = context.scheduler
         self._service = context.service
         self._on_close = on_close
         self._reader = RequestReader(sock, context.receive_buffer, self.traffic)
@@ -226,12 +230,15 @@ class Connection(ClientIdentity):
         return large is not None and large.is_stalled(seconds, paused=self._paused != 0)
 
     def _on_readable(self) -> None:
+        if self._paused:
+            self._on_readable_while_paused()
+        elif not self._scheduler.try_now(self._read if self._tls is None else self._read_tls):
+            self._yield()
+
+    def _read(self, deadline: float) -> None:
         reader = self._reader
         end = 0
         try:
-            if self._paused:
-                self._on_readable_while_paused()
-                return
             if reader.large is None:
                 end = reader.read()
             elif not reader.read_large():
@@ -247,12 +254,12 @@ class Connection(ClientIdentity):
             return
         self.active = self._context.now
         if reader.large is None:
-            self._dispatch(end)
+            self._dispatch(end, deadline)
         elif reader.large.complete:
             self._dispatch_large(reader.large)
 
-    def _on_readable_tls(self) -> None:
-        self._on_readable()
+    def _read_tls(self, deadline: float) -> None:
+        self._read(deadline)
         self.flush()  # TLS may have output of its own, such as a key update
         if self._tls is not None and self._tls.has_input and self._may_read():
             self._yield()  # no readiness event reports what the session has buffered
@@ -260,31 +267,35 @@ class Connection(ClientIdentity):
     def _on_readable_while_paused(self) -> None:
         """Stop reading from a paused connection, so that new data stays in the kernel's buffer.
 
-        Raises EOFError if the socket became readable because the client has disconnected.
+        The socket also becomes readable when the client disconnects.
         """
         # Requests that were received before a disconnect are still handled.
         has_requests = (bool(self._reader.leftover) and not self._paused & _MEMORY) or (
             self._tls is not None and self._tls.has_data
         )
-        if not has_requests and not self.socket.recv(1, socket.MSG_PEEK):
-            raise EOFError
-        self._stop_reading()
+        try:
+            if has_requests or self._paused & _YIELDED or self.socket.recv(1, socket.MSG_PEEK):
+                self._stop_reading()
+            else:
+                self._on_end_of_input()
+        except (BlockingIOError, InterruptedError):
+            return
+        except OSError as error:
+            self.lost(error)
 
-    def _dispatch(self, end: int) -> None:
-        """Handle the complete requests in the receive buffer up to ``end``, and respond."""
+    def _dispatch(self, end: int, deadline: float) -> None:
+        """Handle the complete requests in the receive buffer up to ``end``, and respond.
+
+        Those that remain at the ``deadline`` wait for the connection's next turn.
+        """
         view, writer = self._context.receive_buffer, self._writer
         pos = queued = size = 0
-        budget = REQUESTS_PER_TIME_SLICE_MAX
         max_size = self.max_frame if self._speaks_kafka else 0
         try:
             while end - pos >= 4:
                 fast_path = self.fast_path
                 if fast_path is not None:
-                    count, pos = fast_path.take(view, pos, end, budget)
-                    budget -= count
-                    if not budget:
-                        self._yield()
-                        break
+                    pos = fast_path.take(view, pos, end)
                     if end - pos < 4:
                         break
                 size = _SIZE.unpack_from(view, pos)[0]
@@ -310,13 +321,12 @@ class Connection(ClientIdentity):
                     queued += len(response)
                 else:
                     queued += self.enqueue(response)
-                budget -= 1
                 if queued > _FLUSH_BYTES:
                     self.flush()
                     queued = 0
                 if self._paused or self.closed:
                     break
-                if not budget:
+                if pos < end and self._context.monotonic() >= deadline:
                     self._yield()
                     break
             fast_path = self.fast_path
@@ -421,6 +431,8 @@ class Connection(ClientIdentity):
             return
         if not released:
             self._limit_output()
+        elif writer.has_large_parts and self._scheduler.is_busy and not self._writing:
+            self._send_in_turn()
         elif writer.ready and not self._flush_scheduled:
             self._flush_scheduled = True
             context.flush_soon(self)
@@ -459,7 +471,7 @@ class Connection(ClientIdentity):
             return
         self.active = self._context.now
         if finished:
-            if self._writing:
+            if self._writing or writer.blocked_bytes:
                 self._stop_writing()
                 writer.recount()
             if self._input_ended:
@@ -469,10 +481,23 @@ class Connection(ClientIdentity):
             return
         if not self._writing:
             self._writing = True
-            self._context.loop.add_writer(self.socket.fileno(), self._send)
+            self._context.loop.add_writer(self.socket.fileno(), self._on_writable)
         elif not self._paused & _OUTPUT:
             return  # the queue has only shrunk, and no request is waiting for that
         writer.recount()
+        self._limit_output()
+
+    def _on_writable(self) -> None:
+        if not self._scheduler.try_now(lambda deadline: self._send()):
+            self._stop_writing()
+            self._send_in_turn()
+
+    def _send_in_turn(self) -> None:
+        """Leave the unsent responses to the connection's next turn."""
+        if self.lane is not lanes.CLUSTER:
+            self.lane = lanes.RESPONSES
+        self._yield()
+        self._writer.recount()
         self._limit_output()
 
     def _stop_writing(self) -> None:
@@ -483,9 +508,9 @@ class Connection(ClientIdentity):
     # -- backpressure ---------------------------------------------------------------------
 
     @property
-    def muted(self) -> bool:
-        """Whether the client is being throttled, so that no new request is handled."""
-        return bool(self._paused & _MUTED)
+    def is_waiting(self) -> bool:
+        """Whether the client is waiting for the broker, and is therefore not idle."""
+        return bool(self._writer.in_flight or self._paused & (_MUTED | _YIELDED))
 
     def mute(self, seconds: float) -> None:
         """Throttle the client: handle no new request for ``seconds`` (KIP-219).
@@ -510,28 +535,30 @@ class Connection(ClientIdentity):
             self.active = self._context.now
             self._unpause(_MUTED)
 
-    def resume(self) -> None:
-        """Continue after a pause: handle the requests already received, then read again."""
+    def _resume(self, deadline: float) -> None:
+        """Take a queued turn: send what is ready, handle the requests received, then read more."""
         self._paused &= ~_YIELDED
+        self.flush()
         if self._may_read() and self._reader.leftover:
-            self._dispatch(self._reader.restore())
+            self._dispatch(self._reader.restore(), deadline)
         if self._may_read():
-            self._start_reading()
-            if self._tls is not None and self._tls.has_input:
-                self._on_readable_tls()
+            (self._read if self._tls is None else self._read_tls)(deadline)
+        if not (self._paused & (_YIELDED | _HANDSHAKE) or self.closed or self._input_ended):
+            self._start_reading()  # during another pause, this notices a disconnect
 
     def _may_read(self) -> bool:
         return not (self._paused or self.closed or self._input_ended)
 
     def _yield(self) -> None:
-        self._paused |= _YIELDED
-        self._context.resume_soon(self)
+        if not self._paused & _YIELDED:
+            self._paused |= _YIELDED
+            self._scheduler.enqueue(self, self._resume)
 
     def _unpause(self, flag: int) -> None:
         if self._paused & flag:
             self._paused &= ~flag
             if not self._paused and not self.closed:
-                # Stay paused until resume(): a read before that could find the end of the input,
+                # Stay paused until _resume(): a read before that could find the end of the input,
                 # and drop the requests that are waiting in the reader.
                 self._yield()
 
@@ -555,8 +582,7 @@ class Connection(ClientIdentity):
     def _start_reading(self) -> None:
         if not self._reading:
             self._reading = True
-            callback = self._on_readable if self._tls is None else self._on_readable_tls
-            self._context.loop.add_reader(self.socket.fileno(), callback)
+            self._context.loop.add_reader(self.socket.fileno(), self._on_readable)
 
     def _stop_reading(self) -> None:
         if self._reading:

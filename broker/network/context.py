@@ -1,4 +1,4 @@
-"""State that all connections of one broker share: buffers, limits and deferred work."""
+"""State that all connections of one broker share: buffers, limits and the scheduler."""
 
 import asyncio
 from collections import defaultdict
@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
 
 from kavka.broker.network.response_budget import Client, ResponseBudget
+from kavka.broker.network.scheduler import Scheduler
 from kavka.broker.statistics.counters import ListenerTraffic
 from kavka.config.limits import RESPONSE_MEMORY_BYTES_MAX
 
@@ -27,10 +28,7 @@ class ConnectionLimits:
 
 
 class Channel(Client, Protocol):
-    """A connection whose resuming and flushing can be postponed to a later event loop callback."""
-
-    def resume(self) -> None:
-        """Continue handling requests."""
+    """A connection whose flushing can be postponed to a later event loop callback."""
 
     def flush(self) -> None:
         """Send the responses that are ready."""
@@ -60,6 +58,7 @@ class ConnectionContext(Generic[ChannelT, ServiceT]):
         receive_buffer_size: int,
     ) -> None:
         self.loop = loop
+        self.scheduler = Scheduler(loop, clock.monotonic)
         self.limits = limits
         self.pool = pool
         self.response_budget = ResponseBudget[ChannelT](RESPONSE_MEMORY_BYTES_MAX, loop.call_soon)
@@ -74,9 +73,7 @@ class ConnectionContext(Generic[ChannelT, ServiceT]):
         self.tls_ports: Callable[[], list[int]] = list
         """Returns the ports to suggest to a TLS client that has reached a plaintext listener."""
         self._registered = 0
-        self._to_resume: list[ChannelT] = []
         self._to_flush: list[ChannelT] = []
-        self._deferred_scheduled = False
 
     def serve_with(self, service: ServiceT, dispatcher: ServiceT) -> None:
         """Set the service of new connections: ``dispatcher``, or a wrapper around it."""
@@ -94,32 +91,16 @@ class ConnectionContext(Generic[ChannelT, ServiceT]):
         self.connections.pop(connection, None)
         self.response_budget.remove(connection)
 
-    def resume_soon(self, connection: ChannelT) -> None:
-        """Resume a connection once the current event loop callback has returned.
-
-        Resuming at once could overwrite the shared receive buffer while the callback is using it.
-        """
-        self._to_resume.append(connection)
-        self._schedule()
-
     def flush_soon(self, connection: ChannelT) -> None:
         """Flush a connection once the current event loop callback has returned.
 
         All responses that the callback completes are then sent in one write.
         """
+        if not self._to_flush:
+            self.loop.call_soon(self._flush_all)
         self._to_flush.append(connection)
-        self._schedule()
 
-    def _schedule(self) -> None:
-        if not self._deferred_scheduled:
-            self._deferred_scheduled = True
-            self.loop.call_soon(self._run_deferred)
-
-    def _run_deferred(self) -> None:
-        self._deferred_scheduled = False
-        to_resume, self._to_resume = self._to_resume, []
-        for connection in to_resume:
-            connection.resume()
+    def _flush_all(self) -> None:
         to_flush, self._to_flush = self._to_flush, []
         for connection in to_flush:
             connection.flush()

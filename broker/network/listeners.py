@@ -1,15 +1,18 @@
 """Listening sockets and the accept loop (Kafka's ``Acceptor``)."""
 
 import errno
+import math
 import socket
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 
+from kavka.broker.network import lanes
 from kavka.broker.network.admission import Admission, Rejection
 from kavka.broker.network.client import format_peer
 from kavka.broker.network.connection import Connection
+from kavka.broker.network.scheduler import Account
 from kavka.config.limits import (
-    ACCEPTS_PER_TIME_SLICE_MAX,
     FRAME_BYTES_MAX_BEFORE_AUTHENTICATION,
     HELD_REJECTIONS_MAX,
     LISTEN_BACKLOG,
@@ -85,6 +88,8 @@ class Listener:
         self._receive_buffer = receive_buffer
         self._sockets: list[socket.socket] = []
         self._accepting = False
+        self._account = Account(lanes.CONNECT)
+        self._queued: set[socket.socket] = set()  # listening sockets that wait for a turn
         self._held: set[socket.socket] = set()  # rejected, and closed after a delay
 
     @property
@@ -163,7 +168,7 @@ class Listener:
         """Accept the connections in the backlog, so that :meth:`close` does not reset them."""
         if self._accepting:
             for sock in self._sockets:
-                self._on_acceptable(sock)
+                self._accept(sock, math.inf)
 
     def _watch(self) -> None:
         if not self._accepting:
@@ -178,8 +183,19 @@ class Listener:
                 self._manager.loop.remove_reader(sock.fileno())
 
     def _on_acceptable(self, listening: socket.socket) -> None:
+        scheduler, turn = self._manager.scheduler, partial(self._accept, listening)
+        if listening not in self._queued and not scheduler.try_now(turn):
+            self._queued.add(listening)
+            scheduler.enqueue(self._account, turn)
+
+    def _accept(self, listening: socket.socket, deadline: float) -> None:
+        self._queued.discard(listening)
+        if not self._accepting or listening not in self._sockets:
+            return
         admission, name = self._admission, self.endpoint.name
-        for _ in range(ACCEPTS_PER_TIME_SLICE_MAX):
+        for _ in range(LISTEN_BACKLOG):
+            if self._manager.monotonic() >= deadline:
+                return
             limit = admission.limit_reached(name)
             if limit is not None:
                 self._wait_for_capacity(limit)

@@ -45,7 +45,7 @@ class ConnectionManager(ConnectionContext[Connection, Service]):
         idle_since = self.now - self.limits.idle - interval
         contended = self.pool.contended
         for connection in list(self.connections):
-            waiting = connection.in_flight or connection.muted
+            waiting = connection.is_waiting
             if connection.active <= idle_since and not waiting:
                 connection.close("idle for longer than connections.max.idle.ms", logging.INFO)
             elif contended and connection.is_stalled(interval):
@@ -61,7 +61,7 @@ class ConnectionManager(ConnectionContext[Connection, Service]):
         deadline = self.monotonic() + timeout
         while True:
             await asyncio.sleep(0)  # let deferred flushes run
-            if not self._deferred_scheduled and not any(c.has_unsent for c in self.connections):
+            if not self.scheduler.has_waiting and not any(c.has_unsent for c in self.connections):
                 return
             if self.monotonic() >= deadline:
                 return

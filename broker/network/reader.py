@@ -66,12 +66,12 @@ class FastPath(Protocol):
     def taken(self) -> object:
         """A truthy value if requests accepted by :meth:`take` are waiting for :meth:`run`."""
 
-    def take(self, view: memoryview, at: int, end: int, most: int, /) -> tuple[int, int]:
-        """Accept up to ``most`` request frames from the start of ``view[at:end]``. Never raises.
+    def take(self, view: memoryview, at: int, end: int, /) -> int:
+        """Accept a bounded number of frames from the start of ``view[at:end]``. Never raises.
 
-        Stop at a frame that is incomplete or needs the regular handler. Return the number of frames
-        accepted and the position after the last of them. The accepted requests are handled either
-        at once or in the next call of :meth:`run`.
+        Stop at a frame that is incomplete or needs the regular handler. Return the position after
+        the last accepted frame. The accepted requests are handled either at once or in the next
+        call of :meth:`run`.
         """
 
     def run(self) -> None:

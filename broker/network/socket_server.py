@@ -243,7 +243,7 @@ class SocketServer:
             authenticator=self._authenticator if authenticated else None,
             tls=self._tls(endpoint) if encrypted and self._tls is not None else None,
             send_buffer=self._buffer_size(endpoint.name, "socket.send.buffer.bytes"),
-            receive_buffer=self._receive_buffer(endpoint.name),
+            receive_buffer=self._buffer_size(endpoint.name, "socket.receive.buffer.bytes"),
         )
 
     def _authenticator(self, connection: Connection) -> Service:
@@ -251,21 +251,15 @@ class SocketServer:
         return self._wrap(self._authenticators(connection))
 
     def _buffer_size(self, listener: str, name: str) -> int | None:
-        """Return the configured size of a socket buffer, or None for the kernel's default."""
+        """Return the size of a socket buffer if it is set explicitly, and otherwise None.
+
+        None leaves the size to the kernel's auto-tuning. With Kafka's default size, a connection
+        could move only that many bytes per iteration of the event loop.
+        """
+        if not (self._config.is_set(name) or self._config.is_set_for_listener(listener, name)):
+            return None
         size = self._config.listener_value(listener, name)
         return size if isinstance(size, int) and size > 0 else None
-
-    def _receive_buffer(self, listener: str) -> int | None:
-        """Return the configured socket receive buffer size, or None unless it is set explicitly.
-
-        None leaves the size to the kernel's auto-tuning, which receives faster than Kafka's default
-        size. Send buffers, in contrast, keep Kafka's default size. An auto-tuned send buffer would
-        accept a megabyte at once and wake the client for each chunk, which doubles the CPU cost.
-        """
-        name = "socket.receive.buffer.bytes"
-        if self._config.is_set(name) or self._config.is_set_for_listener(listener, name):
-            return self._buffer_size(listener, name)
-        return None
 
     def _tls_ports(self) -> list[int]:
         return [endpoint.port for endpoint in self.bound() if endpoint.protocol.endswith("SSL")]

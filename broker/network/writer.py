@@ -81,14 +81,14 @@ class ResponseWriter:
     """The responses of one connection that have not been sent yet."""
 
     __slots__ = (
-        "_blocked_bytes",
         "_held_bytes",
         "_offset",
         "_socket",
         "_traffic",
-        "_vectored",
         "append",
+        "blocked_bytes",
         "bytes_sent",
+        "has_large_parts",
         "held",
         "in_flight",
         "ready",
@@ -108,10 +108,10 @@ class ResponseWriter:
         Use it in place of :meth:`add` only while no earlier request is pending (``held`` is None).
         """
         self._offset = 0  # bytes of ready[0] that have been sent
-        self._vectored = False  # ready has a large buffer, a file slice or a partly sent part
+        self.has_large_parts = False  # a large buffer, a file slice or a partly sent part
         self.bytes_sent = 0  # omits small responses that the socket accepted at once
         self._held_bytes = 0
-        self._blocked_bytes = 0  # unsent_bytes at the last recount()
+        self.blocked_bytes = 0  # unsent_bytes at the last recount()
 
     # -- ordering -------------------------------------------------------------------------
 
@@ -201,9 +201,9 @@ class ResponseWriter:
         for part in response:
             if isinstance(part, _BUFFERS):
                 size += len(part)
-                self._vectored |= len(part) > _JOIN_BYTES_MAX
+                self.has_large_parts |= len(part) > _JOIN_BYTES_MAX
             elif part.size > _INLINE_SLICE_BYTES_MAX:
-                self._vectored = True
+                self.has_large_parts = True
             else:
                 part = part.view()
             self.ready.append(part)
@@ -231,14 +231,14 @@ class ResponseWriter:
         These are the responses that wait behind a pending request, plus the unsent responses as of
         the last :meth:`recount`.
         """
-        return self._held_bytes + self._blocked_bytes
+        return self._held_bytes + self.blocked_bytes
 
     def recount(self) -> None:
         """Recompute how much memory the unsent responses occupy, for :attr:`queued_bytes`.
 
         This method is slow, so call it only when the socket is full.
         """
-        self._blocked_bytes = self.unsent_bytes
+        self.blocked_bytes = self.unsent_bytes
 
     # -- sending --------------------------------------------------------------------------
 
@@ -247,7 +247,7 @@ class ResponseWriter:
 
         Raises OSError if the connection is lost, and Disconnect if a segment was truncated.
         """
-        if self._vectored:
+        if self.has_large_parts:
             return self._send_parts()
         ready: list[Any] = self.ready  # only small buffers
         data = ready[0] if len(ready) == 1 else b"".join(ready)
@@ -261,7 +261,7 @@ class ResponseWriter:
             return True
         ready[:] = (data,)
         self._offset = sent
-        self._vectored = True
+        self.has_large_parts = True
         return False
 
     def _send_parts(self) -> bool:
@@ -283,7 +283,7 @@ class ResponseWriter:
             budget -= sent
             if budget <= 0 and ready:
                 return False
-        self._vectored = False
+        self.has_large_parts = False
         return True
 
     def _send_buffers(self) -> int:

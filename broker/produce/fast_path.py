@@ -17,6 +17,7 @@ from functools import lru_cache, partial
 from struct import Struct
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from kavka.broker.network import lanes
 from kavka.broker.produce.decision import NO_ACKS, may_still_write
 from kavka.broker.produce.delayed_produce import DelayedProduce
 from kavka.broker.produce.response import build_response
@@ -279,11 +280,11 @@ class ProduceFastPath:
         after_prefix = 1 + len(_TRAILER) if self._flexible else _SIZE_FIELD
         return self._header + codec.encode(body, self._version)[:-after_prefix]
 
-    def take(self, view: memoryview, at: int, end: int, most: int) -> tuple[int, int]:
-        """Accept up to ``most`` Produce requests from ``view[at:end]``, for :meth:`run` to append.
+    def take(self, view: memoryview, at: int, end: int) -> int:
+        """Accept Produce requests from ``view[at:end]``, for :meth:`run` to append.
 
         A request is accepted if its batch is valid and its other fields repeat an earlier request.
-        Return the number of accepted requests and the position after the last of them.
+        Return the position after the last accepted request.
         """
         target = self._last
         assert target is not None
@@ -293,8 +294,7 @@ class ProduceFastPath:
             self._is_measured = counter.count >= counter.due
             self._measured_since = self._now()
             self._now_ms = self._broker.clock.wall_ms()
-        if len(taken) + most > PRODUCE_REQUESTS_PER_APPEND_MAX:
-            most = PRODUCE_REQUESTS_PER_APPEND_MAX - len(taken)
+        most = PRODUCE_REQUESTS_PER_APPEND_MAX - len(taken)
         quotas, first = self._broker.quotas, at
         if quotas is not None:
             end = min(end, at + quotas.headroom(self._connection))
@@ -338,7 +338,7 @@ class ProduceFastPath:
         self._last = target
         if quotas is not None and count:
             quotas.record_fast_path(self._connection, at - first)
-        return count, at
+        return at
 
     def _find(self, frame: memoryview) -> _Target | None:
         """Return the cached target partition of the request at the start of ``frame``, or None."""
@@ -372,6 +372,7 @@ class ProduceFastPath:
         self._to_append.clear()
         taken, self.taken = self.taken, []
         connection, acks, counter = self._connection, self._acks, self._counter
+        connection.lane = lanes.PRODUCE
         counter.count += len(taken)
         responses: list[bytes] = []
         for target, correlation_id, count, view, start, stop in taken:

@@ -15,6 +15,7 @@ from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from kavka.broker.network.disconnects import expects_response
+from kavka.broker.network.lanes import lane_of
 from kavka.broker.network.writer import size_of
 from kavka.broker.requests import time_slicing
 from kavka.broker.requests.deferred import respond_in_task
@@ -296,6 +297,7 @@ class Route:
         "is_coroutine",
         "is_generator",
         "key",
+        "lane",
         "loaded",
         "max_version",
         "min_version",
@@ -311,6 +313,7 @@ class Route:
     ) -> None:
         self.key = entry.key
         self.counter = counter
+        self.lane = lane_of(entry.key)
         self.min_version = min_version
         self.max_version = max_version
         self.name = keys.api_name(entry.key)
@@ -422,6 +425,7 @@ class Dispatcher:
                     at = headers.parse_request_header(frame, 0)[1]
             if at > size:
                 raise MalformedFrame("the client id is longer than the request")
+        connection.lane = route.lane
         body = frame[at:]
         request = Request(key, version, correlation_id, connection.client_id, body, connection)
         quotas = self._broker.quotas
@@ -531,7 +535,7 @@ class Dispatcher:
             finished = time_slicing.run_slice(result, self._now)
             if finished is not None:
                 return cast("Response | Pending", finished.value)
-            result = time_slicing.resume(result, self._now)
+            result = self._broker.scheduler.complete(result)
         elif not route.is_coroutine:
             return cast("Response | Pending", result)
         return respond_in_task(self._broker, self._encode_later(request, result))
@@ -548,9 +552,7 @@ class Dispatcher:
         message = cast("Message", response)
         self._count_errors(request, message)
         key, version, correlation_id = request.key, request.version, request.correlation_id
-        body = await time_slicing.run_to_completion(
-            time_slicing.encode(message, version), self._now
-        )
+        body = await self._broker.scheduler.complete(time_slicing.encode(message, version))
         return _Encoded(headers.response_prefix(key, version, correlation_id, len(body)) + body)
 
     def _count_errors(self, request: Request, message: "Message") -> None:

@@ -31,7 +31,7 @@ class ForwardedConnection:
     """A stand-in for the original client's connection while one forwarded request is handled."""
 
     __slots__ = ("__weakref__", "_service", "address", "by_token", "client_id", "client_id_bytes",
-                 "client_software", "fast_path", "listener", "muted_for", "principal",
+                 "client_software", "fast_path", "lane", "listener", "muted_for", "principal",
                  "response_budget", "trusted_records")  # fmt: skip
 
     closed = False

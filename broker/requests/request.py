@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from collections import defaultdict
 
     from kavka.broker.network.connection import Connection
+    from kavka.broker.network.scheduler import Scheduler
     from kavka.broker.statistics.counters import ApiCounter
     from kavka.protocol.schema import Message
     from kavka.runtime.clock import Clock
@@ -122,6 +123,7 @@ class RequestServices(Protocol):
     background_tasks: "set[asyncio.Task[None]]"
     clock: "Clock"
     loop: "asyncio.AbstractEventLoop"
+    scheduler: "Scheduler"
 
     @property
     def quotas(self) -> RequestQuotas | None:

@@ -1,7 +1,7 @@
 """Server-side TLS handshakes, scheduled so that a burst of them does not delay requests.
 
 One handshake costs as much as a hundred requests. Handshakes that have input therefore wait in a
-queue, and each iteration of the event loop runs a few steps, round-robin across client addresses.
+queue, and share the turns of one account in the scheduler, round-robin across client addresses.
 """
 
 import socket
@@ -10,6 +10,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
+from kavka.broker.network import lanes
+from kavka.broker.network.scheduler import Account
 from kavka.broker.security.tls.failures import describe_non_tls_peer, handshake_failure
 from kavka.broker.security.tls.stream import ScratchBuffers, TlsStream, TlsWriter
 from kavka.config.limits import TLS_HANDSHAKE_SECONDS_MAX
@@ -23,8 +25,6 @@ if TYPE_CHECKING:
 log = get_logger("kavka.network")
 
 _PEEK_BYTES: Final = 16  # enough to recognize the client's protocol
-_SLICE_SECONDS: Final = 0.001  # per iteration of the event loop
-_SLICE_STEPS_MAX: Final = 8
 
 
 class Handshake:
@@ -135,13 +135,15 @@ class Handshake:
 
 
 class Handshakes:
-    """The scheduler of the handshakes in progress on one event loop."""
+    """The handshakes in progress on one event loop."""
 
     def __init__(self, manager: "ConnectionManager") -> None:
         self.loop = manager.loop
         self.scratch = ScratchBuffers()
         self.deadlines: dict[Handshake, float] = {}  # earliest first
         self._monotonic = manager.monotonic
+        self._scheduler = manager.scheduler
+        self._account = Account(lanes.CONNECT)
         self._queues: dict[str, deque[Handshake]] = {}  # by client address, in round-robin order
         self._scheduled = False
 
@@ -169,15 +171,12 @@ class Handshakes:
     def _schedule(self) -> None:
         if not self._scheduled:
             self._scheduled = True
-            self.loop.call_soon(self._run_slice)
+            self._scheduler.enqueue(self._account, self._take_turn)
 
-    def _run_slice(self) -> None:
+    def _take_turn(self, deadline: float) -> None:
         self._scheduled = False
         queues = self._queues
-        until = self._monotonic() + _SLICE_SECONDS
-        for _ in range(_SLICE_STEPS_MAX):
-            if not queues:
-                return
+        while queues:
             address = next(iter(queues))
             queue = queues.pop(address)
             handshake = queue.popleft()
@@ -185,7 +184,7 @@ class Handshakes:
                 queues[address] = queue  # now last in the order
             if not handshake.connection.closed:
                 handshake.step()
-                if self._monotonic() >= until:
+                if self._monotonic() >= deadline:
                     break
         if queues:
             self._schedule()

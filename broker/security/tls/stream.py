@@ -324,6 +324,7 @@ class TlsWriter(ResponseWriter):
         budget = _SEND_BYTES_MAX
         while stream.flush():
             if not ready:
+                self.has_large_parts = False
                 return True
             if budget <= 0:
                 return False

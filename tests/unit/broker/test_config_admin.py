@@ -26,6 +26,7 @@ from kavka.protocol.messages import k33_alter_configs as m33
 from kavka.protocol.messages import k44_incremental_alter_configs as m44
 from kavka.replication.store.base import StoreUnavailable
 from kavka.runtime.clock import ManualClock
+from tests.unit.broker.stub_broker import stub_broker
 
 TOPIC, BROKER, LOGGER = 2, 4, 8
 SET, DELETE, APPEND, SUBTRACT = range(4)
@@ -90,6 +91,7 @@ class Harness:
             config_admin=config_admin,
             authorizer=None,
             clock=ManualClock(),
+            scheduler=stub_broker().scheduler,
         )
 
     def describe(

@@ -214,6 +214,15 @@ class Network:
         self.manager.serve_with(self.service, self.service)
         self.clients: list[Any] = []
 
+    def spend(self, seconds: float, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Return a version of ``function`` that takes ``seconds`` of virtual time."""
+
+        def slow(*args: Any) -> Any:
+            self.clock.advance(seconds)
+            return function(*args)
+
+        return slow
+
     def client(self, tcp: bool = False) -> tuple[Any, Connection]:
         """Return a client's socket and the broker's connection to it."""
         client_sock, broker_sock = self.sockets(tcp)

@@ -11,12 +11,18 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from kavka.broker.network import lanes
 from kavka.broker.network.buffers import BufferPool
+from kavka.broker.network.scheduler import BUDGET_SECONDS, Account
 from kavka.config.limits import RECEIVE_BUFFER_BYTES
 from kavka.protocol import headers
 from kavka.protocol.messages.k00_produce import ProduceRequest
 
 from .conftest import Command, FileSlice, Network, frame, response
+
+
+def produce(number: int, acks: int) -> bytes:
+    return headers.encode_request(0, 7, number, "me", ProduceRequest(acks=acks))
 
 
 def is_closed(client: socket.socket) -> bool:
@@ -79,10 +85,45 @@ def test_a_long_batch_yields_to_the_event_loop(make_network) -> None:
     network = make_network(receive_buffer=1 << 16)
     client, _ = network.client()
     client.sendall(b"".join(frame(Command.ECHO, i) for i in range(1000)))
+    network.service.serve = network.spend(BUDGET_SECONDS / 99.5, network.service.serve)
     network.loop.run_once()
-    assert len(network.service.served) == 256
+    assert len(network.service.served) == 100
     network.loop.settle()
     assert network.received(client) == b"".join(response(i) for i in range(1000))
+
+
+def test_a_saturated_broker_serves_all_connections_in_short_iterations(network) -> None:
+    clients = [network.client()[0] for _ in range(20)]
+    network.service.serve = network.spend(BUDGET_SECONDS / 10, network.service.serve)
+    for client in clients:
+        client.sendall(b"".join(frame(Command.ECHO, i) for i in range(100)))
+        client.shutdown(socket.SHUT_WR)
+    while network.loop.run_once():
+        assert len(network.service.served) <= 30
+        network.service.served.clear()
+    for client in clients:
+        assert network.received(client) == b"".join(response(i) for i in range(100))
+
+
+@pytest.mark.parametrize("delayed", [False, True])
+def test_a_large_response_is_sent_in_turns_while_the_broker_is_saturated(network, delayed) -> None:
+    client, connection = network.client()
+    first = frame(Command.PARK, 1) if delayed else frame(Command.BIG, 1, b"3000000")
+    network.send(client, first)
+
+    def flood(deadline: float = 0) -> None:
+        network.clock.advance(BUDGET_SECONDS)
+        network.manager.scheduler.enqueue(account, flood)
+
+    account = Account(lanes.PRODUCE)
+    flood()
+    network.loop.run_once()
+    if delayed:
+        network.service.parked[1].complete([response(1, bytes(3_000_000))])
+    client.sendall(frame(Command.ECHO, 2))
+    expected = response(1, bytes(3_000_000)) + response(2)
+    assert network.read(client, len(expected)) == expected
+    assert connection.lane is lanes.RESPONSES
 
 
 @pytest.mark.parametrize(
@@ -481,7 +522,7 @@ def test_a_disconnect_is_detected_during_an_exclusive_request(network: Network) 
 
 def test_requests_sent_before_a_disconnect_are_handled(network: Network) -> None:
     client, connection = network.client()
-    network.exchange(client, frame(Command.EXCLUSIVE, 1) + frame(Command.SILENT, 2))
+    network.exchange(client, frame(Command.EXCLUSIVE, 1) + produce(2, acks=0))
     client.close()
     network.loop.settle()
     assert network.service.served == [1]
@@ -511,9 +552,6 @@ def test_requests_are_handled_if_the_client_leaves_as_a_pause_ends(network, paus
 
 @pytest.mark.parametrize("tcp", [False, True])
 def test_after_a_failed_write_only_requests_with_acks_0_are_handled(network, tcp) -> None:
-    def produce(number: int, acks: int) -> bytes:
-        return headers.encode_request(0, 7, number, "me", ProduceRequest(acks=acks))
-
     client, connection = network.client(tcp)
     # The unread response pauses the connection, and not all requests fit the receive buffer.
     requests = b"".join(produce(number, acks=number % 2) for number in range(2, 100))

@@ -46,7 +46,7 @@ def test_a_muted_connection_sends_responses_but_handles_no_requests(network: Net
     network.loop.settle()
     assert network.exchange(client, frame(Command.ECHO, 4)) == response(1) + response(2, b"x")
     assert network.service.served == [1, 2]
-    assert connection.muted
+    assert connection.is_waiting
     network.loop.fire_timers()
     network.loop.settle()
     assert network.received(client) == response(3) + response(4)
@@ -62,7 +62,7 @@ def test_the_mute_that_ends_last_applies(network: Network) -> None:
     (early, *early_args), (late, *late_args) = ((f, *args) for _, f, args in network.loop.timers)
     early(*early_args)
     network.loop.settle()
-    assert connection.muted
+    assert connection.is_waiting
     late(*late_args)
     network.loop.settle()
     assert network.received(client) == response(1)

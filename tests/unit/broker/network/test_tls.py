@@ -12,6 +12,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from kavka.broker.network.connection import Connection
+from kavka.broker.security.tls.handshake import Handshake
 from kavka.broker.security.tls.stream import TlsStream, TlsWriter
 from kavka.config.limits import TLS_HANDSHAKE_SECONDS_MAX
 from kavka.runtime.loggers import SOURCE_BURST
@@ -85,6 +86,12 @@ def test_requests_may_come_with_the_end_of_the_handshake(network: Network) -> No
     assert network.received(client) == response(1, b"early")
 
 
+@pytest.fixture
+def costly_handshakes(network: Network, monkeypatch) -> None:
+    monkeypatch.setattr(Handshake, "step", network.spend(0.0005, Handshake.step))
+
+
+@pytest.mark.usefixtures("costly_handshakes")
 def test_handshakes_per_loop_iteration_are_limited(network: Network) -> None:
     assert network.contexts is not None
     waiting = []
@@ -102,6 +109,7 @@ def test_handshakes_per_loop_iteration_are_limited(network: Network) -> None:
     assert sum(begun) == 60
 
 
+@pytest.mark.usefixtures("costly_handshakes")
 def test_one_address_does_not_hold_up_the_handshakes_of_others(network: Network) -> None:
     assert network.contexts is not None
     storm = []
