@@ -83,17 +83,6 @@ def run_slice(work: SlicedWork[T], now: Callable[[], float]) -> StopIteration | 
         return finished.with_traceback(None)
 
 
-async def run_to_completion(work: SlicedWork[T], now: Callable[[], float]) -> T:
-    """Run the generator ``work`` to its end, and return its result.
-
-    The work is paused at short intervals, so that the event loop can run other callbacks.
-    """
-    while (finished := run_slice(work, now)) is None:
-        await asyncio.sleep(0)
-    result: T = finished.value
-    return result
-
-
 @contextmanager
 def priority() -> Iterator[None]:
     """Mark work that somebody waits for, such as a page, so that long work gives way to it."""
