@@ -58,6 +58,7 @@ def test_a_topic_with_old_records_and_its_group_are_copied(old: Broker, tmp_path
     before, _, after = section.partition("```properties\n")
     create_with_old_records(old, "orders", TOPIC_SETTINGS)
     read_to(b"59", old)
+    write_aborted_record(old)
     with running_broker(tmp_path / "new", FREQUENT_RETENTION) as new:
         run_commands(before, new)
         text = after.partition("```")[0].replace("127.0.0.1:9192", old.bootstrap)
@@ -68,7 +69,7 @@ def test_a_topic_with_old_records_and_its_group_are_copied(old: Broker, tmp_path
             mirror = subprocess.Popen(line, stdout=log, stderr=log)
         try:
             wait_for("the group", lambda: kavka(new, *DESCRIBE).returncode == 0, timeout=120)
-            wait_for("the copy", lambda: offsets(new, "orders")[1] == COUNT, timeout=60)
+            wait_for("the copy", lambda: offsets(new, "orders")[1] >= COUNT, timeout=60)
         finally:
             mirror.terminate()
             mirror.wait(60)
@@ -99,6 +100,15 @@ def create_with_old_records(broker: Broker, topic: str, settings: dict[str, str]
         key = bytes(2_000_000) if number == COUNT - 2 else None
         producer.produce(topic, str(number), key, timestamp=oldest + number * 2 * DAY_MS // COUNT)
     assert producer.flush(30) == 0
+
+
+def write_aborted_record(broker: Broker) -> None:
+    producer = Producer({"bootstrap.servers": broker.bootstrap, "transactional.id": "aborts"})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce("orders", b"aborted")
+    assert producer.flush(30) == 0
+    producer.abort_transaction(30)
 
 
 def offsets(broker: Broker, topic: str) -> tuple[int, int]:

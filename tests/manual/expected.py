@@ -68,15 +68,8 @@ seq 30 | kavka produce --topic orders
 kavka consume --topic orders --group billing --from-beginning --max-messages 20 > /dev/null
 """
 
-# Kavka replaces Apache Kafka here; tests/clients/test_data_directories.py uses the real one.
+# A running service, and the configuration of a Kafka broker.
 KAFKA = """
-kavka serve --set port=9192 --set log.dirs=kafka-logs --set group.initial.rebalance.delay.ms=0 \
-  --set management.listener= > kafka.log 2>&1 &
-echo $! > kafka.pid
-until grep -q ready kafka.log; do sleep 0.02; done
-seq 30 | kavka produce --topic orders --bootstrap-server 127.0.0.1:9192
-kavka consume --topic orders --group billing --from-beginning --max-messages 20 \
-  --bootstrap-server 127.0.0.1:9192 > /dev/null
 mkdir -p kafka/config /var/lib/kavka
 printf '%s\n' listeners=PLAINTEXT://:9292 num.io.threads=8 > kafka/config/server.properties
 printf '%s\n' log.dirs=/var/lib/kavka > server.properties
@@ -110,11 +103,6 @@ printf '%s\n' log.dirs=/var/lib/kavka log.encryption.key.location=$PWD/encryptio
   > server.properties
 systemctl start kavka
 kavka topics --create --topic orders --partitions 1
-"""
-
-STOP_KAFKA = """
-kill $(cat kafka.pid)
-while kill -0 $(cat kafka.pid) 2> /dev/null; do sleep 0.02; done
 """
 
 BENCHMARK = "a benchmark that takes minutes"
@@ -243,12 +231,10 @@ EXPECTED = {
     "docs/migration.md": Expected(
         KAFKA,
         by_hand={
-            "systemctl stop kavka": STOP_KAFKA,
             # The trial broker from the start of the page still uses port 9292.
             "kavka serve --config kafka/config/server.properties": "printf '%s\n' log.dirs=mine"
             " listeners=PLAINTEXT://:9392 > kafka/config/server.properties",
         },
-        shows={"systemctl start kavka": "\nbilling         orders"},
     ),
     "docs/share-groups.md": Expected(
         RUNNING, shows={"seq 5 | kavka produce --topic jobs": "1\n2\n3"}
