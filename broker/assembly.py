@@ -38,6 +38,7 @@ from kavka.replication.controller_inbox import (
     FencingChannel,
     LoopbackChannel,
 )
+from kavka.replication.copied_logs import CopiedLogs
 from kavka.replication.metadata import MetadataCache
 from kavka.replication.pinned_counts import PinnedCounts
 from kavka.replication.purgatory import Purgatory
@@ -318,6 +319,8 @@ class Assembly:
         purgatory = Purgatory(clock, loop)
         capacity = CapacityGuard(config, logs, self.world.disk)
         capacity.on_deleted = audit_automatic_deletion
+        copied_logs = CopiedLogs(store)
+        self._teardown.callback(copied_logs.close)
         new_replicas = partial(
             ReplicaManager,
             node_id=node_id,
@@ -327,6 +330,7 @@ class Assembly:
             purgatory=purgatory,
             clock=clock,
             capacity=capacity,
+            adopt_log=copied_logs.adopt,
         )
         if peers is None:
             replicas = new_replicas()

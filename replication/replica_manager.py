@@ -84,11 +84,12 @@ class ReplicaManager:
         capacity: Capacity | None = None,
         leader_throttle: "ReplicationThrottle | None" = None,
         rack_aware: bool = False,
+        adopt_log: Callable[[Log], None] = lambda _: None,
     ) -> None:
         """Create the manager. A standalone broker has no ``fetchers`` and no ``isr_writer``.
 
         ``lag_max`` is ``replica.lag.time.max.ms`` in seconds. ``keep_eligible`` enables eligible
-        leader replicas (KIP-966).
+        leader replicas (KIP-966). ``adopt_log`` gets each log that is ahead of its leader epoch.
         """
         self.node_id = node_id
         self.purgatory = purgatory
@@ -109,6 +110,7 @@ class ReplicaManager:
         self._fetchers = fetchers
         self._lag_max = lag_max
         self._keep_eligible = keep_eligible
+        self._adopt_log = adopt_log
         self._isr_manager: IsrManager | None = None
         if isr_writer is not None:
             from kavka.replication import isr_manager  # not needed by a standalone broker
@@ -202,7 +204,11 @@ class ReplicaManager:
         capacity = self.capacity
         if capacity.credit <= 0 and origin is _CLIENT:
             capacity.admit(partition.log)
-        info = partition.append_as_leader(batches, acks, origin)
+        try:
+            info = partition.append_as_leader(batches, acks, origin)
+        except KafkaError as error:
+            partition.log.producers.note_rejected(batches[0][0], error.code)
+            raise
         size = info.size
         capacity.credit -= size
         if origin is _CLIENT and not info.duplicate:
@@ -357,6 +363,7 @@ class ReplicaManager:
             new_log = self._logs.get_or_create(
                 TopicPartition(topic, state.partition_index), config, topic_id, is_new=state.is_new
             )
+            new_log.producers.is_new_topic = topic not in self._metadata.deleted_topics
             self._offline.discard((topic, state.partition_index))
             partition = Partition(
                 topic,
@@ -378,6 +385,10 @@ class ReplicaManager:
                 ErrorCode.STALE_CONTROLLER_EPOCH,
                 "the request's leader epoch is not newer than the partition's current leader epoch",
             )
+        leader = state.leader
+        if state.leader_epoch < partition.log.leader_epochs.highest_loaded:
+            self._adopt_log(partition.log)
+            leader = NO_LEADER  # neither append nor truncate until a later epoch begins
         self._cancel_epoch_work(partition)
         was_leader = partition.is_leader
         eligible = state.eligible_leader_replicas
@@ -388,17 +399,17 @@ class ReplicaManager:
             state.partition_epoch,
             eligible,
         )
-        if state.leader == self.node_id:
+        if leader == self.node_id:
             partition.become_leader(state.leader_epoch)
             if partition.flush_due:
                 self._request_flush(partition)
             if partition.isr.eligible and self._isr_manager is not None:
                 self._isr_manager.maybe_shrink_isr(partition)
         else:
-            partition.become_follower(state.leader, state.leader_epoch)
+            partition.become_follower(leader, state.leader_epoch)
             if was_leader:
                 self._notify_resigned(partition)
-            if self._fetchers is not None and state.leader >= 0:
+            if self._fetchers is not None and leader >= 0:
                 self._fetchers.follow(partition)
         self.purgatory.notify(partition)
         return partition
@@ -502,6 +513,7 @@ class ReplicaManager:
         if partition is None or partition.log is not old:
             return
         partition.log = new
+        new.producers.is_new_topic = old.producers.is_new_topic
         if partition.is_leader:
             partition.advance_high_watermark()
             if partition.flush_due:

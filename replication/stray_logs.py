@@ -12,6 +12,7 @@ from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.schema import ZERO_UUID
 from kavka.replication import znodes
+from kavka.replication.copied_logs import adopt_at_startup
 from kavka.replication.rollback import require_current_epochs
 from kavka.replication.store.base import MetadataStore, NoNode
 from kavka.replication.store.retrying import SessionRetryingStore
@@ -42,6 +43,7 @@ async def reconcile_logs(
         directories.change_count and not config.has_fixed_protocol
     ):
         await _set_aside_strays(store, broker_id, logs, topics)
+    await adopt_at_startup(store, broker_id, logs, topics)
     await leave_isrs(
         store, broker_id, directories.loss, topics, has_elr=not config.has_fixed_protocol
     )

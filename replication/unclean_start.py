@@ -89,7 +89,7 @@ async def leave_isrs(
         # A sole replica continues with the records it has, in a new leader epoch.
         loss = loss if replicas > 1 else DataLoss.UNACKNOWLEDGED
         change = partial(state_after_loss, broker_id=broker_id, loss=loss, has_elr=has_elr)
-        if await _update_state(store, tp, change):
+        if await update_state(store, tp, change):
             left.append(tp)
     if left:
         await notify_controller(store, left)
@@ -116,9 +116,10 @@ def _replicas_of(
     }
 
 
-async def _update_state(
+async def update_state(
     store: MetadataStore, tp: TopicPartition, change: Callable[[StateNode], StateNode | None]
 ) -> bool:
+    """Store what ``change`` makes of a partition's state, if anything; return whether it did."""
     path = znodes.state_path(*tp)
     attempted = False  # a write whose response was lost conflicts with itself when it is resent
     while True:

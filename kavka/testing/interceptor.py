@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from kavka.broker.requests.request import Disconnect, Pending
 from kavka.protocol import codec, headers, keys
 from kavka.protocol.errors import ErrorCode
+from kavka.protocol.records.batch import HEADER_SIZE, read_header
 from kavka.testing.error_responses import error_response, fetch_error_response, share_error_response
 from kavka.testing.fault_rules import (
     DELAY,
@@ -65,6 +66,7 @@ class Interceptor:
         """Responses that a delay fault has not sent yet."""
         self.original_log_levels: dict[logging.Logger, int] = {}
         """The levels that loggers had before a client changed them (KIP-412)."""
+        self._deleted_topics: dict[int, dict[str, None]] = {}  # by broker id
         self._lock = threading.Lock()
         self._postponed: list[Release] | None = None  # None unless a reset is running
 
@@ -73,7 +75,18 @@ class Interceptor:
 
         The broker calls this method through its ``World.between`` hook.
         """
+        self._restore_deleted_topics(broker)
         return _InterceptedService(self, broker, service)
+
+    def _restore_deleted_topics(self, broker: "Broker") -> None:
+        """Tell a restarted broker which topics were deleted, since producers outlive a reset."""
+        names = broker.metadata.deleted_topics
+        earlier = self._deleted_topics.setdefault(broker.node_id, names)
+        if earlier is not names:
+            names.update(earlier)
+            self._deleted_topics[broker.node_id] = names
+            for partition in broker.replicas:
+                partition.log.producers.is_new_topic = partition.topic not in names
 
     @contextmanager
     def resetting(self) -> Iterator[None]:
@@ -299,6 +312,8 @@ class _InterceptedService:
         key, version = header.api_key, header.api_version
         if key == _PRODUCE and request.acks == 0:
             raise Disconnect(f"{_REASON}: {code.name} for a request with acks=0")
+        if key == _PRODUCE:
+            self._note_rejected(request, code)
         response: Any
         if key == _FETCH:
             response = fetch_error_response(self._broker.fetch_sessions, request, version, code)
@@ -308,6 +323,15 @@ class _InterceptedService:
         else:
             response = error_response(key, request, code)
         return headers.encode_response(header.correlation_id, response, version)
+
+    def _note_rejected(self, request: Any, code: ErrorCode) -> None:
+        """Report the batches of a Produce request to their partitions, as a failed append does."""
+        for topic in request.topic_data:
+            name = topic.name or self._broker.metadata.topic_name(topic.topic_id) or ""
+            for data in topic.partition_data:
+                partition = self._broker.replicas.find(name, data.index)
+                if partition is not None and len(data.records or b"") >= HEADER_SIZE:
+                    partition.log.producers.note_rejected(read_header(data.records), code)
 
     def _topics(self, frame: memoryview) -> frozenset[str]:
         """Return the names of the topics that a request refers to.

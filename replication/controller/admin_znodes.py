@@ -108,6 +108,9 @@ class AdminZNodes:
         await self._controller.read_states(partitions)
         batch = self._controller.batch()
         batch.add_metadata(partitions)
+        # A broker that adopts a copied log removes the leader.
+        if leaderless := [tp for tp in partitions if self._cluster.get(tp).leader < 0]:
+            await self._leadership.elect_missing_leaders(leaderless, batch)
         for reassignment in self._reassignments.in_progress(partitions):
             await self._reassignments.finish_if_in_sync(reassignment.partition, batch)
         await self._send(batch)

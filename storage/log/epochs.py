@@ -35,12 +35,14 @@ class LeaderEpochCache:
     Both the epochs and the start offsets are in ascending order.
     """
 
-    __slots__ = ("_epochs", "_starts", "dirty", "latest_epoch", "path")
+    __slots__ = ("_epochs", "_starts", "dirty", "highest_loaded", "latest_epoch", "path")
 
     def __init__(self, path: str, entries: Iterable[EpochEntry] = ()) -> None:
         self.path = path
         self.dirty = False  # has changes that are not in the file yet
         self.latest_epoch = UNDEFINED_EPOCH  # a plain attribute, because every append reads it
+        self.highest_loaded = UNDEFINED_EPOCH
+        """The highest epoch that the log's batches had when it was loaded."""
         self._epochs: list[int] = []
         self._starts: list[int] = []
         for entry in entries:
@@ -73,6 +75,14 @@ class LeaderEpochCache:
         self._starts.append(start_offset)
         self._changed()
         return True
+
+    def replay(self, epoch: int, base_offset: int) -> None:
+        """Record the epoch of a batch that is read from the log, unless a later entry exists.
+
+        A decreasing epoch is recorded too, so that the cache ends as the appends had left it.
+        """
+        if 0 <= epoch != self.latest_epoch and not (self and base_offset < self._starts[-1]):
+            self.assign(epoch, base_offset)
 
     def end_offset_for(self, epoch: int, log_end_offset: int) -> EpochEndOffset:
         """Return the end offset of ``epoch``, for OffsetForLeaderEpoch and follower truncation.

@@ -129,10 +129,7 @@ def load_log(
             restarted = True
         segments.add(first)
     start_offset = max(log_start_offset, segments.first.base_offset)
-    if repair.epochs_lost:
-        repair.find_epochs(segments)
-    repair.epochs.truncate_from_end(end_offset)
-    repair.epochs.truncate_from_start(start_offset)
+    repair.complete_epochs(segments, start_offset, end_offset)
     _load_producers(repair, segments, start_offset, end_offset, clean)
     found_id = ZERO_TOPIC_ID
     if PARTITION_METADATA in repair.names:

@@ -6,16 +6,18 @@ They clean up after interrupted operations, rebuild missing indexes and truncate
 
 import os
 from collections.abc import Collection
+from contextlib import suppress
 from typing import Final
 
 from kavka.config.topic import TopicConfig
+from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.storage.checkpoints import LEADER_EPOCHS, CorruptCheckpoint
 from kavka.storage.encryption.keys import Keyring
 from kavka.storage.fs import TEMPORARY_SUFFIX, FileSystem
-from kavka.storage.log.epochs import LeaderEpochCache
+from kavka.storage.log.epochs import UNDEFINED_EPOCH, LeaderEpochCache
 from kavka.storage.log.index import CorruptIndex
 from kavka.storage.log.replay import rebuild_producers
 from kavka.storage.log.segment import Segment
@@ -40,6 +42,7 @@ from kavka.storage.producers.manager import ProducerStateManager
 log = get_logger("kavka.storage.log.recovery")
 
 MAX_OFFSET: Final = 2**63 - 1  # larger than any record's offset
+_EPOCHS_PROBED: Final = 8  # each costs an index lookup at every start
 _LEFTOVER_SUFFIXES: Final = (DELETED_SUFFIX, CLEANED_SUFFIX, SWAP_SUFFIX, TEMPORARY_SUFFIX)
 
 
@@ -340,9 +343,32 @@ class LogRepair:
             )
             self.epochs_lost = True
 
-    def find_epochs(self, segments: Segments) -> None:
-        for segment in segments:
-            for batch in segment.batches():
-                header = batch.header
-                if header is not None and header.leader_epoch > self.epochs.latest_epoch:
-                    self.epochs.assign(header.leader_epoch, batch.base_offset)
+    def complete_epochs(self, segments: Segments, start_offset: int, end_offset: int) -> None:
+        """Fit the epoch cache to the log, rebuilding it if it lacks the last batch's epoch."""
+        epochs = self.epochs
+        epochs.truncate_from_end(end_offset)
+        last = _epoch_before(segments, end_offset)
+        if self.epochs_lost or (start_offset < end_offset and last > epochs.latest_epoch):
+            epochs.clear()
+            for segment in segments:
+                with suppress(KafkaError):  # a corrupt segment fails only those who read it
+                    for batch in segment.batches():
+                        epochs.replay(batch.leader_epoch, batch.base_offset)
+        # Releases up to 0.4.0 continued a copied log in the new topic's low epoch, which removed
+        # the copied epochs from the cache. Their batches end where one of the first entries starts.
+        starts = [each.start_offset for each in epochs.entries()[:_EPOCHS_PROBED]]
+        earlier = [_epoch_before(segments, offset) for offset in starts]
+        epochs.highest_loaded = max(last, epochs.latest_epoch, *earlier)
+        epochs.truncate_from_start(start_offset)
+
+
+def _epoch_before(segments: Segments, offset: int) -> int:
+    """Return the leader epoch of the last batch that starts below ``offset``, or -1 if unknown."""
+    epoch = UNDEFINED_EPOCH
+    if offset > segments.first.base_offset and (segment := segments.floor(offset - 1)).size:
+        with suppress(KafkaError):
+            for batch in segment.batches_from(offset - 1):
+                if batch.base_offset >= offset:
+                    break
+                epoch = batch.leader_epoch
+    return epoch

@@ -98,9 +98,7 @@ class SegmentRecovery:
                 break
             if completed is not None and completed.aborted:
                 segment.txn_index.append(completed)
-            header = batch.header
-            if header is not None and header.leader_epoch > self._epochs.latest_epoch:
-                self._epochs.assign(header.leader_epoch, batch.base_offset)
+            self._epochs.replay(batch.leader_epoch, batch.base_offset)
             segment.account(
                 position,
                 batch.size,

@@ -7,7 +7,7 @@ Only v2 batches with a producer id are passed in.
 
 A producer's state is kept until it expires, even if its records are deleted. An unknown producer
 may start at any sequence number (KIP-360), because its state may have been lost in a crash, or the
-new leader may never have had its records. Transactional producers are the exception: see
+new leader may never have had its records. For the exceptions, see ``is_new_topic`` and
 :meth:`ProducerState.record_first_sequence`.
 """
 
@@ -42,6 +42,16 @@ Above this limit, the oldest entry is evicted.
 """
 
 _KIND_MASK: Final = TRANSACTIONAL_MASK | CONTROL_MASK
+_RETRIED: Final = (
+    ErrorCode.KAFKA_STORAGE_ERROR,
+    ErrorCode.LEADER_NOT_AVAILABLE,
+    ErrorCode.NETWORK_EXCEPTION,
+    ErrorCode.NOT_ENOUGH_REPLICAS,
+    ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND,
+    ErrorCode.NOT_LEADER_OR_FOLLOWER,
+    ErrorCode.REQUEST_TIMED_OUT,
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+)
 
 
 class ProducerState:
@@ -56,6 +66,7 @@ class ProducerState:
         "end_offset",
         "expiration_ms",
         "first_unstable_offset",
+        "is_new_topic",
         "name",
     )
 
@@ -73,6 +84,13 @@ class ProducerState:
         A transaction is unstable from its first record until its marker is below the high
         watermark. This offset is never below the log start offset. The last stable offset is the
         smaller of this offset and the high watermark.
+        """
+        self.is_new_topic = False
+        """Whether the log's very first batch must have sequence number 0 (KAFKA-15591).
+
+        Any other has overtaken a batch that failed, and whose retries would be out of order. Unlike
+        in Kafka, this is false if the topic was deleted and created again. Its producers
+        continue their sequences, and for librdkafka the rejection would be fatal.
         """
         self._log_start = 0
         self._entries: dict[int, ProducerEntry] = {}
@@ -98,6 +116,13 @@ class ProducerState:
         noted[producer_id] = (epoch, min(lowest, sequence) if epoch == known_epoch else sequence)
         if len(noted) > FIRST_SEQUENCES_MAX:
             del noted[next(iter(noted))]
+
+    def note_rejected(self, header: BatchHeader, code: ErrorCode) -> None:
+        """Keep later batches from overtaking an unknown producer's batch that it will resend."""
+        if header.producer_id >= 0 and code in _RETRIED:
+            self.record_first_sequence(
+                header.producer_id, header.producer_epoch, header.base_sequence
+            )
 
     def check_bumped_marker(self, producer_id: int, epoch: int) -> None:
         """Raise INVALID_PRODUCER_EPOCH if a marker arrives after the next transaction has begun.
@@ -242,6 +267,8 @@ class ProducerState:
 
     def _check_first_sequence(self, header: BatchHeader) -> None:
         epoch, first = self._first_sequences.get(header.producer_id, (None, 0))
+        if self.is_new_topic and self.end_offset == 0:
+            epoch, first = header.producer_epoch, 0
         if header.producer_epoch == epoch and header.base_sequence > first:
             raise KafkaError(
                 ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,

@@ -39,6 +39,7 @@ class Situation(Enum):
     CREATION_BY_METADATA = auto()
     EMPTY_STREAM = auto()
     EMPTY_TOPIC_NAME = auto()
+    FIRST_BATCH_OUT_OF_ORDER = auto()
     INIT_WITH_WRONG_EPOCH = auto()
     MALFORMED_BATCH = auto()
     NEGATIVE_RECORD_LENGTH = auto()
@@ -94,6 +95,13 @@ ACCEPTED = (
         lambda case: case.kafka == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
         "Kafka remembers a rejected or duplicate batch's sequence, and rejects valid ones above.",
         Situation.AFTER_UNWRITTEN_LOW_SEQUENCE,
+        diverges=True,
+    ),
+    Accepted(
+        PRODUCE_ERROR,
+        _values(ErrorCode.NONE, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER),
+        "A partition's very first batch must have sequence 0 (KAFKA-15591, fixed after Kafka 4.3).",
+        Situation.FIRST_BATCH_OUT_OF_ORDER,
         diverges=True,
     ),
     Accepted(
