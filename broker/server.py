@@ -26,6 +26,7 @@ from kavka.replication.store.base import StoreError
 from kavka.runtime import log_format, platform
 from kavka.runtime.clock import SystemClock
 from kavka.runtime.clock_jumps import GuardedClock
+from kavka.runtime.log_output import flush_log, print_line
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import FatalError, handling_fatal_errors, start_essential
 from kavka.storage.directories.meta import LogDirectoryError
@@ -201,7 +202,8 @@ def run(config: "BrokerConfig", while_serving: WhileServing | None = None) -> in
         with asyncio.Runner(loop_factory=platform.new_event_loop) as runner:
             return runner.run(_serve_supervised(config, while_serving))
     except StartupError as error:
-        print(f"kavka: {error}", file=sys.stderr)
+        flush_log()
+        print_line(f"kavka: {error}", sys.stderr)
     except Exception:
         log.critical("Broker failed", exc_info=True)
     return 1
@@ -253,9 +255,7 @@ async def _serve(config: "BrokerConfig", while_serving: WhileServing | None) -> 
 
         if is_open_without_users(server.broker):
             facts += f" login={console.url}/login?token={STARTUP_TOKEN}"
-    with contextlib.suppress(BrokenPipeError):  # the reader of stdout may have exited
-        # With a separate write for the newline, a log line could end up inside this one.
-        print(f"kavka is ready at {addresses} {facts}\n", end="", flush=True)
+    print_line(f"kavka is ready at {addresses} {facts}", sys.stdout)
     task = None if while_serving is None else start_essential(while_serving(server))
     await _run_until(stop, server.failed.wait())
     if task is not None:

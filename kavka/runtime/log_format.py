@@ -5,6 +5,7 @@ import sys
 import time
 from typing import Final, TextIO
 
+from kavka.runtime.log_output import QueuedOutput
 from kavka.runtime.loggers import RATE_LIMIT, is_own
 
 _NAMES: Final = {
@@ -56,7 +57,11 @@ def set_up(level: str, stream: TextIO | None = None) -> None:
 
     Only for Kavka's own processes. A program that embeds a broker configures logging itself.
     """
-    handler = logging.StreamHandler(stream or sys.stderr)
+    handler: logging.Handler
+    try:
+        handler = QueuedOutput(stream or sys.stderr)
+    except (AttributeError, OSError, RuntimeError):  # no stream, no descriptor, or no spare thread
+        handler = logging.StreamHandler(stream or sys.stderr)
     handler.setFormatter(LineFormatter())
     # Kavka's loggers apply the rate limit themselves; clients can also make asyncio or uvicorn log.
     handler.addFilter(lambda record: is_own(record) or RATE_LIMIT.filter(record))
