@@ -30,7 +30,9 @@ from kavka.protocol.messages.k36_sasl_authenticate import (
 from kavka.protocol.sasl.client import PlainClient, SaslClient, SaslClientError, ScramClient
 from kavka.protocol.sasl.scram import MECHANISMS
 from kavka.protocol.schema import Message
+from kavka.runtime import resolver
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.supervision import start_logged
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -126,7 +128,7 @@ class BrokerClient(asyncio.BufferedProtocol):
         self._view = memoryview(self._buffer)
         self._start = 0  # start of the received bytes that are not yet handled
         self._end = 0
-        self._close_callbacks: list[Callable[[], None]] = []
+        self._close_callbacks: list[Callable[[], object]] = []
 
     @classmethod
     async def connect(
@@ -138,7 +140,7 @@ class BrokerClient(asyncio.BufferedProtocol):
         connect_timeout: float = 10.0,
         security: ClientSecurity = PLAINTEXT,
     ) -> "BrokerClient":
-        """Connect and authenticate. Times are in seconds.
+        """Connect and authenticate. Times are in seconds, and the DNS lookup has its own timeout.
 
         Raises BrokerUnavailable, and any error of ``security.handshake``.
         """
@@ -147,15 +149,21 @@ class BrokerClient(asyncio.BufferedProtocol):
         if security.tls is not None:
             tls["ssl"] = security.tls()
             tls["server_hostname"] = address.host if security.check_hostname else ""
+
+        async def connect_to(ip: str) -> BrokerClient:
+            _, connected = await loop.create_connection(
+                lambda: cls(address, client_id, request_timeout, loop),
+                ip,
+                address.port,
+                **cast(Any, tls),
+            )
+            return connected
+
         client: BrokerClient | None = None
         try:
+            answer = await resolver.resolve(address.host)
             async with asyncio.timeout(connect_timeout):
-                _, client = await loop.create_connection(
-                    lambda: cls(address, client_id, request_timeout, loop),
-                    address.host,
-                    address.port,
-                    **cast(Any, tls),
-                )
+                ip, client = await resolver.connect_to_any(answer, connect_to)
                 if security.handshake is not None:
                     await security.handshake(client)
         except BaseException as error:
@@ -171,7 +179,14 @@ class BrokerClient(asyncio.BufferedProtocol):
                 ) from error
             raise
         assert client is not None
+        if not answer.is_current:
+            client.when_closed(start_logged(client._close_if_moved(ip)).cancel)
         return client
+
+    async def _close_if_moved(self, ip: str) -> None:
+        # Another broker may have the old address by now, and would keep the connection open.
+        if await resolver.has_moved(self.address.host, ip):
+            self.close("its IP address has changed")
 
     def __repr__(self) -> str:
         return f"<BrokerClient {self.address}>"
@@ -235,7 +250,7 @@ class BrokerClient(asyncio.BufferedProtocol):
             self._timer = self._loop.call_at(deadline, self._on_timer)
         self._transport.write(frame)
 
-    def when_closed(self, callback: Callable[[], None]) -> None:
+    def when_closed(self, callback: Callable[[], object]) -> None:
         """Call ``callback`` when either side closes the connection.
 
         If the connection is already closed, the call is scheduled at once.

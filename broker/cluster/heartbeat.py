@@ -23,7 +23,6 @@ _BACKOFF_SECONDS: Final = 0.05  # before the first attempt to reconnect
 
 def is_refusal(error: Exception) -> bool:
     """Return whether a connection attempt failed because nothing listens at the address."""
-    # For a host with several addresses, the event loop merges the errors into one message.
     cause = error.__cause__
     return isinstance(cause, OSError) and f"[Errno {errno.ECONNREFUSED}]" in str(cause)
 

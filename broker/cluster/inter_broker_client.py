@@ -32,6 +32,7 @@ class InterBrokerClient:
         self._clients: dict[int, BrokerClient] = {}
         self._offered: dict[int, tuple[BrokerClient, dict[int, int]]] = {}
         self._connecting: dict[int, asyncio.Lock] = {}
+        self._failures: dict[int, BrokerUnavailable] = {}  # of the last failed attempt to connect
 
     async def send(
         self,
@@ -82,13 +83,21 @@ class InterBrokerClient:
         return versions
 
     async def _client(self, broker_id: int) -> BrokerClient:
+        earlier = self._failures.get(broker_id)
         async with self._connecting.setdefault(broker_id, asyncio.Lock()):
             client = self._clients.get(broker_id)
             if client is None or client.closed:
+                # Callers share an attempt's failure, or each would wait for a timeout in turn.
+                if (failure := self._failures.get(broker_id)) is not earlier:
+                    raise BrokerUnavailable(str(failure))
                 address = self._peers.address(self._metadata, broker_id)
                 if address is None:
                     raise BrokerUnavailable(f"the address of broker {broker_id} is unknown")
-                client = self._clients[broker_id] = await self._peers.connect(address)
+                try:
+                    client = self._clients[broker_id] = await self._peers.connect(address)
+                except BrokerUnavailable as error:
+                    self._failures[broker_id] = error
+                    raise
             return client
 
 

@@ -16,6 +16,7 @@ from kavka.replication import registration
 from kavka.replication.registration import RegistrationError
 from kavka.replication.store.base import StoreError
 from kavka.replication.znodes import Registration
+from kavka.runtime import resolver
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_logged, start_restarting
 
@@ -203,8 +204,8 @@ class PeerAddresses:
         is harmless, because the broker reconnects.
         """
         try:
-            found = await self._loop.getaddrinfo(host, None)
-            self._resolved[host] = frozenset(str(entry[4][0]) for entry in found)
+            found = await resolver.resolve(host, current=True)
+            self._resolved[host] = frozenset(found.addresses)
         except OSError as error:
             log.warning("Could not resolve a broker's address host=%s error=%s", host, error)
             self._resolved[host] = frozenset()

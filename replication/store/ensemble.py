@@ -12,6 +12,7 @@ from typing import Final
 from kazoo.hosts import collect_hosts
 
 from kavka.replication.store.zookeeper_client import ZooKeeperSettings
+from kavka.runtime import resolver
 from kavka.runtime.supervision import start_logged
 
 _TIMEOUT_SECONDS: Final = 3.0
@@ -60,7 +61,7 @@ async def _serves(host: str, port: int, context: SSLContext | None) -> bool:
     """
     try:
         async with asyncio.timeout(_TIMEOUT_SECONDS):
-            reader, writer = await asyncio.open_connection(host, port, ssl=context)
+            reader, writer = await resolver.open_connection(host, port, ssl=context)
             with closing(writer):
                 writer.write(b"srvr")
                 response = await reader.read(1024)

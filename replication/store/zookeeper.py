@@ -66,6 +66,7 @@ from kavka.replication.store.zookeeper_client import (
     ZooKeeperClient,
     ZooKeeperSettings,
 )
+from kavka.runtime import resolver
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import report_fatal
 
@@ -131,6 +132,8 @@ class ZooKeeperStore:
         store = cls(settings, client or KazooAdapter(settings, asyncio.get_running_loop()))
         try:
             store._client.start(store)
+            if client is None:  # slow DNS must not use up the connection timeout
+                await resolver.wait_for_any(settings.hosts)
             try:
                 async with asyncio.timeout(settings.connection_timeout):
                     await store._first_connection

@@ -68,6 +68,14 @@ class ZooKeeperSettings(NamedTuple):
     tls: "Callable[[], ssl.SSLContext] | None" = None
     max_request_bytes: int = JUTE_MAXBUFFER
 
+    @property
+    def hosts(self) -> list[str]:
+        """The host names or IP addresses in ``servers``."""
+        from kazoo.hosts import collect_hosts
+
+        servers, _ = collect_hosts(self.servers)  # type: ignore[no-untyped-call]
+        return [host for host, _ in servers]
+
 
 class Get(NamedTuple):
     """Read a node."""

@@ -27,7 +27,7 @@ from typing import Any
 
 from kazoo.handlers.threading import SequentialThreadingHandler
 
-from kavka.runtime import platform
+from kavka.runtime import platform, resolver
 from kavka.runtime.loggers import get_logger
 
 logger = get_logger("kavka.store")
@@ -41,11 +41,11 @@ class _Server:
         self.port = port
         self._tried_at: dict[str, float] = {}
         self._last_error = ""
+        resolver.prefetch(host)
 
-    def resolve(self) -> list[str]:
+    def resolve(self, timeout: float) -> list[str]:
         """Return the current addresses, the least recently tried first. *Blocks.*"""
-        found = socket.getaddrinfo(self.host, self.port, type=socket.SOCK_STREAM)
-        addresses = [str(each[4][0]) for each in found]
+        addresses = resolver.resolve_blocking(self.host, timeout).addresses
         self._tried_at = {address: self._tried_at.get(address, 0.0) for address in addresses}
         return sorted(self._tried_at, key=self._tried_at.__getitem__)
 
@@ -142,7 +142,7 @@ class ConnectionHandler(SequentialThreadingHandler):
         return self._socket
 
     def _connect(self, server: _Server) -> socket.socket:
-        addresses = server.resolve()
+        addresses = server.resolve(self._round_timeout / len(self._servers))
         timeout = self._round_timeout / max(len(self._servers), len(addresses))
         while True:
             self._deadline = time.monotonic() + timeout  # covers ZooKeeper's handshake too

@@ -121,19 +121,19 @@ def test_the_session_survives_any_error_while_reconnecting(
     zookeeper: ZooKeeper, monkeypatch: pytest.MonkeyPatch, error: Exception
 ) -> None:
     proxy = Proxies({ONLY: zookeeper.port})
-    resolve, attempts = socket.getaddrinfo, itertools.count()
+    connect, attempts = socket.create_connection, itertools.count()
 
-    def failing(host: str, *arguments: Any, **keywords: Any) -> Any:
-        if host == "localhost" and next(attempts) < 2:
+    def failing(address: tuple[str, int], *arguments: Any, **keywords: Any) -> Any:
+        if address[1] == proxy.ports[ONLY] and next(attempts) < 2:
             raise error
-        return resolve(host, *arguments, **keywords)
+        return connect(address, *arguments, **keywords)
 
     async def scenario(store: ZooKeeperStore) -> None:
         events: list[SessionEvent] = []
         store.on_session_event(events.append)
         await store.create("/mine", ephemeral=True)
         monkeypatch.setattr(zookeeper_handler, "socket", socket)  # past the protection from patches
-        monkeypatch.setattr(socket, "getaddrinfo", failing)
+        monkeypatch.setattr(socket, "create_connection", failing)
         proxy.cut(ONLY)
         await until(lambda: len(events) == 2)
         assert events == [SessionEvent.SUSPENDED, SessionEvent.CONNECTED]

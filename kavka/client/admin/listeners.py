@@ -1,7 +1,6 @@
 """Describes the listeners of all brokers: their addresses and IP allow/deny rules."""
 
 import asyncio
-import socket
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import TYPE_CHECKING
 
@@ -16,6 +15,7 @@ from kavka.protocol.messages.k30008_describe_listeners import (
     DescribeListenersResponse,
     ListenerDescription,
 )
+from kavka.runtime import resolver
 from kavka.runtime.texts import tr
 from kavka.wire_client import BrokerUnavailable
 
@@ -137,22 +137,21 @@ async def host_lines(listener: Listener) -> str:
     Each name is resolved on this host. If that fails, the line uses the IP address that the broker
     listens on. The result is empty if the brokers advertise IP addresses.
     """
-    loop = asyncio.get_running_loop()
     lines: dict[str, str] = {}
     for each in listener.addresses:
         host = each.host
         if host in lines or _ip_address(host) is not None:
             continue
         try:
-            found = await loop.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-        except (OSError, UnicodeError):
+            found = await resolver.resolve(host)
+        except OSError:
             bound = _ip_address(each.listens.rpartition(":")[0].strip("[]"))
             if bound is None or bound.is_unspecified:
                 lines[host] = f"# the console cannot resolve {host}"
             else:
                 lines[host] = f"{bound} {host}"
         else:
-            lines[host] = f"{found[0][4][0]} {host}"
+            lines[host] = f"{found.addresses[0]} {host}"
     return "".join(f"{line}\n" for line in lines.values())
 
 

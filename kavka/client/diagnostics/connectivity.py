@@ -5,10 +5,10 @@ advertise are contacted.
 """
 
 import asyncio
-import socket
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, closing
+from functools import partial
 from typing import Final, NamedTuple
 
 from kavka.client.connection import (
@@ -21,6 +21,7 @@ from kavka.client.diagnostics.clocks import check_clocks
 from kavka.client.diagnostics.findings import (
     Finding,
     Identity,
+    Step,
     broker_ids,
     check_health,
     identify,
@@ -35,13 +36,19 @@ from kavka.protocol.errors import KafkaError
 from kavka.protocol.headers import API_VERSIONS, encode_request
 from kavka.protocol.messages.k03_metadata import MetadataRequest, MetadataResponse
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest
+from kavka.runtime import resolver
 from kavka.wire_client import BrokerAddress, BrokerUnavailable
 
 SECONDS: Final = 5.0
+_SLOW_DNS_SECONDS: Final = 2.0
 _TLS_ALERT: Final = b"\x15\x03"
 _AUTHENTICATION_ADVICE: Final = (
     "The listener may require authentication. Set security.protocol=SASL_PLAINTEXT or SASL_SSL, "
     "sasl.mechanism and sasl.jaas.config in the --command-config file"
+)
+_SLOW_DNS_ADVICE: Final = (
+    "Clients may time out while they connect. Check that each name server in /etc/resolv.conf "
+    "responds"
 )
 _FROZEN_ADVICE: Final = (
     "The broker may be frozen or overloaded. Check its process and host, then restart it"
@@ -90,7 +97,11 @@ async def diagnose(settings: ClientSettings) -> AsyncIterator[Finding]:
             )
         )
         ids = sorted({each.node_id for each in addresses})
-        visits = await asyncio.gather(*(_visit(settings, each, ids) for each in addresses))
+        names = await asyncio.gather(*(resolve(settings, each) for each in addresses))
+        for address, name in zip(addresses, names, strict=True):
+            if not name.conclusive and (address.host, address.port) not in settings.servers:
+                yield name
+        visits = await asyncio.gather(*map(partial(_visit, settings, ids), addresses, names))
         reports = {
             each.identity.broker_id: each.identity.report
             for each in sessions
@@ -139,18 +150,14 @@ async def _server(
         try:
             await cluster.version(MetadataRequest)
         except (KafkaError, BrokerUnavailable) as error:
-            yield Finding(
-                "log-in", host_port, False, _error_text(address, error), _sasl_advice(settings)
-            )
+            yield _failure("log-in", address, error, _sasl_advice(settings))
             return
         yield Finding("log-in", host_port, True, f"authenticated with {settings.mechanism}")
     request = MetadataRequest(topics=None, allow_auto_topic_creation=False)
     try:
         response = await cluster.send(request, MetadataResponse, min_version=1)
     except (KafkaError, BrokerUnavailable) as error:
-        yield Finding(
-            "cluster", host_port, False, _error_text(address, error), _AUTHENTICATION_ADVICE
-        )
+        yield _failure("cluster", address, error, _AUTHENTICATION_ADVICE)
         return
     detail = f"{len(response.brokers)} brokers, {len(response.topics)} visible topics"
     yield Finding("cluster", host_port, True, detail)
@@ -158,12 +165,13 @@ async def _server(
     sessions.append(_Session(cluster, response, identity))
 
 
-def _error_text(address: BrokerAddress, error: Exception) -> str:
-    return (
-        describe_connection_error(address, error)
-        if isinstance(error, BrokerUnavailable)
-        else str(error)
-    )
+def _failure(step: Step, address: BrokerAddress, error: Exception, advice: str) -> Finding:
+    detail = str(error)
+    if isinstance(error, BrokerUnavailable):
+        detail = describe_connection_error(address, error)
+        if "timed out" in detail:  # a broker that rejects a client responds or disconnects
+            advice = _FROZEN_ADVICE
+    return Finding(step, format_address(address.host, address.port), False, detail, advice)
 
 
 def _sasl_advice(settings: ClientSettings) -> str:
@@ -181,9 +189,7 @@ async def resolve(settings: ClientSettings, address: BrokerAddress) -> Finding:
     """Check that the host name resolves."""
     host_port = format_address(address.host, address.port)
     try:
-        found = await asyncio.get_running_loop().getaddrinfo(
-            address.host, address.port, type=socket.SOCK_STREAM
-        )
+        found = await resolver.resolve(address.host, current=True)
     except OSError as error:
         return Finding(
             "name",
@@ -192,7 +198,11 @@ async def resolve(settings: ClientSettings, address: BrokerAddress) -> Finding:
             f"cannot resolve {address.host} ({error.strerror or error})",
             f"Correct the host name, or add {address.host} to DNS or /etc/hosts",
         )
-    return Finding("name", host_port, True, ", ".join(dict.fromkeys(str(e[4][0]) for e in found)))
+    detail = ", ".join(found.addresses)
+    if found.seconds < _SLOW_DNS_SECONDS:
+        return Finding("name", host_port, True, detail)
+    detail += f", but the DNS lookup took {found.seconds:.1f} s"
+    return Finding("name", host_port, True, detail, _SLOW_DNS_ADVICE, conclusive=False)
 
 
 async def connect(settings: ClientSettings, address: BrokerAddress) -> Finding:
@@ -200,7 +210,7 @@ async def connect(settings: ClientSettings, address: BrokerAddress) -> Finding:
     host_port = format_address(address.host, address.port)
     try:
         async with asyncio.timeout(SECONDS):
-            _, writer = await asyncio.open_connection(address.host, address.port)
+            _, writer = await resolver.open_connection(address.host, address.port)
     except TimeoutError:
         return Finding(
             "connection",
@@ -256,7 +266,7 @@ async def _speaks_tls(address: BrokerAddress) -> bool:
     """
     try:
         async with asyncio.timeout(SECONDS):
-            reader, writer = await asyncio.open_connection(address.host, address.port)
+            reader, writer = await resolver.open_connection(address.host, address.port)
             with closing(writer):
                 writer.write(encode_request(API_VERSIONS, 0, 0, None, ApiVersionsRequest()))
                 response = await reader.read(len(_TLS_ALERT))
@@ -271,7 +281,7 @@ async def _speaks_tls(address: BrokerAddress) -> bool:
     context.verify_mode = ssl.CERT_NONE
     try:
         async with asyncio.timeout(SECONDS):
-            _, writer = await asyncio.open_connection(address.host, address.port, ssl=context)
+            _, writer = await resolver.open_connection(address.host, address.port, ssl=context)
     except (OSError, TimeoutError):
         return False
     writer.close()
@@ -284,7 +294,7 @@ async def _handshake(settings: ClientSettings, address: BrokerAddress) -> Findin
     name = address.host if verifies_hostname(settings.values) else ""
     try:
         async with asyncio.timeout(SECONDS):
-            _, writer = await asyncio.open_connection(
+            _, writer = await resolver.open_connection(
                 address.host, address.port, ssl=context, server_hostname=name
             )
     except ssl.SSLCertVerificationError as error:
@@ -323,16 +333,17 @@ def _certificate_advice(error: ssl.SSLCertVerificationError) -> str:
 # -- advertised addresses -------------------------------------------------------------------
 
 
-async def _visit(settings: ClientSettings, address: BrokerAddress, ids: list[int]) -> _Visit:
+async def _visit(
+    settings: ClientSettings, ids: list[int], address: BrokerAddress, name: Finding
+) -> _Visit:
     """Check that the expected broker responds to requests at its advertised address.
 
     Opening a connection is not enough, because the port of a frozen broker still accepts
-    connections.
+    connections. ``name`` is the result of resolving the address.
     """
-    for step in (resolve, connect):
-        finding = await step(settings, address)
-        if not finding.good:
-            return _Visit(finding)
+    finding = await connect(settings, address) if name.good else name
+    if not finding.good:
+        return _Visit(finding)
     async with _client(settings, address.host, address.port) as cluster:
         try:
             # Time out before the client does, because the client's timeout message would wrongly

@@ -22,6 +22,7 @@ from kavka.protocol.messages.k30001_describe_connections import (
     DescribeConnectionsRequest,
     DescribeConnectionsResponse,
 )
+from kavka.runtime import resolver
 from kavka.runtime.texts import tr
 from kavka.wire_client import BrokerUnavailable
 
@@ -63,9 +64,10 @@ async def _try(brokers: "RequestSender", ids: list[int], address: "Address", *, 
 
     fix = tr("Correct advertised.listeners on broker %(broker)s", broker=address.broker)
     try:
+        await resolver.resolve(address.host)  # a slow lookup is no sign of a firewall
         async with asyncio.timeout(SECONDS):
             context = _unverified_context() if tls else None
-            reader, writer = await asyncio.open_connection(
+            reader, writer = await resolver.open_connection(
                 address.host, address.port, ssl=context, server_hostname="" if tls else None
             )
     except TimeoutError:
