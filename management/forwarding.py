@@ -13,7 +13,7 @@ given a short timeout, whereas the real request may legitimately take long.
 import asyncio
 import ipaddress
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from kavka.client.connection import BrokerUnresponsive, ClusterClient
@@ -33,6 +33,7 @@ from kavka.protocol.messages.k30007_describe_health import (
     ZooKeeperState,
 )
 from kavka.protocol.schema import Message
+from kavka.runtime import resolver
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.texts import tr
 from kavka.wire_client import (
@@ -140,6 +141,7 @@ R = TypeVar("R", bound=Message)
 _IN_FLIGHT_MAX: Final = 16  # in-flight requests per broker
 _IDLE_MAX: Final = 4  # idle connections per broker
 _ADDRESSES_SECONDS: Final = 5.0  # lifetime of the cached broker addresses
+_REFRESH_SECONDS: Final = 1.0
 _LOCAL_BROKER: Final = ("localhost", 0)
 """Placeholder bootstrap address that stands for the console's own broker."""
 _SIZE: Final = 4
@@ -170,11 +172,11 @@ class BrokerPool:
         self._addresses: dict[int, BrokerAddress] = {}
         self._addresses_fetched = float("-inf")  # event loop time
         self._security: ClientSecurity | None = None
-        self._liveness = LivenessChecker(self._ping)
+        self.liveness = LivenessChecker(self._ping)
 
     async def is_responsive(self, broker: int, seconds: float | None = None) -> bool:
         """Return whether a broker responds, regardless of what the metadata says."""
-        return broker == self.own.broker_id or await self._liveness.is_responsive(broker, seconds)
+        return broker == self.own.broker_id or await self.liveness.is_responsive(broker, seconds)
 
     async def is_worth_trying(self, broker: int) -> bool:
         """Return False if a broker hangs, so that a request to it would only time out.
@@ -182,7 +184,7 @@ class BrokerPool:
         A broker that fails at once, for example by refusing connections, is still worth trying. The
         request is then retried, and soon reaches the broker that has taken over.
         """
-        return broker == self.own.broker_id or not await self._liveness.hangs(broker)
+        return broker == self.own.broker_id or not await self.liveness.hangs(broker)
 
     async def lacks_zookeeper(self) -> bool:
         """Return whether ZooKeeper is failing to respond to the console's own broker."""
@@ -271,28 +273,47 @@ class BrokerPool:
                 return await self.own.connect()
         except OSError as error:
             raise BrokerUnavailable(f"broker {broker}: {error.strerror or error}") from None
-        if broker not in self._addresses:
+        if broker in self._addresses:
+            await self.try_refresh()
+        else:
             self._addresses_fetched = float("-inf")  # force a refresh: the broker may be new
-        address = (await self.alive()).get(broker)
+            await self.alive()
+        address = self._addresses.get(broker)
         if address is None:
             raise BrokerUnavailable(tr("broker %(broker)s is unavailable", broker=broker))
         return await BrokerClient.connect(
             address,
             CLIENT_ID,
             request_timeout=REQUEST_SECONDS,
-            security=await asyncio.to_thread(self._client_security),
+            security=self._security or await asyncio.to_thread(self._client_security),
         )
 
-    async def alive(self) -> dict[int, BrokerAddress]:
-        """Return the live brokers by id. Raises BrokerUnavailable and KafkaError."""
+    @property
+    def others(self) -> list[BrokerAddress]:
+        """The other brokers that were alive at the last refresh."""
+        return [each for each in self._addresses.values() if each.node_id != self.own.broker_id]
+
+    async def try_refresh(self, source: int | None = None) -> None:
+        """Refresh the addresses as :meth:`alive` does, but keep the old ones if that is slow."""
+        with suppress(BrokerUnavailable, KafkaError, TimeoutError):
+            async with asyncio.timeout(_REFRESH_SECONDS):
+                await self.alive(source)
+
+    async def alive(self, source: int | None = None) -> dict[int, BrokerAddress]:
+        """Return the live brokers by id, according to ``source`` or the console's own broker.
+
+        Raises BrokerUnavailable and KafkaError.
+        """
         now = asyncio.get_running_loop().time()
         if now - self._addresses_fetched > _ADDRESSES_SECONDS:
-            response = await self.send(MetadataRequest(topics=[]), MetadataResponse)
+            response = await self.send(MetadataRequest(topics=[]), MetadataResponse, source)
             self._addresses = {
                 each.node_id: BrokerAddress(each.node_id, each.host, each.port)
                 for each in response.brokers
             }
             self._addresses_fetched = now
+            for each in self.others:
+                resolver.prefetch(each.host)
         return self._addresses
 
     def _client_security(self) -> ClientSecurity:

@@ -30,6 +30,7 @@ from kavka.management.http.libraries import (
     warn_of_vulnerabilities,
 )
 from kavka.runtime import platform
+from kavka.runtime.log_output import flush_log
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 
@@ -308,6 +309,7 @@ async def serve(params: "StartupParams", shutdown: "Future[None]") -> None:
     binder.cancel()
     if shutdown.done():
         await asyncio.gather(*(each.shutdown() for each in servers))
+        flush_log()
         os._exit(0)  # the next process resumes the tasks, as after a crash
     reloader.result()
 
@@ -315,6 +317,7 @@ async def serve(params: "StartupParams", shutdown: "Future[None]") -> None:
 async def _console(app: "AppState") -> "ASGIApp":
     """Start the console's background services, and return its application."""
     from kavka.management.alarms.monitor import AlarmMonitor
+    from kavka.management.any_broker import AnyBroker
     from kavka.management.application import application
     from kavka.management.http.state import is_on_loopback
     from kavka.management.metrics.service import MetricsService
@@ -331,7 +334,7 @@ async def _console(app: "AppState") -> "ASGIApp":
     )
     app.tasks.start()
     app.alarms = AlarmMonitor(
-        app.brokers, app.cluster_id, config.get_str("management.alarm.command")
+        AnyBroker(app.brokers), app.cluster_id, config.get_str("management.alarm.command")
     )
     app.metrics.sampler.on_minute(app.alarms.on_minute)
     if not app.secure and not is_on_loopback(config):

@@ -16,6 +16,7 @@ from typing import IO, Any, Final, NamedTuple
 
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.keys import CONSOLE_CLIENT_ID
+from kavka.runtime import platform
 from kavka.wire_client import BrokerAddress, BrokerClient
 
 SHUTDOWN: Final[Future[None]] = Future()
@@ -73,6 +74,7 @@ REQUESTS: Final = "requests"
 LOGIN: Final = "login"
 CLIENT_ID: Final = CONSOLE_CLIENT_ID
 REQUEST_SECONDS: Final = 30.0
+_POLL_SECONDS: Final = 0.1
 _LOOPBACK: Final = "127.0.0.1"
 _CONTROL_MESSAGE_BYTES: Final = 256  # must match kavka.broker.console_host.child
 
@@ -99,8 +101,9 @@ class LocalBroker:
             # Wait for the broker's acknowledgement: macOS may discard a socket closed in transit.
             with theirs:
                 ours.setblocking(False)
-                socket.send_fds(self._control, [message], [theirs.fileno()])
                 async with asyncio.timeout(REQUEST_SECONDS):
+                    await self._wait_for_room()
+                    socket.send_fds(self._control, [message], [theirs.fileno()])
                     await loop.sock_recv(ours, 1)
         except BaseException:
             ours.close()
@@ -109,3 +112,8 @@ class LocalBroker:
         client = BrokerClient(address, CLIENT_ID, REQUEST_SECONDS, loop)
         await loop.create_unix_connection(lambda: client, sock=ours)
         return client
+
+    async def _wait_for_room(self) -> None:
+        """Wait until a write to the control socket cannot block. It fills if the broker hangs."""
+        while not platform.wait_for_sockets([], [self._control], 0)[1]:
+            await asyncio.sleep(_POLL_SECONDS)

@@ -148,6 +148,7 @@ class ClusterClient:
         is_responsive: Callable[[int], Awaitable[bool]] | None = None,
         accepts_partial: bool = False,
         has_registry: bool = False,
+        choose_broker: Callable[[], Awaitable[BrokerAddress]] | None = None,
     ) -> None:
         """Create a client without connecting.
 
@@ -157,6 +158,7 @@ class ClusterClient:
         ``is_responsive`` is an optional function that checks whether a broker is alive. Pass it if
         a quick error is better than waiting for a dead broker. Requests to a broker that fails the
         check then raise :class:`BrokerUnresponsive`, and all retries use a shorter time limit.
+        ``choose_broker`` optionally selects the broker for requests that any broker can handle.
         """
         self.accepts_partial = accepts_partial
         """Whether the caller prefers a quick, partial result to a complete one.
@@ -170,6 +172,7 @@ class ClusterClient:
         self.retry_timeout = timeout if is_responsive is None else _FAST_RETRY_SECONDS
         """Seconds for which retriable errors are retried."""
         self._is_responsive = is_responsive
+        self._choose_broker = choose_broker
         self._servers = [BrokerAddress(-1, host, port) for host, port in servers]
         self._connect = connect
         self._peers: dict[_Endpoint, asyncio.Task[_Peer]] = {}
@@ -341,6 +344,8 @@ class ClusterClient:
 
         Brokers that failed to respond to their last request are tried last.
         """
+        if self._choose_broker is not None:
+            return await self._peer_at(await self._choose_broker())
         for endpoint, task in list(self._peers.items()):
             if endpoint not in self._suspect and task.done() and not _is_unusable(task):
                 return task.result()

@@ -38,7 +38,7 @@ from kavka.wire_client import BrokerUnavailable
 
 if TYPE_CHECKING:
     from kavka.client.admin.statistics import Reading
-    from kavka.management.forwarding import BrokerPool
+    from kavka.management.any_broker import AnyBroker
     from kavka.management.metrics.values import Values
 
 log = get_logger("kavka.alarms")
@@ -52,7 +52,7 @@ _MS: Final = 1000
 class AlarmMonitor:
     """Alarm service of the management process. Methods raise KafkaError and BrokerUnavailable."""
 
-    def __init__(self, brokers: "BrokerPool", cluster_id: str, command: str) -> None:
+    def __init__(self, brokers: "AnyBroker", cluster_id: str, command: str) -> None:
         """Create the monitor. ``command`` is the program that command channels run."""
         self.rule_store = Store(brokers, "alarm-rules", Rule)
         """Custom rules and modified built-in rules."""

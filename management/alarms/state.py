@@ -19,7 +19,7 @@ from kavka.protocol.messages.k30003_write_management_data import NEW
 from kavka.runtime.loggers import get_logger
 
 if TYPE_CHECKING:
-    from kavka.management.forwarding import BrokerPool
+    from kavka.management.any_broker import AnyBroker
 
 log = get_logger("kavka.alarms")
 
@@ -51,7 +51,7 @@ class AlarmState:
     Methods raise KafkaError and BrokerUnavailable.
     """
 
-    def __init__(self, brokers: "BrokerPool") -> None:
+    def __init__(self, brokers: "AnyBroker") -> None:
         self._store = Store(brokers, "alarms", AlarmSnapshot)
         self._unsaved: _Versioned | None = None
         self._updating = asyncio.Lock()

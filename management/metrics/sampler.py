@@ -14,7 +14,7 @@ from kavka.client.admin.statistics import Reading, read
 from kavka.management.metrics.values import Key, Values, lower_bounds, uncommitted_sums, values
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.loggers import get_logger
-from kavka.runtime.supervision import start_restarting
+from kavka.runtime.supervision import start_logged, start_restarting
 from kavka.wire_client import BrokerUnavailable
 
 if TYPE_CHECKING:
@@ -75,12 +75,12 @@ class Sampler:
         self._minutes: list[Reading] = []
         self._latest: Sample | None = None
         self._poll_task: asyncio.Task[Sample] | None = None
-        self._on_minute: list[OnMinute] = []
+        self._on_minute: dict[OnMinute, asyncio.Task[None] | None] = {}  # with its last run
         self._running: asyncio.Task[None] | None = None
 
     def on_minute(self, callback: OnMinute) -> None:
         """Register a callback to run after each per-minute sample."""
-        self._on_minute.append(callback)
+        self._on_minute[callback] = None
 
     def start(self) -> None:
         """Start sampling every minute."""
@@ -198,8 +198,16 @@ class Sampler:
                 continue
             minute = round(sample.reading.at / PERIOD_SECONDS - 1) * PERIOD_SECONDS
             self._minutes = [*self._minutes[-1:], sample.reading]
-            for callback in self._on_minute:
-                try:
-                    await callback(minute, sample.values, sample.reading)
-                except Exception:
-                    log.exception("Failed to process this minute's metrics")
+            # Each has its own task, so that the history's hung disk does not stop the alarms.
+            for callback, last in self._on_minute.items():
+                if last is None or last.done():
+                    self._on_minute[callback] = start_logged(_process(callback, minute, sample))
+                else:
+                    log.warning(
+                        "Skipped this minute's metrics because a step is still busy step=%s",
+                        callback.__qualname__,
+                    )
+
+
+async def _process(callback: OnMinute, minute: int, sample: Sample) -> None:
+    await callback(minute, sample.values, sample.reading)

@@ -5,7 +5,7 @@ import os
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from kavka.management.forwarding import console_cluster
+from kavka.management.any_broker import AnyBroker
 from kavka.management.metrics.history import History, Point
 from kavka.management.metrics.live import LiveMetrics
 from kavka.management.metrics.sampler import Sampler
@@ -30,10 +30,11 @@ class MetricsService:
     async def start(cls, brokers: "BrokerPool", directory: str) -> "MetricsService":
         """Start sampling, and store the history in ``directory``."""
         history = await asyncio.to_thread(History, os.path.join(directory, FILE))
-        sampler = Sampler(brokers, console_cluster(brokers))
+        sampler = Sampler(brokers, AnyBroker(brokers).cluster())
         service = cls(sampler, history)
         sampler.on_minute(service._record)
         sampler.start()
+        await brokers.try_refresh()  # its broker may hang before the first sample
         return service
 
     async def points(
