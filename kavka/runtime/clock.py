@@ -35,16 +35,6 @@ def real_wall_ms() -> int:
     return _time_ns() // 1_000_000
 
 
-def real_uptime() -> float:
-    """Return seconds on a monotonic clock that keeps running while the machine is suspended."""
-    # On macOS, CLOCK_MONOTONIC counts sleep, but time.monotonic does not use that clock.
-    clock_id = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
-    if sys.platform != "win32" and clock_id is not None:
-        with suppress(OSError):
-            return time.clock_gettime(clock_id)
-    return real_monotonic()
-
-
 class Clock(Protocol):
     """A wall clock, which may jump, and a monotonic clock."""
 

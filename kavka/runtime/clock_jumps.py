@@ -8,7 +8,8 @@ import threading
 from collections.abc import Callable
 from typing import Final
 
-from kavka.runtime.clock import Clock, SystemClock, real_uptime, real_wall_ms
+from kavka.runtime import platform
+from kavka.runtime.clock import Clock, SystemClock, real_monotonic, real_wall_ms
 from kavka.runtime.loggers import get_logger
 
 log = get_logger("kavka.clock")
@@ -22,6 +23,10 @@ time, whatever the slow clock stamped has reached the default retention anyway.
 """
 
 
+def _uptime() -> float:
+    return platform.uptime(fallback=real_monotonic)
+
+
 class GuardedClock(SystemClock):
     """The system clock, with a record of the forward jumps that elapsed time does not explain.
 
@@ -29,7 +34,7 @@ class GuardedClock(SystemClock):
     """
 
     def __init__(
-        self, wall_ms: Callable[[], int] = real_wall_ms, uptime: Callable[[], float] = real_uptime
+        self, wall_ms: Callable[[], int] = real_wall_ms, uptime: Callable[[], float] = _uptime
     ) -> None:
         self._wall_ms = wall_ms
         self._uptime = uptime
