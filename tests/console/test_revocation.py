@@ -5,23 +5,24 @@ import http.client
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from kavka.broker.handlers import k30013_check_access
 from kavka.client.admin.users import delete_user, set_password
 from kavka.management.forwarding import ConsoleUser
 from kavka.management.http import streams
 from kavka.management.problems import Problem
 from kavka.management.tasks import engine
 from kavka.management.tasks.setting import NewSetting
-from kavka.protocol.errors import ErrorCode
-from kavka.protocol.messages.k30013_check_access import CheckAccessRequest, CheckAccessResponse
+from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages.k30013_check_access import CheckAccessRequest
 from tests import secured
 from tests.broker_process import BrokerProcess, free_port, running_broker, wait_for
 from tests.console.browser import Browser
 from tests.management.admin import run_admin
 from tests.management.memory_store import MemoryCredentials, MemoryStore
-from tests.wire import WireClient
 
 API = "/api/v1"
 PASSWORD = "Nests-in-9-chimneys"
@@ -143,10 +144,13 @@ def test_a_task_is_rolled_back(
     assert steps == expected
 
 
-def test_clients_get_no_digests_of_credentials(broker: BrokerProcess) -> None:
-    with WireClient(broker.port) as wire:  # a super user
-        response = wire.call(CheckAccessRequest(credentials_of="admin"), CheckAccessResponse, 0)
-    assert response == CheckAccessResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+def test_other_brokers_get_no_digests_of_credentials(monkeypatch: pytest.MonkeyPatch) -> None:
+    # Without ACLs, any client of the inter-broker listener counts as a broker.
+    monkeypatch.setattr(k30013_check_access, "is_from_cluster", lambda *_: True)
+    request = SimpleNamespace(connection=SimpleNamespace(principal="User:broker"))
+    with pytest.raises(KafkaError) as raised:
+        k30013_check_access.handle(None, request, CheckAccessRequest(credentials_of="admin"))
+    assert raised.value.code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
 
 
 def test_a_download_is_left_incomplete(monkeypatch: pytest.MonkeyPatch) -> None:
