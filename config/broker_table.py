@@ -587,6 +587,12 @@ _OWN_ROWS: Final[tuple[_Row, ...]] = (
      "time_base deletes the oldest 10% of the records."),
     ("capacity.budget.bytes", LONG, 0, AT_LEAST_0, HIGH, CLUSTER,
      "Limit on the total size of a broker's partitions; 0 means that only disk space limits it."),
+    ("log.truncated.retention.ms", LONG, 259_200_000, AT_LEAST_0, LOW, CLUSTER,
+     "Time for which a follower keeps the records that it truncated above its high watermark. "
+     "Those below it are kept until an operator deletes them."),
+    ("log.truncated.retention.bytes", LONG, 10_737_418_240, AT_LEAST_0, LOW, CLUSTER,
+     "Limit on the total size of the records that a broker keeps after truncating them above the "
+     "high watermark; 0 keeps none."),
     ("log.validate.all.batches", BOOLEAN, False, None, MEDIUM, CLUSTER,
      "Parse the records of every produced batch, as Kafka does. Otherwise the broker parses only "
      "a connection's first batches, batches with implausible headers, and batches from clients "

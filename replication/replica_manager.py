@@ -45,6 +45,7 @@ from kavka.runtime.loggers import get_logger
 from kavka.storage.directories.capacity import Capacity
 from kavka.storage.log.append import AppendInfo, AppendOrigin
 from kavka.storage.log.log import Log
+from kavka.storage.maintenance.truncated import TruncatedRecords
 from kavka.storage.manager import LogManager
 
 if TYPE_CHECKING:
@@ -465,7 +466,8 @@ class ReplicaManager:
                 self._notify_resigned(partition)
             self.purgatory.notify(partition)
         if delete:
-            self._logs.delete(TopicPartition(topic, index))
+            is_reassigned = self._metadata.has_partition(topic, index)
+            self._logs.delete(TopicPartition(topic, index), is_reassigned=is_reassigned)
 
     def directory_failed(self) -> None:
         """Stop replicating the partitions whose log directory has failed.
@@ -544,6 +546,11 @@ class ReplicaManager:
         self.capacity.credit -= size
         partition.traffic.replicated_in += size
         self.purgatory.notify(partition)
+
+    @property
+    def truncated(self) -> TruncatedRecords:
+        """The keeper of truncated records, through which followers truncate their logs."""
+        return self._logs.truncated
 
     def sync(self, partition: Partition, callback: Callable[[], None]) -> None:
         """Flush a partition's log, then call ``callback`` whether or not the flush succeeded."""

@@ -271,6 +271,14 @@ class FileSystem:
         """Rename a file or directory, replacing any file at ``target``."""
         os.replace(source, target)
 
+    def try_link(self, source: str, target: str) -> bool:
+        """Create the hard link ``target``; return False if the file has to be copied instead."""
+        try:
+            os.link(source, target)
+        except OSError:
+            return False
+        return True
+
     def unlink(self, path: str, *, missing_ok: bool = False) -> None:
         """Remove a file. *May block long* (25–90 ms for a cached segment)."""
         try:

@@ -43,6 +43,7 @@ from kavka.storage.log.recovery import LoadedLog, RecoveryStats, load_log
 from kavka.storage.log.topic_id import ZERO_TOPIC_ID
 from kavka.storage.maintenance.removal import FileRemover
 from kavka.storage.maintenance.scheduler import LogMaintenance
+from kavka.storage.maintenance.truncated import TruncatedRecords
 from kavka.storage.names import deletion_directory, stray_directory
 from kavka.storage.open_files import OpenFiles
 
@@ -108,6 +109,7 @@ class LogManager:
         self._remover: FileRemover | None = None
         self._removed = RemovedPartitions(self.directories)
         self.maintenance = LogMaintenance(self, config, clock, self.directories.checkpoint_all)
+        self.truncated = TruncatedRecords(config, fs, clock)
         self.mover = LogDirMover(self, config, fs, clock, rng)
         self.cleaner: LogCleaner | None = None
         """The log cleaner, or None if ``log.cleaner.enable`` is false."""
@@ -177,6 +179,7 @@ class LogManager:
         delay = self._config.get_int("log.segment.delete.delay.ms") / 1000
         for path in pending_deletion:
             self.remover.remove_directory(path, delay)
+        await self.truncated.start([each for each in self if each.offline is None])
         self._started = True
         self.maintenance.begin(loop)
         if self.cleaner is not None:
@@ -250,6 +253,7 @@ class LogManager:
         if self.cleaner is not None:
             await self.cleaner.stop()
         await self.maintenance.end()
+        await self.truncated.stop()
         await self.mover.stop()
         self.remover.cancel()
         self._removed.write()
@@ -336,7 +340,7 @@ class LogManager:
             self.flusher.request(loaded.log)
         return loaded.log
 
-    def delete(self, topic_partition: TopicPartition) -> bool:
+    def delete(self, topic_partition: TopicPartition, *, is_reassigned: bool = False) -> bool:
         """Delete a partition's log; return False if there is none.
 
         The files are removed after file.delete.delay.ms. Raises KafkaError KAFKA_STORAGE_ERROR.
@@ -344,6 +348,9 @@ class LogManager:
         gone = self._logs.get(topic_partition)
         if gone is None:
             return False
+        if is_reassigned and self.truncated.has_committed(gone):  # the new replica lacks them
+            self.set_aside(gone, "it was reassigned, but holds truncated committed records")
+            return True
         target = self._retire(gone, deletion_directory(topic_partition, self._random))
         self.remover.remove_directory(target, gone.config.file_delete_delay_ms / 1000)
         log.info("Partition deleted partition=%s bytes=%d", topic_partition, gone.size)
@@ -396,6 +403,7 @@ class LogManager:
         topic_partition = current.topic_partition
         home = self._directory_of[topic_partition]
         cleaned_to = home.cleaner_offsets.get(topic_partition)
+        self.truncated.moved(current, copy)
         self._forget(current, home)
         self._adopt(directory, copy)
         if cleaned_to is not None:
@@ -408,6 +416,7 @@ class LogManager:
         gone.abandon()
         del self._logs[topic_partition], self._directory_of[topic_partition]
         self.maintenance.forget(gone)
+        self.truncated.forget(gone)
         if self.cleaner is not None:
             self.cleaner.on_deleted(topic_partition)
         directory.remove(topic_partition)

@@ -181,6 +181,9 @@ class MemoryFileSystem(FileSystem):
             del self._parent_entries(source)[posixpath.basename(source)]
             self._parent_entries(target)[posixpath.basename(target)] = None
 
+    def try_link(self, source: str, target: str) -> bool:
+        return False
+
     def unlink(self, path: str, *, missing_ok: bool = False) -> None:
         path = _plain(path)
         with self._lock:

@@ -5,7 +5,7 @@ policy, the earliest certificate expiry and the bandwidth limit. Requires Descri
 on the cluster.
 """
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from kavka import __version__
 from kavka.broker.quotas.manager import bandwidths
@@ -29,6 +29,8 @@ if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.requests.request import Request
 
+_PLACES_MAX: Final = 20
+
 
 async def handle(
     broker: "Broker", request: "Request", body: DescribeHealthRequest
@@ -48,6 +50,7 @@ async def handle(
         version=__version__,
         has_console=broker.is_console_running,
     )
+    _add_truncations(broker, request, response)
     if broker.rollback is not None:
         response.zookeeper_problem = broker.rollback.problem or ""
     if zookeeper is ZooKeeperState.CONNECTED and broker.store_monitor is not None:
@@ -62,6 +65,17 @@ async def handle(
         response.wall_ms = broker.clock.wall_ms()
         response.clock_jump_ms = broker.clock.jump_ms()
     return response
+
+
+def _add_truncations(broker: "Broker", request: "Request", report: DescribeHealthResponse) -> None:
+    alarms = broker.logs.truncated.alarms()
+    report.truncated_bytes = broker.logs.truncated.size
+    report.truncated_partitions = len({partition for partition, _ in alarms})
+    report.truncated_places = [
+        place
+        for partition, place in alarms[:_PLACES_MAX]
+        if would_allow(broker, request, Operation.DESCRIBE, Resource.TOPIC, partition.topic)
+    ]
 
 
 def _short_isrs(broker: "Broker", request: "Request") -> list[ShortIsr]:

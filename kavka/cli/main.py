@@ -33,6 +33,7 @@ _MODULES: Final = {
     "elect": "elect",
     "encrypt": "log_tools",
     "export": "export",
+    "export-truncated": "log_tools",
     "groups": "groups",
     "import": "import_records",
     "instance": "instance",

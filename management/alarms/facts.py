@@ -68,6 +68,7 @@ HEALTH_METRICS: Final[Mapping[str, Metric]] = {
             tr("Partitions whose ISR shrank in the last minute"),
         ),
         ("failed_log_directories", BROKER, COUNT, tr("Offline log directories")),
+        ("truncated_partitions", BROKER, COUNT, tr("Partitions with truncated committed records")),
         (
             "producers_blocked",
             BROKER,
@@ -194,6 +195,7 @@ def _broker_metrics(
     if report is None:
         return result
     result["failed_log_directories"] = report.failed_directories
+    result["truncated_partitions"] = report.truncated_partitions
     if report.certificate_expires_ms >= 0:
         left = report.certificate_expires_ms - time.time() * _MS
         result["certificate_days_left"] = left / _MS_PER_DAY

@@ -241,6 +241,18 @@ BUILT_IN_RULES: Final[Mapping[str, Rule]] = {
         ),
         periods=1,
     ),
+    "records-truncated": _rule(
+        tr("Committed records truncated"),
+        "truncated_partitions",
+        ">",
+        0,
+        "critical",
+        tr(
+            "The leader lacked these records, so the broker set them aside. Recover them with "
+            "kavka export-truncated if you need them, then delete their directory."
+        ),
+        periods=1,
+    ),
     "no-complete-replica": _rule(
         tr("No complete replica"),
         "partitions_without_complete_replica",

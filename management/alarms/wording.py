@@ -31,6 +31,7 @@ _TITLES: Final = {
     "under_replicated_partitions": tr("Under-replicated partitions"),
     "in_sync_set_shrinks": tr("Partitions whose ISR shrank"),
     "failed_log_directories": tr("Offline log directories"),
+    "truncated_partitions": tr("Partitions with truncated committed records"),
     "producers_blocked": tr("Producers blocked"),
     "segments_deleted_early": tr("Segments deleted early"),
     "volume_usage": tr("Volume usage"),
@@ -166,7 +167,7 @@ def _with_noun(metric: str, number: str) -> str | None:
             return tr("1 day") if one else tr("%(count)s days", count=number)
         case "zookeeper_disconnected_brokers":
             return tr("1 broker") if one else tr("%(count)s brokers", count=number)
-        case "partitions_without_complete_replica" | "in_sync_set_shrinks":
+        case "partitions_without_complete_replica" | "in_sync_set_shrinks" | "truncated_partitions":
             return tr("1 partition") if one else tr("%(count)s partitions", count=number)
         case "failed_log_directories":
             return tr("1 directory") if one else tr("%(count)s directories", count=number)

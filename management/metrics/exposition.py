@@ -82,6 +82,11 @@ def _health(writer: PrometheusWriter, sample: Sample, local_id: int) -> None:
         (),
         [((), float(bool(report.capacity_rejections)))],
     )
+    for name, help_text, value in (
+        ("partitions", "Partitions with truncated committed records", report.truncated_partitions),
+        ("bytes", "Size of all truncated records that are kept", report.truncated_bytes),
+    ):
+        writer.metric(f"kavka_truncated_{name}", "gauge", help_text, (), [((), value)])
     if report.zookeeper != ZooKeeperState.NOT_USED:
         writer.metric(
             "kavka_zookeeper_connected",

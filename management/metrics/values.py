@@ -212,7 +212,7 @@ def _broker(result: Values, node: str, reading: BrokerReading) -> None:
         "broker_cpu_core_load": _ratio(machine.load, machine.cores, 1.0),
         "broker_memory_usage": _ratio(machine.memory_used, machine.memory_total),
         "broker_heap_usage": _ratio(machine.resident, machine.memory_total),
-        "broker_disk_usage": disk_usage(machine, size),
+        "broker_disk_usage": disk_usage(machine, size + reading.truncated_bytes),
     }
     add_known(result, (node,), metrics)
 

@@ -8,6 +8,7 @@ from kavka.protocol.schema import Message
 from kavka.replication.partition import Partition
 from kavka.replication.throttling import ReplicationThrottle
 from kavka.runtime.clock import Clock
+from kavka.storage.maintenance.truncated import TruncatedRecords
 from kavka.wire_client import BrokerAddress
 
 
@@ -36,6 +37,10 @@ Connect = Callable[[BrokerAddress, str], Coroutine[Any, Any, LeaderConnection]]
 
 class FetchListener(Protocol):
     """The part of the replica manager that the fetchers use."""
+
+    @property
+    def truncated(self) -> TruncatedRecords:
+        """The keeper of truncated records, through which followers truncate their logs."""
 
     def follower_progressed(self, partition: Partition, size: int) -> None:
         """Report that a follower appended ``size`` bytes to the partition's log.

@@ -18,6 +18,7 @@ class FetchStage(Enum):
     COMPARING = "comparing"  # OffsetForLeaderEpoch is in flight
     LOCATE = "locate"  # the fetch offset is out of range; needs ListOffsets
     LOCATING = "locating"  # ListOffsets is in flight
+    TRUNCATING = "truncating"  # the batches to truncate are being set aside
     SETTLE = "settle"  # an append or truncation is being flushed
     FETCH = "fetch"
     FAILED = "failed"  # stopped until the next LeaderAndIsr

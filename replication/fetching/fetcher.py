@@ -6,8 +6,8 @@ second Fetch is pipelined behind it, which makes a Kavka leader complete the fir
 OffsetForLeaderEpoch and ListOffsets requests are pipelined in the same way.
 ``followed_partitions.py`` and ``reconciliation.py`` handle the responses.
 
-Nothing here blocks, and only connecting uses a task. Responses are handled in callbacks, and
-records go directly from the receive buffer to the logs.
+Nothing here blocks, and only connecting and truncating use tasks. Responses are handled in
+callbacks, and records go directly from the receive buffer to the logs.
 """
 
 import asyncio
@@ -56,7 +56,7 @@ class Fetcher:
             leader_id, settings.backoff, context, self._wake, self._wake_at
         )
         self._reconciliation = LogReconciler(
-            leader_id, settings.node_id, self.partitions, self._send
+            leader_id, settings.node_id, self.partitions, self._send, context.replicas.truncated
         )
         self._session = FetchSessionHandler(settings.partition_max_bytes)
         self._connection: LeaderConnection | None = None

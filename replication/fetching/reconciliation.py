@@ -33,7 +33,8 @@ from kavka.replication.fetching.leader_queries import (
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.time_slicing import SlicedWork
 from kavka.storage.log.epochs import EpochEndOffset
-from kavka.storage.log.truncation import prepare_truncation, truncate, truncate_fully
+from kavka.storage.log.truncation import prepare_truncation, truncate_fully
+from kavka.storage.maintenance.truncated import TruncatedRecords
 
 UNDEFINED_EPOCH: Final = -1
 UNDEFINED_OFFSET: Final = -1
@@ -101,12 +102,18 @@ class LogReconciler:
     """
 
     def __init__(
-        self, leader_id: int, node_id: int, partitions: FollowedPartitions, send: SendRequest
+        self,
+        leader_id: int,
+        node_id: int,
+        partitions: FollowedPartitions,
+        send: SendRequest,
+        truncated: TruncatedRecords,
     ) -> None:
         self._leader_id = leader_id
         self._node_id = node_id
         self._partitions = partitions
         self._send = send
+        self._truncated = truncated
 
     def begin(self) -> None:
         """Ask the leader for the offsets that are needed to truncate the queued partitions' logs.
@@ -176,35 +183,44 @@ class LogReconciler:
             if not self._partitions.is_at(state, FetchStage.COMPARING):
                 return
         state.stage = FetchStage.COMPARE
-        if self._truncate(state, decision.offset, done=decision.done) and not decision.done:
-            self._partitions.reconcile(state)
+        self._truncate(state, decision.offset, done=decision.done)
 
-    def _truncate(self, state: PartitionFetchState, offset: int, *, done: bool = True) -> bool:
-        """Truncate the local log to ``offset``; return False if that failed."""
-        partition_log = state.partition.log
+    def _truncate(self, state: PartitionFetchState, offset: int, *, done: bool = True) -> None:
+        """Truncate the local log to ``offset``. Then fetch if ``done``, or else compare again."""
+        partition_log, stage = state.partition.log, state.stage
         before, high_watermark = partition_log.log_end_offset, partition_log.high_watermark
-        try:
-            cut = truncate(partition_log, offset)
-        except KafkaError as error:
-            self._partitions.on_local_error(state, error)
-            return False
-        # Drop any epoch that started at the log end and has no records.
-        partition_log.leader_epochs.truncate_from_end(partition_log.log_end_offset)
-        if cut:
-            log.log(
-                logging.WARNING if offset < high_watermark else logging.INFO,
-                "Truncated the log to match the leader partition=%s leader=%d "
-                "leader_epoch=%d end_before=%d end=%d high_watermark=%d",
-                state.topic_partition,
-                self._leader_id,
-                state.leader_epoch,
-                before,
-                partition_log.log_end_offset,
-                high_watermark,
-            )
-        if done:
-            self._partitions.settle(state, always=cut)
-        return True
+        cut = offset < before
+
+        def finish(error: KafkaError | None) -> None:
+            state.stage = stage
+            if error is not None:
+                self._partitions.on_local_error(state, error)
+                return
+            # Drop any epoch that started at the log end and has no records.
+            partition_log.leader_epochs.truncate_from_end(partition_log.log_end_offset)
+            if cut:
+                log.log(
+                    logging.WARNING if offset < high_watermark else logging.INFO,
+                    "Truncated the log to match the leader partition=%s leader=%d "
+                    "leader_epoch=%d end_before=%d end=%d high_watermark=%d",
+                    state.topic_partition,
+                    self._leader_id,
+                    state.leader_epoch,
+                    before,
+                    partition_log.log_end_offset,
+                    high_watermark,
+                )
+            if done:
+                self._partitions.settle(state, always=cut)
+            else:
+                self._partitions.reconcile(state)
+
+        if not cut and partition_log.offline is None:
+            finish(None)
+            return
+        state.stage = FetchStage.TRUNCATING
+        is_wanted = partial(self._partitions.is_at, state, FetchStage.TRUNCATING)
+        self._truncated.truncate(partition_log, offset, is_wanted, finish)
 
     # -- offset out of range ------------------------------------------------------------------
 

@@ -19,6 +19,7 @@ from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 from kavka.runtime.time_slicing import iterate_in_slices
 from kavka.storage.directories.capacity import (
+    RESUME_BELOW,
     Capacity,
     CapacityGauge,
     CapacityRules,
@@ -203,6 +204,7 @@ class CapacityGuard(Capacity):
         """Measure disk usage, and delete the oldest records if ``capacity.policy`` requires it."""
         async with self._checking:  # concurrent checks would each delete 10%
             await self._measure()
+            await self._free_truncated()
             while self._rules.policy is Policy.TIME_BASE:
                 full = next((each for each in self._gauges() if each.full and not each.stuck), None)
                 if full is None or not await self._trim(full):
@@ -266,7 +268,7 @@ class CapacityGuard(Capacity):
         Usage is the last measurement plus the space that the logs have allocated since.
         """
         rules = self._rules
-        total = 0
+        total = self._logs.truncated.size if rules.budget_bytes else 0
         for directory in self._logs.directories:
             gauge = self._directories.get(directory.path)
             if rules.budget_bytes:
@@ -309,6 +311,15 @@ class CapacityGuard(Capacity):
             if self._directories.get(directory.path) is gauge
             for each in directory.logs
         ]
+
+    async def _free_truncated(self) -> None:
+        """Delete truncated uncommitted records, which matter less than live or new records."""
+        truncated = self._logs.truncated
+        for gauge in self._gauges():
+            if gauge.full and truncated.size:
+                excess = gauge.total * RESUME_BELOW // 100 - gauge.headroom(self._rules) + 1
+                if await truncated.free(self._logs_of(gauge), excess):
+                    await self._measure()
 
     async def _trim(self, gauge: CapacityGauge) -> bool:
         """Delete the oldest 10% of the records on the volume or budget that ``gauge`` measures.

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from kavka.storage.encryption.batches import FRONT_SIZE, key_id_of
 from kavka.storage.fs import FileSystem
+from kavka.storage.log.truncated_files import files_of, parse_tail
 from kavka.storage.names import (
     LOG_SUFFIX,
     SWAP_SUFFIX,
@@ -44,7 +45,7 @@ def keys_in_use(fs: FileSystem, log_dir: str) -> list[KeyUse]:
 
 
 def segment_paths(fs: FileSystem, log_dir: str) -> Iterator[str]:
-    """Yield the paths of the ``.log`` and ``.log.swap`` files of all live partitions."""
+    """Yield the live partitions' ``.log`` and ``.log.swap`` files, truncated records included."""
     for directory in fs.listdir(log_dir):
         partition = parse_directory(directory)
         path = os.path.join(log_dir, directory)
@@ -56,3 +57,5 @@ def segment_paths(fs: FileSystem, log_dir: str) -> Iterator[str]:
             segment = parse_segment_file(stem if suffix == SWAP_SUFFIX else name)
             if segment is not None and segment[1] == LOG_SUFFIX:
                 yield os.path.join(path, name)
+            elif parse_tail(name):
+                yield from (each.path for each in files_of(fs, os.path.join(path, name)))

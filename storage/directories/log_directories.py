@@ -25,6 +25,7 @@ from kavka.storage.fs import FileSystem, is_transient
 from kavka.storage.log.bulk_flush import flush_all
 from kavka.storage.log.log import Log
 from kavka.storage.maintenance.removal import FileRemover
+from kavka.storage.maintenance.truncated import TruncatedRecords
 
 log = get_logger("kavka.storage.directories.log_directories")
 
@@ -444,6 +445,9 @@ class DirectoryLogManager(Protocol):
 
     @property
     def remover(self) -> FileRemover: ...
+
+    @property
+    def truncated(self) -> TruncatedRecords: ...
 
     def __iter__(self) -> Iterator[Log]: ...
 

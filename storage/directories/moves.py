@@ -207,7 +207,9 @@ class LogDirMover:
         began, copied = self._clock.monotonic(), 0
         synced = -1  # value of ``copied`` at the last flush
         syncs = 0
+        tails: set[str] = set()
         while True:
+            await self._logs.truncated.mirror(move.current, future.directory, tails)
             self._require_online(move)
             if move.cut_to is not None:
                 truncate(future, move.cut_to)

@@ -159,7 +159,7 @@ class LogReader:
 
     def records(self, batch: Batch) -> Iterator[Record]:
         """Decode the records of a batch. Raises KafkaError when they cannot be decoded."""
-        data = self._whole(batch)
+        data = self.read(batch)
         if batch.header is not None:
             yield from iter_records(data, 0, read_header(data), DECOMPRESSED_BATCH_BYTES_MAX)
             return
@@ -168,7 +168,7 @@ class LogReader:
 
     def messages(self, batch: Batch) -> Iterator[legacy.Message]:
         """Decode a v0 or v1 entry, which may wrap a compressed message set. Raises KafkaError."""
-        message = legacy.read_message(self._whole(batch), 0, batch.size)
+        message = legacy.read_message(self.read(batch), 0, batch.size)
         yield from legacy.expand(message, DECOMPRESSED_BATCH_BYTES_MAX)
 
     def only_zeros(self, position: int) -> bool:
@@ -180,7 +180,8 @@ class LogReader:
             position += len(chunk)
         return True
 
-    def _whole(self, batch: Batch) -> memoryview:
+    def read(self, batch: Batch) -> memoryview:
+        """Return a whole batch, decrypted if necessary. Raises KafkaError."""
         if batch.size > DECOMPRESSED_BATCH_BYTES_MAX:
             raise KafkaError(
                 ErrorCode.CORRUPT_MESSAGE, f"a batch of {batch.size} bytes is too large to decode"

@@ -1,4 +1,8 @@
-"""Log truncation: a follower removes the records that its leader does not have."""
+"""Log truncation: a follower removes the records that its leader does not have.
+
+These functions destroy records. Unless the leader has deleted those records on purpose, followers
+go through ``maintenance/truncated.py``, which sets them aside first.
+"""
 
 from collections import deque
 from contextlib import suppress

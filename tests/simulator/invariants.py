@@ -43,6 +43,7 @@ class InvariantChecker:
     def watch(self, loop: Loop) -> None:
         """Check the invariants now, and again every ``CHECK_INTERVAL``."""
         self._note_returns()
+        self._check_truncations()
         for tp in self.tps:
             state = self.zookeeper.state(tp)
             if state is not None:
@@ -91,6 +92,12 @@ class InvariantChecker:
                     f"watermark is {highest}"
                 )
 
+    def _check_truncations(self) -> None:
+        """Check that no broker raises the alarm for truncated committed records."""
+        for node in self.nodes.values():
+            if node.is_ready and (alarms := node.process.broker.logs.truncated.alarms()):
+                self.world.violation(f"{node.broker_id} truncated committed records: {alarms}")
+
     def _check_starts(self, tp: TopicPartition) -> None:
         """Check that no replica has deleted more records than clients requested."""
         kept_from = self.history.kept_from.get(tp, 0)
@@ -132,6 +139,7 @@ class InvariantChecker:
 
     def check_records(self) -> None:
         """Check that all acknowledged and consumed records are in the log, without duplicates."""
+        self._check_truncations()
         for tp in self.tps:
             # replicas compact independently; the clients check the content
             if self._is_compacted(tp):

@@ -229,7 +229,8 @@ def test_a_replica_is_throttled_only_until_it_joins_the_isr(side: str) -> None:
     for number in range(40):
         assert cluster.produce(b"%d" % (number % 10) * 4000) is ErrorCode.NONE
     cluster.nodes[3].start()
-    cluster.wait(lambda: cluster.nodes[3].partition(TP) is not None)
+    while cluster.nodes[3].partition(TP) is None:  # in steps too short for several fetches
+        cluster.world.run(cluster.world.now + 0.001)
     size = cluster.log(1).size
     for node in cluster.nodes.values():
         process = node.process

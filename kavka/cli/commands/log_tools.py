@@ -1,4 +1,4 @@
-"""``kavka dump-log``, ``check`` and ``encrypt``: commands that work directly on log files."""
+"""``kavka dump-log``, ``export-truncated``, ``check`` and ``encrypt``: commands for log files."""
 
 import os
 import sys
@@ -135,6 +135,39 @@ def dump_log(
     except BrokenPipeError:
         return _discard_output()
     return 1 if dumper.failed else 0
+
+
+@click.command("export-truncated")
+@click.argument(
+    "directories", metavar="DIRECTORY...", nargs=-1, required=True, type=click.Path(exists=True)
+)
+@click.option("--output", required=True, metavar="FILE", help="New file to write the records to.")
+@_KEYS
+def export_truncated(
+    directories: tuple[str, ...], output: str, encryption_keys: str | None
+) -> None:
+    """Export the records that a truncation set aside.
+
+    DIRECTORY is a truncated-* directory in a partition's directory; its broker may be running.
+    Several must have consecutive offsets. 'kavka import' reads the output, which is not encrypted.
+    """
+    from pathlib import Path
+
+    from kavka.protocol.errors import KafkaError
+    from kavka.storage.fs import FileSystem
+    from kavka.storage.inspect.export import export_tails
+
+    keys = _keyring(encryption_keys)
+    try:
+        with open(output, "xb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
+            try:
+                export_tails(FileSystem(), directories, keys, file)
+            except BaseException:  # a part must not pass for the whole
+                Path(output).unlink()
+                raise
+    except (ValueError, KafkaError, OSError) as error:
+        raise click.ClickException(f"Cannot export the records: {error}") from None
+    click.echo(f"Exported the truncated records to {output}")
 
 
 @click.command()

@@ -89,7 +89,7 @@ async def describe_capacity(
             if disk.total > 0 and disk.free >= 0
         ]
         if budget:
-            allowed = _volume(BUDGET, data, budget, threshold)
+            allowed = _volume(BUDGET, data + reading.truncated_bytes, budget, threshold)
             # The storage budget can exceed the disks' size, so cap its room at the disks' room.
             room = (
                 min(allowed.room, sum(each.room for each in volumes)) if volumes else allowed.room

@@ -55,6 +55,11 @@ class BrokerReading(NamedTuple):
     machine: DescribeMachineResponse
     report: DescribeHealthResponse | None = None  # input for the health checks
 
+    @property
+    def truncated_bytes(self) -> int:
+        """The size of the records that truncations have set aside, or 0 if it is unknown."""
+        return 0 if self.report is None else self.report.truncated_bytes
+
 
 class Reading(NamedTuple):
     """The counters of all brokers and the offsets of all groups, read at about the same time."""

@@ -84,6 +84,7 @@ class HealthChecks(msgspec.Struct, frozen=True):
     under_min_isr: HealthCheck
     under_replicated: HealthCheck
     producers: HealthCheck
+    truncated_records: HealthCheck
 
     def by_name(self) -> dict[str, HealthCheck]:
         """Return the checks in order, by field name."""
@@ -121,6 +122,7 @@ def assess(facts: Facts) -> Health:
         under_min_isr=_under_min_isr(partitions, outdated),
         under_replicated=_under_replicated(partitions, outdated),
         producers=_producers(partitions, capacity, outdated or not all_reported),
+        truncated_records=_truncated_records(facts.reports, down),
     )
     states = (each.state for each in checks.by_name().values())
     return Health(max(states, key=_SEVERITY.index), checks)
@@ -316,6 +318,28 @@ def _capacity(reports: Reports, down: list[int]) -> HealthCheck:
     if silent:
         return _not_reported(title, silent)
     return HealthCheck(title=title, state="ok", summary=tr("No broker rejects records"))
+
+
+def _truncated_records(reports: Reports, down: list[int]) -> HealthCheck:
+    title, known = tr("Truncated records"), current_reports(reports)
+    silent = {*down, *reports} - known.keys()
+    if found := {node: each for node, each in known.items() if each.truncated_partitions}:
+        return HealthCheck(
+            title=title,
+            state="critical",
+            summary=tr("Committed records were truncated on %(brokers)s", brokers=_named(found)),
+            count=len(found),
+            partial=bool(silent),
+            brokers=list(found),
+            details=_explanations({node: each.truncated_places for node, each in found.items()}),
+            advice=tr(
+                "The leader lacked these records, so the broker set them aside. Recover them with "
+                "kavka export-truncated if you need them, then delete their directory."
+            ),
+        )
+    if silent:
+        return _not_reported(title, silent)
+    return HealthCheck(title=title, state="ok", summary=tr("No committed records are set aside"))
 
 
 def _explanations(by_broker: Mapping[int, list[str]]) -> list[str]:

@@ -131,6 +131,8 @@ LATER_OR_OWN = {
     "capacity.threshold.percent",
     "capacity.policy",
     "capacity.budget.bytes",
+    "log.truncated.retention.ms",
+    "log.truncated.retention.bytes",
     "log.message.timestamp.after.max.ms",
     "log.message.timestamp.before.max.ms",
     "replica.selector.class",

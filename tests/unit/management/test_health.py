@@ -82,6 +82,7 @@ def test_registered_brokers_that_do_not_respond_lose_their_roles() -> None:
         "controller": ("critical", 1),
         "log_directories": UNKNOWN,
         "capacity": UNKNOWN,
+        "truncated_records": UNKNOWN,
         "offline_partitions": ("critical", 2),
         "under_min_isr": ("critical", 3),
         "under_replicated": ("warning", 3),

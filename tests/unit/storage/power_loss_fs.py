@@ -524,6 +524,15 @@ class PowerLossFileSystem(FileSystem):
             raise OSError(errno.ENOTEMPTY, os.strerror(errno.ENOTEMPTY), target)
         self._change(where, node, name, new_name)
 
+    def try_link(self, source: str, target: str) -> bool:
+        self._enter("link", target)
+        node = self._find(source)
+        if not isinstance(node, Inode):
+            return False
+        where, name = self._parent(target)
+        self._change(where, node, None, name)
+        return True
+
     def unlink(self, path: str, *, missing_ok: bool = False) -> None:
         self._enter("unlink", path)
         where, name = self._parent(path)

@@ -1,0 +1,55 @@
+"""Export of truncated records, as an archive with one segment, which ``kavka import`` reads."""
+
+import os
+import tarfile
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import IO
+
+from kavka.storage.encryption.keys import Keyring
+from kavka.storage.fs import FileSystem
+from kavka.storage.inspect.batches import LogReader
+from kavka.storage.log.truncated_files import files_of, parse_tail
+from kavka.storage.names import LOG_SUFFIX, parse_directory, segment_file
+
+
+def export_tails(
+    fs: FileSystem, directories: Sequence[str], keys: Keyring, output: IO[bytes]
+) -> None:
+    """Write the decrypted batches of consecutive tails to ``output``, which must be seekable.
+
+    They form one segment, because an import looks for a transaction's marker only in the segment
+    that holds its records. Raises ValueError, KafkaError and OSError.
+    """
+    name, paths = _in_order(directories)
+    member = tarfile.TarInfo(name)
+    output.write(member.tobuf(tarfile.GNU_FORMAT))  # its length does not depend on the size
+    for file in (file for path in paths for file in files_of(fs, path)):
+        with LogReader(fs, file.path, keys) as reader:
+            for batch in reader.batches():
+                member.size += output.write(reader.read(batch))
+            if not reader.only_zeros(reader.end):
+                raise ValueError(f"{file.path} is damaged: {reader.reason}")
+    if not member.size:
+        raise ValueError(f"{paths[0]} holds no records")
+    output.write(bytes(-member.size % tarfile.BLOCKSIZE + 2 * tarfile.BLOCKSIZE))
+    output.seek(0)
+    output.write(member.tobuf(tarfile.GNU_FORMAT))
+    output.flush()
+
+
+def _in_order(directories: Sequence[str]) -> tuple[str, list[str]]:
+    """Return the segment's name in the archive, and the directories in offset order."""
+    found = []
+    for path in map(os.path.abspath, directories):
+        parent, name = os.path.split(path)
+        owner, tail = parse_directory(os.path.basename(parent)), parse_tail(name)
+        if owner is None or tail is None:
+            raise ValueError(f"{path} is not a <topic>-<partition>/truncated-… directory")
+        found.append((owner.topic_partition, tail.first_offset, tail.last_offset, path))
+    found.sort()
+    for (partition, _, last, before), (other, first, _, path) in pairwise(found):
+        if (other, first) != (partition, last + 1):
+            raise ValueError(f"{path} does not continue {before}; export them separately")
+    partition, first, _, _ = found[0]
+    return f"{partition}/{segment_file(first, LOG_SUFFIX)}", [path for *_, path in found]

@@ -1,0 +1,162 @@
+"""The files that hold the batches which a truncation has removed from a log.
+
+Each truncation gets a subdirectory of the partition's directory, with ``.log`` files that hold the
+batches as they were stored, encrypted or not. Kafka and older Kavka releases ignore subdirectories,
+and delete them with the partition. The name holds all that the broker needs to know, and ends in
+``.partial`` until the files are durable.
+
+The functions that take a file system *may block long*, and raise OSError.
+"""
+
+import errno
+import os
+import re
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
+from typing import Final, NamedTuple
+
+from kavka.storage.fs import File, FileSystem
+from kavka.storage.log.log import Log
+from kavka.storage.log.segment_file import KEPT_FREE
+from kavka.storage.names import LOG_SUFFIX, parse_segment_file, segment_file
+
+_NAME: Final = re.compile(r"truncated-([0-9]+)-(committed|uncommitted)-([0-9]+)-([0-9]+)")
+_PARTIAL: Final = ".partial"  # not .tmp, which log recovery would try to unlink
+_CHUNK: Final = 1 << 20
+
+
+class Tail(NamedTuple):
+    """The batches that one truncation removes."""
+
+    time_ms: int
+    is_committed: bool  # some were below the replica's high watermark
+    first_offset: int
+    last_offset: int
+    size: int  # bytes
+
+    @property
+    def name(self) -> str:
+        """The name of the directory."""
+        kind = "committed" if self.is_committed else "uncommitted"
+        return f"truncated-{self.time_ms}-{kind}-{self.first_offset}-{self.last_offset}"
+
+
+class FileRange(NamedTuple):
+    """The part of a segment file that becomes one file of a tail."""
+
+    path: str
+    position: int
+    size: int
+    base_offset: int
+    may_link: bool  # the range is a whole file that is no longer written to
+
+    @property
+    def name(self) -> str:
+        """The name of the file in the tail's directory."""
+        return segment_file(self.base_offset, LOG_SUFFIX)
+
+
+def ranges_from(log: Log, offset: int) -> list[FileRange]:
+    """Return the file ranges of the batches that end at or past ``offset``. Raises KafkaError."""
+    ranges = []
+    with log.health.during("read"):
+        for segment in log.segments.reaching(offset):
+            is_cut = segment.base_offset <= offset
+            base, position = segment.base_offset, 0
+            if is_cut and segment.size:
+                position = segment.find_position(offset)
+                base = next((each.base_offset for each in segment.batches(position)), base)
+            if size := segment.size - position:
+                may_link = not is_cut and segment is not log.segments.last
+                ranges.append(FileRange(segment.path, position, size, base, may_link))
+    return ranges
+
+
+def parse_tail(name: str) -> Tail | None:
+    """Return the tail that has this directory name, with a size of 0, or None for other names."""
+    found = _NAME.fullmatch(name)
+    if found is None:
+        return None
+    return Tail(int(found[1]), found[2] == "committed", int(found[3]), int(found[4]), 0)
+
+
+def files_of(fs: FileSystem, directory: str) -> list[FileRange]:
+    """Return the ``.log`` files of a tail in offset order, or none if it has been removed."""
+    files = []
+    with suppress(FileNotFoundError, NotADirectoryError):
+        for name in fs.listdir(directory):
+            path = os.path.join(directory, name)
+            found = parse_segment_file(name)
+            if found and found[1] == LOG_SUFFIX and (stat := fs.stat(path)):
+                files.append(FileRange(path, 0, stat.size, found[0], True))
+    return files
+
+
+def load_tails(fs: FileSystem, directory: str) -> list[Tail]:
+    """Return the tails in a partition directory, and remove those that a crash left incomplete."""
+    tails = []
+    for name in fs.listdir(directory):
+        if tail := parse_tail(name):
+            size = sum(each.size for each in files_of(fs, os.path.join(directory, name)))
+            tails.append(tail._replace(size=size))
+        elif parse_tail(name.removesuffix(_PARTIAL)):
+            fs.remove_tree(os.path.join(directory, name))
+    return tails
+
+
+def write_tail(
+    fs: FileSystem, directory: str, ranges: Sequence[FileRange], is_cancelled: Callable[[], bool]
+) -> None:
+    """Create ``directory`` with the given ranges, durably, or else not at all.
+
+    Whole segments are hard-linked where that works, so that a tail of any length needs free space
+    for two segments at most.
+    """
+    parent, partial = os.path.dirname(directory), directory + _PARTIAL
+    try:
+        fs.mkdir(partial)
+        copied = [each for each in ranges if not (each.may_link and _link(fs, each, partial))]
+        # Filling the disk in vain would make the appends of other partitions fail.
+        if fs.disk_space(parent).free < sum(each.size for each in copied) + KEPT_FREE:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        for each in copied:
+            path = os.path.join(partial, each.name)
+            with closing(fs.open(path, write=True, create=True, exclusive=True)) as target:
+                _copy(fs, each, target, is_cancelled)
+        fs.sync_dir(partial)
+        fs.rename(partial, directory)
+        fs.sync_dir(parent)
+    except OSError:
+        with suppress(OSError):  # the first error is the one to report
+            remove_tail(fs, directory)
+        raise
+
+
+def remove_tail(fs: FileSystem, directory: str) -> None:
+    """Remove a tail if it exists, so that a crash leaves no part of it that looks complete."""
+    try:
+        with suppress(FileNotFoundError):
+            fs.rename(directory, directory + _PARTIAL)
+            fs.sync_dir(os.path.dirname(directory))
+    finally:  # on a full disk, even the rename can fail
+        fs.remove_tree(directory + _PARTIAL)
+        fs.remove_tree(directory)
+
+
+def _link(fs: FileSystem, source: FileRange, directory: str) -> bool:
+    path = os.path.join(directory, source.name)
+    if not fs.try_link(source.path, path):
+        return False
+    with closing(fs.open(path)) as file:
+        fs.fdatasync(file)
+    return True
+
+
+def _copy(fs: FileSystem, part: FileRange, target: File, is_cancelled: Callable[[], bool]) -> None:
+    with closing(fs.open(part.path)) as source:
+        for done in range(0, part.size, _CHUNK):
+            if is_cancelled():
+                raise OSError(errno.EAGAIN, "the broker is stopping")
+            data = fs.pread(source, min(_CHUNK, part.size - done), part.position + done)
+            fs.pwrite(target, data, done)
+    fs.fdatasync(target)

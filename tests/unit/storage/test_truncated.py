@@ -1,0 +1,209 @@
+"""Setting truncated batches aside: crashes, full disks, limits, moves and the way back."""
+
+import asyncio
+import errno
+import itertools
+import random
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from kavka.cli.commands.log_tools import export_truncated
+from kavka.cli.export_reader import read_export
+from kavka.config.broker import BrokerConfig
+from kavka.config.topic import resolve
+from kavka.protocol.topics import TopicPartition
+from kavka.storage.directories.capacity_guard import CapacityGuard
+from kavka.storage.directories.key_use import keys_in_use
+from kavka.storage.fs import DiskSpace, FileSystem
+from kavka.storage.log.truncated_files import FileRange, Tail, files_of, load_tails, write_tail
+from kavka.storage.maintenance import truncated
+from tests import encryption
+from tests.unit.storage.log_support import append, new_manager
+from tests.unit.storage.power_loss_fs import Killed, PowerLossFileSystem
+
+VALUES = [b"secret %0993d" % number for number in range(20)]
+
+
+class Disk(FileSystem):
+    free = 1 << 40
+
+    def disk_space(self, path: str) -> DiskSpace:
+        return DiskSpace(1 << 40, self.free)
+
+
+class Broker:
+    def __init__(self, root: Path, settings: dict[str, str]) -> None:
+        self.root, self.fs = root, Disk()
+        given = {name.replace("_", "."): value for name, value in settings.items()}
+        fixed = {"log.dirs": f"{root}/a,{root}/b", "log.segment.bytes": "5000"}
+        self.config = BrokerConfig(fixed | given | {"log.cleaner.enable": "false"})
+        self.logs = new_manager(self.config, self.fs)
+
+    def fill(self, high_watermark: int) -> None:
+        self.log = self.logs.get_or_create(TopicPartition("t", 0), resolve({}, self.config))
+        for first in range(0, len(VALUES), 2):
+            append(self.log, *VALUES[first : first + 2])
+        self.log.advance_high_watermark(high_watermark)
+
+    def truncate(self, offset: int, is_wanted=lambda: True) -> asyncio.Future:
+        done = asyncio.get_running_loop().create_future()
+        self.logs.truncated.truncate(self.log, offset, is_wanted, done.set_result)
+        return done
+
+    def tails(self) -> list[str]:
+        return sorted(path.name.split("-", 2)[2] for path in self.root.glob("*/t-0/truncated-*"))
+
+
+@asynccontextmanager
+async def running(root: Path, high_watermark: int = 20, **settings: str):
+    broker = Broker(root, settings)
+    broker.logs.directories.open()
+    broker.logs.directories.claim(1, "cluster")
+    await broker.logs.start(lambda _: resolve({}, broker.config))
+    try:
+        broker.fill(high_watermark)
+        async with asyncio.timeout(60):
+            yield broker
+    finally:
+        await broker.logs.stop()
+
+
+async def until(condition) -> None:
+    for _ in itertools.takewhile(lambda _: not condition(), itertools.count()):
+        await asyncio.sleep(0.005)
+
+
+@pytest.fixture(autouse=True)
+def short_intervals(monkeypatch) -> None:
+    monkeypatch.setattr(truncated, "CHECK_INTERVAL", 0.01)
+    monkeypatch.setattr(truncated, "_RETRY_S", 0.01)
+
+
+def export(root: Path, *options: str) -> list[bytes] | str:
+    """Return the values that an import would produce, or else the error message."""
+    output, paths = root / "lost.tar", map(str, root.glob("*/t-0/truncated-*"))
+    result = CliRunner().invoke(export_truncated, [*paths, "--output", str(output), *options])
+    if result.exit_code:
+        assert not output.exists()
+        return result.output
+    with output.open("rb") as file:
+        return [each.record.value for each in read_export(file)]
+
+
+def test_encrypted_records_stay_encrypted_and_can_be_imported(tmp_path) -> None:
+    async def main() -> None:
+        keys = {"log_encryption_enable": "true", "log_encryption_key_location": encryption.ONE}
+        async with running(tmp_path, 12, **keys) as broker:
+            await broker.truncate(15)  # inside a batch
+            await broker.truncate(0)
+            assert broker.tails() == ["committed-0-13", "uncommitted-14-19"]
+
+    asyncio.run(main())
+    assert not any(b"secret" in path.read_bytes() for path in tmp_path.rglob("*.log"))
+    [use] = keys_in_use(FileSystem(), f"{tmp_path}/a")
+    assert use.key_id in export(tmp_path)
+    assert export(tmp_path, "--encryption-keys", encryption.ONE) == VALUES
+
+
+def test_deleted_records_do_not_come_back(tmp_path) -> None:
+    async def main() -> None:
+        async with running(tmp_path) as broker:
+            broker.log.start_at(7)
+            await broker.truncate(0)
+
+    asyncio.run(main())
+    assert export(tmp_path) == VALUES[7:]
+
+
+def test_without_room_the_log_stays_whole_and_the_alarm_is_raised(tmp_path) -> None:
+    async def main() -> None:
+        async with running(tmp_path) as broker:
+            broker.fs.free = 0
+            done = broker.truncate(2)
+            await until(broker.logs.truncated.alarms)
+            assert broker.log.log_end_offset == 20
+            broker.fs.free = Disk.free
+            assert await done is None
+            assert (broker.log.log_end_offset, len(broker.logs.truncated.alarms())) == (2, 1)
+
+    asyncio.run(main())
+    assert export(tmp_path) == VALUES[2:]
+
+
+def test_a_replica_that_is_elected_during_the_copy_keeps_its_log(tmp_path) -> None:
+    async def main() -> None:
+        async with running(tmp_path) as broker:
+            answers = [False, False, True]
+            done = broker.truncate(2, answers.pop)
+            await until(lambda: not answers or done.done())
+            assert (broker.log.log_end_offset, broker.tails(), done.done()) == (20, [], False)
+
+    asyncio.run(main())
+
+
+def test_the_size_limit_removes_the_oldest_uncommitted_tails(tmp_path) -> None:
+    async def main() -> None:
+        async with running(tmp_path, 8, log_truncated_retention_bytes="5000") as broker:
+            for offset in (18, 16, 14, 8, 0):
+                await broker.truncate(offset)
+            kept = ["committed-0-7", "uncommitted-14-15", "uncommitted-16-17"]
+            await until(lambda: broker.tails() == kept)
+
+    asyncio.run(main())
+
+
+def test_tails_count_toward_the_budget_and_uncommitted_ones_make_room(tmp_path) -> None:
+    async def main() -> None:
+        async with running(tmp_path, 10, capacity_budget_bytes="10000") as broker:
+            await broker.truncate(10)
+            await broker.truncate(0)
+            guard = CapacityGuard(broker.config, broker.logs, broker.fs)
+            await guard.start()
+            await guard.stop()
+            assert broker.tails() == ["committed-0-9"]
+            assert guard.rejection_reasons()
+
+    asyncio.run(main())
+
+
+def test_tails_move_to_another_log_directory_with_their_log(tmp_path) -> None:
+    async def main() -> None:
+        async with running(tmp_path) as broker:
+            await broker.truncate(2)
+            broker.logs.mover.move(broker.log.topic_partition, f"{tmp_path}/b")
+            await until(lambda: broker.log.offline)
+            [(_, path)] = broker.logs.truncated.alarms()
+            assert path.startswith(f"{tmp_path}/b/t-0/")
+
+    asyncio.run(main())
+    assert export(tmp_path) == VALUES[2:]
+
+
+@pytest.mark.parametrize("fault", ["power", "space"])
+def test_a_tail_is_whole_or_absent_after_a_fault_at_any_step(fault: str) -> None:
+    tail = Tail(1, True, 1, 2, 9)
+    ranges = [FileRange("/p/a", 3, 3, 1, False), FileRange("/p/b", 0, 6, 2, True)]
+    for step in itertools.count(1):
+        fs, is_written = PowerLossFileSystem(lambda: 0), False
+        fs.mkdir("/p")
+        fs.sync_dir("/")
+        for each in ranges:
+            fs.atomic_write(each.path, b"abcdef", sync=False)
+        if fault == "power":
+            fs.kill_at = fs.calls + step
+        else:
+            fs.failures[fs.calls + step] = errno.ENOSPC
+        with suppress(Killed, OSError):
+            write_tail(fs, f"/p/{tail.name}", ranges, lambda: False)
+            is_written = True
+        for seed in range(20):
+            after = fs.crash(random.Random(seed), ordered=False)
+            if load_tails(after, "/p") or is_written:
+                files = files_of(after, f"/p/{tail.name}")
+                assert [after.read_bytes(each.path) for each in files] == [b"def", b"abcdef"]
+            assert not any(name.endswith(".partial") for name in after.listdir("/p"))
+        if is_written:
+            return
