@@ -4,6 +4,9 @@ kazoo runs in a single connection thread. Results, watch events and session chan
 event loop by one path, in the order in which the server sent them. A watch event is therefore never
 overtaken by data written after it.
 
+The thread sends nothing, not even pings, while the event loop is blocked. The session of a broker
+that hangs therefore expires like that of a frozen process.
+
 kazoo is imported on the first connection, so a standalone broker never loads it.
 """
 
@@ -37,6 +40,7 @@ from kavka.replication.store.base import (
 )
 from kavka.replication.store.sizes import JUTE_MAXBUFFER
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.loop_progress import LoopProgress
 
 if TYPE_CHECKING:
     import ssl
@@ -48,6 +52,7 @@ _kazoo_logger.setLevel(logging.ERROR)  # the store logs connection changes itsel
 _EPHEMERAL: Final = 1  # ZooKeeper's create flags
 _SEQUENCE: Final = 2
 _STOP_SECONDS: Final = 5.0  # how long to wait for the session to close
+_BLOCKED_SECONDS: Final = 0.5  # without progress of the event loop, after which nothing is sent
 
 
 class ZooKeeperSettings(NamedTuple):
@@ -222,6 +227,7 @@ class KazooAdapter:
             on_thread_end=partial(
                 self._deliver, listener.on_failure, "The ZooKeeper connection thread ended"
             ),
+            before_send=LoopProgress(self._loop, _BLOCKED_SECONDS).wait,
         )
         retry = KazooRetry(max_tries=-1, delay=0.1, max_delay=1.0)  # type: ignore[no-untyped-call]
         # Like ZooKeeper's own client, reconnect to the same session after any error. By default,

@@ -85,6 +85,7 @@ class ConnectionHandler(SequentialThreadingHandler):
         connection_timeout: float,
         tls: ssl.SSLContext | None,
         on_thread_end: Callable[[BaseException | None], None],
+        before_send: Callable[[], None],
     ) -> None:
         super().__init__()  # type: ignore[no-untyped-call]
         self.completion_queue = _InlineQueue()  # type: ignore[assignment]
@@ -93,6 +94,7 @@ class ConnectionHandler(SequentialThreadingHandler):
         self._round_timeout = min(session_timeout, connection_timeout)
         self._tls = tls
         self._on_thread_end = on_thread_end
+        self._before_send = before_send
         self._socket: socket.socket | None = None
         self._received_at = 0.0
         self._deadline: float | None = None  # for the next response, if one is expected
@@ -172,6 +174,7 @@ class ConnectionHandler(SequentialThreadingHandler):
         """Wait like ``select.select``, and raise TimeoutError if a response is overdue."""
         connection = self._socket
         if connection in writers:
+            self._before_send()
             self._expect_response()
             return *platform.wait_for_sockets(readers, writers, timeout), []
         if isinstance(connection, ssl.SSLSocket) and connection.pending():

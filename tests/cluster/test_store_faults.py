@@ -19,6 +19,7 @@ from kazoo.protocol import serialization
 from kavka.broker.embed import EmbeddedBroker
 from kavka.replication.store import zookeeper_handler
 from kavka.replication.store.base import SessionEvent, StoreError
+from kavka.replication.store.retrying import across_sessions
 from kavka.replication.store.zookeeper import ZooKeeperStore, parse_connect
 from kavka.replication.store.zookeeper_client import ZooKeeperSettings
 from tests.broker_process import free_port, running_broker, wait_for
@@ -70,6 +71,26 @@ def test_new_requests_do_not_keep_a_silent_connection_open(zookeeper: ZooKeeper)
             zookeeper.resume()
 
     in_store(store_settings(zookeeper, session_timeout=2.0, max_in_flight=100_000), scenario)
+
+
+def test_the_session_expires_while_the_event_loop_is_blocked(zookeeper: ZooKeeper) -> None:
+    settings = store_settings(zookeeper, session_timeout=2.0)
+    observer = KazooClient(settings.servers)
+
+    async def scenario(store: ZooKeeperStore) -> None:
+        await across_sessions(lambda: store.create("/alive", ephemeral=True))
+        events: list[SessionEvent] = []
+        store.on_session_event(events.append)
+        # This wait blocks the loop.
+        wait_for("the expiry", lambda: observer.exists(f"{settings.chroot}/alive") is None)
+        await until(lambda: events[-2:] == [SessionEvent.EXPIRED, SessionEvent.CONNECTED])
+
+    observer.start(60)
+    try:
+        in_store(settings, scenario)
+    finally:
+        observer.stop()
+        observer.close()
 
 
 def test_the_server_that_failed_is_tried_last(zookeeper: ZooKeeper) -> None:
