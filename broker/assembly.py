@@ -457,6 +457,7 @@ class Assembly:
             broker.loop.call_soon(broker.replicas.resign_offline)
 
         broker.logs.directories.on_offline(directory_failed)
+        broker.logs.directories.on_stalled = membership.set_disk_stalled
         return membership
 
     def _listen(self, broker: Broker) -> None:
@@ -479,7 +480,9 @@ def _controller_inbox(
     counts = PinnedCounts(SessionRetryingStore(store), metadata)
     guarded = fence if rollback is None else rollback.watching(fence)
     return DeletionSyncChannel(
-        ConfigLoadingChannel(guarded, override_store, counts), logs.directories.sync_directories
+        ConfigLoadingChannel(guarded, override_store, counts),
+        logs.directories.sync_directories,
+        has_deadline=rollback is not None,  # in a cluster
     )
 
 

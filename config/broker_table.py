@@ -532,6 +532,9 @@ _OWN_ROWS: Final[tuple[_Row, ...]] = (
     ("fast.failover.timeout.ms", INT, 4500, Range(100), MEDIUM, FIXED,
      "Time that a broker may respond neither to heartbeats nor in ZooKeeper, before this broker "
      "evicts it."),
+    ("log.dir.stall.timeout.ms", INT, 15_000, Range(1000), LOW, FIXED,
+     "Time that a disk may take to sync a small write. After that, a broker with fast failover "
+     "gives up the partitions that other brokers can lead, until the disk responds again."),
     ("zookeeper.digest", PASSWORD, None, None, MEDIUM, FIXED,
      "Credentials for ZooKeeper's digest authentication, as user:password."),
     ("zookeeper.max.request.bytes", INT, 1048575, Range(131072), LOW, FIXED,

@@ -40,6 +40,7 @@ log = get_logger("kavka.server")
 OnResponse = Callable[[ControlResponse], None]
 
 _NO_EPOCH: Final = -1
+_SYNC_SECONDS: Final = 3.0
 
 
 class ConfigLoadingChannel:
@@ -123,26 +124,65 @@ class DeletionSyncChannel:
     The controller forgets a deleted topic as soon as the broker has responded. If a power loss then
     brought the old logs back, a new topic with the same name would inherit those logs.
     ``sync(callback)`` syncs the log directories to disk, and then calls ``callback``.
+
+    A controller on another broker sends nothing more until it has the response. With
+    ``has_deadline``, a sync that takes too long therefore fails the request, which the controller
+    repeats later.
     """
 
-    def __init__(self, channel: BrokerChannel, sync: Callable[[Callable[[], None]], None]) -> None:
+    def __init__(
+        self,
+        channel: BrokerChannel,
+        sync: Callable[[Callable[[], None]], None],
+        *,
+        has_deadline: bool,
+    ) -> None:
         self._channel = channel
         self._sync = sync
+        self._has_deadline = has_deadline
+        self._overdue = 0  # unfinished syncs that have missed their deadline
 
     def send(self, request: ControlRequest, on_response: OnResponse) -> None:
         """Send a request to the wrapped channel.
 
         If the request deletes replicas, ``on_response`` is called only after the deletion has been
-        synced to disk. Later requests do not wait for that sync.
+        synced to disk, or at the deadline. Later requests do not wait for that sync.
         """
         if isinstance(request, StopReplicaRequest) and any(
             state.delete_partition
             for topic in request.topic_states
             for state in topic.partition_states
         ):
-            self._channel.send(request, lambda response: self._sync(partial(on_response, response)))
+            self._channel.send(request, partial(self._respond_when_synced, on_response))
         else:
             self._channel.send(request, on_response)
+
+    def _respond_when_synced(self, on_response: OnResponse, response: ControlResponse) -> None:
+        if not self._has_deadline:
+            self._sync(partial(on_response, response))
+            return
+        is_overdue = False
+
+        def give_up() -> None:
+            nonlocal is_overdue
+            is_overdue = True
+            self._overdue += 1
+            log.warning("Timed out syncing a replica deletion, which the controller will retry")
+            assert isinstance(response, StopReplicaResponse)
+            for each in response.partition_errors:
+                each.error_code = each.error_code or ErrorCode.KAFKA_STORAGE_ERROR
+            on_response(response)
+
+        def synced() -> None:
+            if is_overdue:
+                self._overdue -= 1
+            else:
+                timer.cancel()
+                on_response(response)
+
+        seconds = 0 if self._overdue else _SYNC_SECONDS  # it would queue behind the overdue sync
+        timer = asyncio.get_running_loop().call_later(seconds, give_up)
+        self._sync(synced)
 
     async def settled(self) -> None:
         """Wait until the wrapped channel has processed the requests sent so far."""

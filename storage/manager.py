@@ -49,7 +49,6 @@ from kavka.storage.open_files import OpenFiles
 
 log = get_logger("kavka.storage.manager")
 
-SYNC_THREADS: Final = 4
 _PRODUCER_EXPIRATION: Final = "producer.id.expiration.ms"
 _EARLY_ROLLS_PER_WAKE: Final = 16
 """The number of early rolls after which the log cleaner is woken.
@@ -87,9 +86,7 @@ class LogManager:
         self._clock = clock
         self._random = rng
         open_files = open_files or OpenFiles()
-        self._disk = workers("kavka-disk", 1)  # runs deletions and checkpoints in order
-        self._sync = workers("kavka-sync", SYNC_THREADS)
-        self.directories = LogDirectories(config, fs, clock, self._disk, boot)
+        self.directories = LogDirectories(config, fs, clock, workers, boot)
         self.key_manager = KeyManager(config, self.directories, fs, clock, rng)
         self.key_manager.on_rotated.append(self._force_roll_checks)
         self._load_log = partial(
@@ -135,8 +132,9 @@ class LogManager:
 
     async def _start(self, topic_config: TopicConfigs) -> None:
         loop = asyncio.get_running_loop()
-        self._flusher = Flusher(loop, self._sync)
-        self._remover = FileRemover(self._fs, loop, self._disk)
+        disk_of = self.directories.disk_of
+        self._flusher = Flusher(loop, lambda path: disk_of(path).flushes)
+        self._remover = FileRemover(self._fs, loop, lambda path: disk_of(path).ordered)
         await self.key_manager.open()
         began = self._clock.monotonic()
         found: list[DiscoveredLog] = []
@@ -182,6 +180,7 @@ class LogManager:
         await self.truncated.start([each for each in self if each.offline is None])
         self._started = True
         self.maintenance.begin(loop)
+        self.directories.watch_disks()
         if self.cleaner is not None:
             self._roll_outgrown()
             self.cleaner.start()
@@ -260,9 +259,7 @@ class LogManager:
         idle = loop.create_future()
         self.flusher.when_idle(lambda: idle.set_result(None))
         await idle
-        await loop.run_in_executor(None, self._disk.stop)
         await self.directories.close()
-        await loop.run_in_executor(None, self._sync.stop)
         self.directories.unlock()
 
     # -- logs -------------------------------------------------------------------------------
@@ -420,6 +417,7 @@ class LogManager:
         if self.cleaner is not None:
             self.cleaner.on_deleted(topic_partition)
         directory.remove(topic_partition)
+        self.directories.disk_of(directory.path).note_removal()
         self._removed.add(topic_partition, directory)
 
     def _producer_expiration_changed(self, _: frozenset[str]) -> None:

@@ -10,6 +10,9 @@ all its links while most brokers can reach each other, it marks itself as *isola
 records (``replication/controller/isolated_brokers.py``). The broker stays registered, and keeps the
 partitions that no other broker can lead.
 
+A broker whose disk is stalled steps back in the same way. It reports a broken link to itself, which
+older releases ignore.
+
 Only the isolated broker writes its mark. One that is dead, frozen or of an older release is never
 marked, and is left to the rules of eviction.
 """
@@ -76,8 +79,17 @@ def should_be_isolated(
     return broker in isolated or 2 * len(connected) > len(others) + 1
 
 
+def should_hand_over(broker: int, brokers: Set[int], broken: Set[Link], isolated: Set[int]) -> bool:
+    """Return whether ``broker`` has a stalled disk, and at least half of the brokers are healthy.
+
+    If more disks stall, they probably share the cause, and moving partitions would not help.
+    """
+    healthy = [each for each in brokers - isolated if (each, each) not in broken]
+    return (broker, broker) in broken and 2 * len(healthy) >= len(brokers)
+
+
 class Isolation:
-    """A task that reports silent peers, and marks this broker while it is cut off from all.
+    """A task that reports silent peers, and marks this broker while it is cut off or stalled.
 
     Owned by the event loop.
     """
@@ -106,6 +118,7 @@ class Isolation:
         self._interval = timeout_seconds / _CHECKS_PER_TIMEOUT
         self._on_unreached = on_unreached
         self._is_isolated = False
+        self._is_disk_stalled = False
         self._disagreements = 0  # consecutive checks that found ``_is_isolated`` to be wrong
         self._changed = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
@@ -123,6 +136,12 @@ class Isolation:
     def check_soon(self, event: object = None) -> None:
         """Schedule a check, because a link or a znode has changed."""
         self._changed.set()
+
+    def set_disk_stalled(self, is_stalled: bool) -> None:
+        """Record whether one of this broker's disks is stalled."""
+        if is_stalled != self._is_disk_stalled:
+            self._is_disk_stalled = is_stalled
+            self.check_soon()
 
     def _on_session(self, event: SessionEvent) -> None:
         if event is SessionEvent.EXPIRED:  # the watches and znodes are gone
@@ -152,7 +171,10 @@ class Isolation:
         isolated = {int(name) for name in marks if name.isdecimal()} - {self._node_id}
         if self._is_isolated:
             isolated.add(self._node_id)
-        self._settle(should_be_isolated(self._node_id, brokers, broken, alive, isolated))
+        self._settle(
+            should_be_isolated(self._node_id, brokers, broken, alive, isolated)
+            or should_hand_over(self._node_id, brokers, broken, isolated)
+        )
         own = {str(self._node_id)}
         await self._update(znodes.ISOLATED, own & marks, own if self._is_isolated else set())
         if own & marks and not self._is_isolated:
@@ -160,7 +182,8 @@ class Isolation:
         controller = await self._read_controller()
         if self._is_isolated and controller == self._node_id:
             await self._give_up_controller()
-        self._on_unreached(self._is_isolated or (controller, self._node_id) in broken)
+        is_unreached = controller != self._node_id and (controller, self._node_id) in broken
+        self._on_unreached(self._is_isolated or is_unreached)
 
     def _settle(self, isolated: bool) -> None:
         """Accept the result of a check once enough consecutive checks agree with it."""
@@ -168,14 +191,20 @@ class Isolation:
         if self._disagreements <= (_CHECKS_TO_LEAVE if isolated else _CHECKS_TO_RETURN):
             return
         self._is_isolated, self._disagreements = isolated, 0
-        if isolated:
+        if isolated and self._is_disk_stalled:
+            log.warning(
+                "This broker has a stalled disk, and gives up the partitions that other brokers "
+                "can lead broker=%d",
+                self._node_id,
+            )
+        elif isolated:
             log.warning(
                 "This broker is cut off from all other brokers, and gives up the partitions that "
                 "they can lead. Check firewalls, routes and advertised.listeners broker=%d",
                 self._node_id,
             )
         else:
-            log.info("This broker is no longer cut off broker=%d", self._node_id)
+            log.info("This broker is no longer cut off or stalled broker=%d", self._node_id)
 
     async def _exchange_reports(self) -> set[Link]:
         """Publish this broker's silent peers, and return the broken links of all brokers."""
@@ -183,6 +212,8 @@ class Isolation:
         prefix = f"{self._node_id}-"
         stored = {name for name in names if name.startswith(prefix)}
         own = {f"{prefix}{peer}" for peer in self._detector.silent}
+        if self._is_disk_stalled:
+            own.add(f"{prefix}{self._node_id}")
         await self._update(znodes.BROKEN_LINKS, stored, own)
         ends = (name.partition("-") for name in (names - stored) | own)
         return {

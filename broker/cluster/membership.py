@@ -253,6 +253,10 @@ class Membership:
         existing = set(await self._store.children(znodes.TOPICS))
         self._metadata.remove(topic for name, topic in cached.items() if name not in existing)
 
+    def set_disk_stalled(self, is_stalled: bool) -> None:
+        """Leave this broker's partitions to the other brokers while a disk is stalled."""
+        self._isolation.set_disk_stalled(is_stalled)
+
     def directory_failed(self) -> None:
         """Notify the controller that a log directory has failed.
 

@@ -66,7 +66,7 @@ class MetadataCatchUp:
         # Includes brokers that are down. A Metadata response has only one listener's addresses.
         self._brokers: dict[int, BrokerInfo] = {}
         self._polls: dict[int, asyncio.Task[None]] = {}
-        self._store_poll: asyncio.Task[None] | None = None
+        self._store_tasks: list[asyncio.Task[None]] = []
         metadata.on_brokers_changed(lambda: self._brokers.update(metadata.brokers))
 
     def poll_peers(self, enabled: bool) -> None:
@@ -80,11 +80,26 @@ class MetadataCatchUp:
 
     def poll_store(self, enabled: bool) -> None:
         """Start or stop reading the cluster's state from ZooKeeper."""
-        if enabled and self._store_poll is None:
-            self._store_poll = start_restarting(self._poll_store, self._loop)
-        elif not enabled and self._store_poll is not None:
-            self._store_poll.cancel()
-            self._store_poll = None
+        if enabled and not self._store_tasks:
+            for work in (self._poll_store, self._follow_updates):
+                self._store_tasks.append(start_restarting(work, self._loop))
+        while self._store_tasks and not enabled:
+            self._store_tasks.pop().cancel()
+
+    async def _follow_updates(self) -> None:
+        """Resign as soon as an UpdateMetadata request names another leader.
+
+        A broker with a stalled disk gets these requests, but no LeaderAndIsr as a follower. Until
+        the next poll, it would accept ``acks=1`` records and lose them.
+        """
+
+        def has_changed() -> bool:
+            return self._metadata.version != version
+
+        while True:
+            version = self._metadata.version
+            self._resign_superseded()
+            await self._metadata.wait_until(has_changed, _REQUEST_SECONDS)
 
     async def _poll_store(self) -> None:
         while True:
@@ -172,6 +187,9 @@ class MetadataCatchUp:
         topics: Mapping[str, TopicMetadata],
     ) -> None:
         self._metadata.catch_up(brokers, controller_id, topics)
+        self._resign_superseded()
+
+    def _resign_superseded(self) -> None:
         if resigned := self._replicas.resign_superseded():
             log.warning(
                 "Stopped leading partitions that have a later leader epoch partitions=%d", resigned

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from kavka.replication.replica_manager import ReplicaManager
     from kavka.storage.log.fetch_slice import FetchSlice
     from kavka.storage.log.txn_index import AbortedTxn
+    from kavka.storage.manager import LogManager
 
 NO_PREFERRED_REPLICA: Final = -1
 
@@ -32,6 +33,7 @@ class FetchServices(RequestServices, AuthorizerProvider, Protocol):
     conversions: "Conversions"
     fetch_sessions: "FetchSessions"
     follower_fetches: "FollowerFetches"
+    logs: "LogManager"
     metadata: "MetadataCache"
     replicas: "ReplicaManager"
     purgatory: "Purgatory"

@@ -87,7 +87,8 @@ def respond_later(
                 result.reads = await convert_reads(broker, result.reads, options)
             else:
                 for records in filterfalse(FetchSlice.is_cached, result.slices):
-                    await broker.loop.run_in_executor(None, records.warm_up)
+                    disk = broker.logs.directories.disk_of(records.file.path)
+                    await disk.reads.run(records.warm_up)
                 if result.encrypted_size:
                     await broker.loop.run_in_executor(None, decrypt_reads, result.reads)
         except Exception as error:

@@ -27,7 +27,11 @@ def error_response(code: ErrorCode, body: DescribeMachineRequest) -> DescribeMac
 async def _describe(broker: "Broker") -> DescribeMachineResponse:
     from kavka.broker.statistics.machine import describe_machine
 
-    paths = [each.path for each in broker.logs.directories if each.offline is None]
+    directories = broker.logs.directories
+    # On a stalled disk, each request could block one more of the threads that all work shares.
+    paths = [
+        each.path for each in directories.online() if not directories.disk_of(each.path).is_stalled
+    ]
     response = await broker.loop.run_in_executor(None, describe_machine, broker.disk, paths)
     response.budget = broker.config.get_int("capacity.budget.bytes") or -1
     return response

@@ -1,10 +1,11 @@
 """DescribeHealth (private API): this broker's health indicators.
 
-Reports the state of the ZooKeeper connection, offline log directories, the effects of the capacity
-policy, the earliest certificate expiry and the bandwidth limit. Requires Describe or ClusterAction
-on the cluster.
+Reports the state of the ZooKeeper connection, offline and slow log directories, the effects of the
+capacity policy, the earliest certificate expiry and the bandwidth limit. Requires Describe or
+ClusterAction on the cluster.
 """
 
+import asyncio
 from typing import TYPE_CHECKING, Final
 
 from kavka import __version__
@@ -37,7 +38,9 @@ async def handle(
 ) -> DescribeHealthResponse:
     if not would_allow(broker, request, Operation.CLUSTER_ACTION, Resource.CLUSTER, CLUSTER_NAME):
         require_cluster(broker, request, Operation.DESCRIBE)
-    zookeeper = await _zookeeper_state(broker)
+    zookeeper, slow = await asyncio.gather(
+        _zookeeper_state(broker), broker.logs.directories.slow_paths()
+    )
     failures = [each.offline for each in broker.logs.directories if each.offline is not None]
     response = DescribeHealthResponse(
         failed_directories=len(failures),
@@ -46,6 +49,7 @@ async def handle(
         zookeeper=zookeeper,
         short_isrs=_short_isrs(broker, request),
         directory_failures=failures,
+        slow_directories=slow,
         capacity_rejections=broker.capacity.rejection_reasons(),
         version=__version__,
         has_console=broker.is_console_running,

@@ -3,13 +3,19 @@
 from collections.abc import Callable
 from queue import SimpleQueue
 from threading import Event, Lock, Thread
-from typing import Final, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
 from kavka.runtime.loggers import get_logger
 
 log = get_logger("kavka.storage.workers")
 
 _STOP: Final = None
+
+
+class Workers(Protocol):
+    """Threads that accept jobs."""
+
+    def submit(self, job: Callable[[], None]) -> None: ...
 
 
 class ThreadPool:

@@ -46,6 +46,7 @@ class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
     zookeeper_problem: str = string(tag=6)  # why a ZooKeeper that responds is not used
     zookeeper_servers_down: list[str] = array(string, tag=7)  # host:port
     short_isrs: list[ShortIsr] = array(ShortIsr, tag=8)  # of partitions that this broker leads
+    slow_directories: list[str] = array(string, tag=9)  # paths whose disk is slow or stalled
     wall_ms: int = int64(tag=12, default=-1)  # the system clock; -1 if a test controls the clock
     clock_jump_ms: int = int64(tag=13)  # the forward jump that deletion by age ignores
     truncated_bytes: int = int64(tag=20)  # of all records that truncations have set aside

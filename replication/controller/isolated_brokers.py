@@ -1,4 +1,4 @@
-"""Brokers that have marked themselves as isolated: alive, but cut off from the other brokers.
+"""Brokers that have marked themselves as isolated: alive, but cut off or with a stalled disk.
 
 The controller treats such a broker much like one in controlled shutdown, until the mark is gone.
 ``broker/cluster/isolation.py`` decides on the mark.
@@ -44,7 +44,7 @@ class IsolatedBrokers:
         await self.load()
         batch = self._controller.batch()
         for broker_id in sorted((before - cluster.isolated) & cluster.brokers.keys()):
-            logger.info("A broker is no longer cut off broker=%d", broker_id)
+            logger.info("A broker is no longer cut off or stalled broker=%d", broker_id)
             partitions = self._partitions_on(broker_id)
             for tp in partitions:  # it got none as a follower
                 batch.add_leader_and_isr([broker_id], tp)
@@ -52,7 +52,7 @@ class IsolatedBrokers:
             await self._send(batch)
         for broker_id in sorted(cluster.isolated):
             if broker_id not in before:
-                logger.warning("A broker is cut off from all other brokers broker=%d", broker_id)
+                logger.warning("A broker is cut off or has a stalled disk broker=%d", broker_id)
             partitions = self._partitions_on(broker_id)
             await self._leadership.replace_leader(broker_id, partitions, batch)
             await self._send(batch)  # sent early, because clients are waiting for these leaders

@@ -47,12 +47,12 @@ class RemovedPartitions:
         # Partitions removed at about the same time share one checkpoint write. Each write lists all
         # partitions, and a topic may have thousands.
         self._due: dict[LogDirectory, list[TopicPartition]] = {}
-        # each partition's entry in _due
-        self._groups: dict[TopicPartition, list[TopicPartition]] = {}
+        # each partition's entry in _due, by directory, because their writes end in any order
+        self._groups: dict[tuple[TopicPartition, LogDirectory], list[TopicPartition]] = {}
         self._timer: asyncio.TimerHandle | None = None
 
     def __contains__(self, topic_partition: object) -> bool:
-        return topic_partition in self._groups
+        return any((topic_partition, each) in self._groups for each in self._directories)
 
     def add(self, topic_partition: TopicPartition, directory: LogDirectory) -> None:
         """Schedule a rewrite of ``directory``'s checkpoint files, which the partition has left."""
@@ -62,7 +62,7 @@ class RemovedPartitions:
         if self._timer is None:
             self._timer = self._directories.loop.call_later(_WRITE_SECONDS, self.write)
         group.append(topic_partition)
-        self._groups[topic_partition] = group
+        self._groups[topic_partition, directory] = group
 
     def write(self) -> None:
         """Start the scheduled checkpoint writes now."""
@@ -71,9 +71,12 @@ class RemovedPartitions:
             self._timer = None
         due, self._due = self._due, {}
         for directory, group in due.items():
-            self._directories.checkpoint(directory, CHECKPOINTS, partial(self._written, group))
+            self._directories.checkpoint(
+                directory, CHECKPOINTS, partial(self._written, directory, group)
+            )
 
-    def _written(self, group: list[TopicPartition]) -> None:
+    def _written(self, directory: LogDirectory, group: list[TopicPartition]) -> None:
         for topic_partition in group:
-            if self._groups.get(topic_partition) is group:  # not re-created and removed again since
-                del self._groups[topic_partition]
+            key = topic_partition, directory
+            if self._groups.get(key) is group:  # not re-created and removed again since
+                del self._groups[key]

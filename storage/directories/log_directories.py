@@ -16,9 +16,11 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
-from kavka.runtime.thread_pool import ThreadPool
+from kavka.runtime.supervision import start_restarting
+from kavka.runtime.thread_pool import ThreadPoolFactory
 from kavka.storage.checkpoints import HIGH_WATERMARKS, LOG_START_OFFSETS, RECOVERY_POINTS
 from kavka.storage.directories import meta
+from kavka.storage.directories.disk import CHECK_SECONDS, Disk
 from kavka.storage.directories.log_directory import CHECKPOINTS, LogDirectory
 from kavka.storage.directories.meta import LogDirectoryError
 from kavka.storage.fs import FileSystem, is_transient
@@ -55,18 +57,22 @@ class LogDirectories:
         config: BrokerConfig,
         fs: FileSystem,
         clock: Clock,
-        disk: ThreadPool,
+        workers: ThreadPoolFactory,
         boot: bytes | None,
     ) -> None:
         """Create the object, without opening any directory.
 
-        ``disk`` is the single thread that writes checkpoint files. ``boot`` is the machine's boot
+        ``workers`` creates the threads of each directory's disk. ``boot`` is the machine's boot
         id, or None to read the id from the operating system.
         """
         self._config = config
         self._fs = fs
         self._clock = clock
-        self._disk = disk
+        paths = map(os.path.abspath, config.log_dirs)
+        self._disks = {path: Disk(path, fs, clock, workers) for path in paths}
+        self._watching: asyncio.Task[None] | None = None
+        self.on_stalled: Callable[[bool], None] = lambda is_stalled: None
+        """Callback that is told after each check whether an online directory's disk is stalled."""
         self._boot = boot
         self._loop: asyncio.AbstractEventLoop | None = None
         self._directories: list[LogDirectory] = []
@@ -277,20 +283,56 @@ class LogDirectories:
             self.failed(directory, error)
 
     def sync_directories(self, synced: Callable[[], None]) -> None:
-        """Sync all online directories in a thread, then call ``synced``.
+        """Make the deletion of partitions durable in all online directories, then call ``synced``.
 
-        This makes the creation and deletion of partitions durable.
+        Only directories with unsynced deletions are waited for. A caller that has given up on a
+        slow disk therefore succeeds when it tries again.
         """
-        loop, directories = self.loop, [*self.online()]
+        due = [each for each in self.online() if self._disks[each.path].has_unsynced_removals]
+        if not due:
+            synced()
+            return
 
-        def run() -> None:
-            for directory in directories:
-                try:
-                    self._fs.sync_dir(directory.path)
-                except OSError as error:
-                    loop.call_soon_threadsafe(self.on_io_error, directory, error)
+        def done(outcomes: asyncio.Future[list[BaseException | None]]) -> None:
+            for directory, error in zip(due, outcomes.result(), strict=True):
+                if isinstance(error, OSError):
+                    self.on_io_error(directory, error)
+            synced()
 
-        loop.run_in_executor(None, run).add_done_callback(lambda _: synced())
+        syncs = (self._disks[each.path].sync_removals() for each in due)
+        asyncio.gather(*syncs, return_exceptions=True).add_done_callback(done)
+
+    # -- slow and stalled disks ---------------------------------------------------------------
+
+    def disk_of(self, path: str) -> Disk:
+        """Return the disk of the log directory that is or contains ``path``."""
+        while path not in self._disks and (parent := os.path.dirname(path)) != path:
+            path = parent
+        return self._disks[path]
+
+    def watch_disks(self) -> None:
+        """Check for stalled disks until :meth:`close` is called."""
+        self._watching = start_restarting(self._watch_disks, self.loop)
+
+    async def _watch_disks(self) -> None:
+        timeout = self._config.get_int("log.dir.stall.timeout.ms") / 1000
+        while True:
+            await asyncio.sleep(CHECK_SECONDS)
+            disks = {each.path: self._disks[each.path] for each in self.online()}
+            for path, disk in disks.items():
+                was_stalled = disk.is_stalled
+                disk.check(timeout)
+                if disk.is_stalled and not was_stalled:
+                    log.error("The disk of a log directory stopped responding path=%s", path)
+                elif was_stalled and not disk.is_stalled:
+                    log.warning("The disk of a log directory responded again path=%s", path)
+            self.on_stalled(any(disk.is_stalled for disk in disks.values()))
+
+    async def slow_paths(self) -> list[str]:
+        """Probe the online directories, and return those whose disk is slow or stalled."""
+        paths = [each.path for each in self.online()]
+        results = await asyncio.gather(*(self._disks[path].is_slow() for path in paths))
+        return [path for path, is_slow in zip(paths, results, strict=True) if is_slow]
 
     # -- checkpoints --------------------------------------------------------------------------
 
@@ -359,7 +401,7 @@ class LogDirectories:
                     loop.call_soon_threadsafe(written)
 
         if changed or written is not None:
-            self._disk.submit(run)
+            self._disks[directory.path].ordered.submit(run)
 
     def _not_written(self, directory: LogDirectory, names: tuple[str, ...], error: OSError) -> None:
         log.warning("Failed to write a checkpoint: %s path=%s", error, directory.path)
@@ -372,7 +414,7 @@ class LogDirectories:
         If an earlier write of a checkpoint file failed, the write is retried here, because the
         caller cannot safely continue until the file is durable.
         """
-        self._disk.wait()
+        self._disks[directory.path].ordered.threads.wait()
         directory.write_checkpoints()
 
     async def close(self) -> None:
@@ -381,7 +423,10 @@ class LogDirectories:
         The logs must no longer be in use.
         """
         loop = asyncio.get_running_loop()
+        if self._watching is not None:
+            self._watching.cancel()
         for directory in self:
+            await loop.run_in_executor(None, self._disks[directory.path].stop)
             logs = [*directory.logs]
             shares = [logs[number::CLOSE_THREADS] for number in range(CLOSE_THREADS)]
             closed = await asyncio.gather(

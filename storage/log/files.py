@@ -53,6 +53,11 @@ class SegmentDeletion:
         self.delay_ms = delay_ms  # file.delete.delay.ms, which lets readers finish
         self._paths = segment.paths()
 
+    @property
+    def path(self) -> str:
+        """The path of one of the files."""
+        return self._paths[0]
+
     def add(self, paths: list[str]) -> None:
         """Add ``paths`` to the files to delete."""
         self._paths += paths

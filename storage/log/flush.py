@@ -7,12 +7,12 @@ started. Under load, each flush covers more appends and no queue builds up.
 
 from collections import deque
 from collections.abc import Callable, Hashable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from threading import Lock
 from typing import Final, Protocol
 
 from kavka.protocol.errors import KafkaError
-from kavka.runtime.thread_pool import ThreadPool
+from kavka.runtime.thread_pool import Workers
 from kavka.storage.fs import TEMPORARY_SUFFIX, File, FileSystem, is_transient
 from kavka.storage.log.segment import Segment
 
@@ -84,7 +84,7 @@ class FlushJob:
 
         A new log may reuse the directory name at any moment, and this job must not overwrite the
         new log's leader epoch checkpoint. Files that are already open are still synced. If the job
-        is accessing the directory in another thread, this call *blocks* until that access ends.
+        is writing to the directory in another thread, this call *blocks*, but never for a sync.
         """
         with self._names:
             self._detached = True
@@ -177,14 +177,23 @@ class FlushJob:
         indexes = self._complete()
         for file in (*self._files, *indexes):
             self._fs.fdatasync(file)
+        if self._epochs is not None:
+            with self._retriable():
+                self._write_epochs(*self._epochs)
+        for path in self._directories:
+            if not self._detached:
+                self._fs.sync_dir(path)
+
+    def _write_epochs(self, path: str, data: bytes) -> None:
         with self._names:
             if self._detached:
                 return
-            if self._epochs is not None:
-                with self._retriable():
-                    self._fs.atomic_write(*self._epochs, sync_name=False)
-            for path in self._directories:
-                self._fs.sync_dir(path)
+            file = self._fs.write_temporary(path, data)
+        with closing(file):
+            self._fs.fdatasync(file)  # without the lock, for which the event loop may wait
+        with self._names:
+            if not self._detached:
+                self._fs.rename(file.path, path)
 
     def _complete(self) -> list[File]:
         """Trim the files of rolled segments and write their indexes; return all indexes to sync."""
@@ -218,6 +227,9 @@ class FlushableLog(Protocol):
     """The part of a log that the flusher uses."""
 
     @property
+    def directory(self) -> str: ...
+
+    @property
     def offline(self) -> str | None:
         """The reason why the log is offline, or None."""
 
@@ -247,7 +259,8 @@ class Flusher:
 
     __slots__ = ("_due", "_loop", "_running", "_waiting", "_when_idle", "_workers")
 
-    def __init__(self, loop: FlusherLoop, workers: ThreadPool) -> None:
+    def __init__(self, loop: FlusherLoop, workers: Callable[[str], Workers]) -> None:
+        """Create the flusher. ``workers`` returns the threads for a log's directory."""
         self._loop = loop
         self._workers = workers
         self._due: deque[FlushableLog] = deque()
@@ -300,7 +313,7 @@ class Flusher:
         except KafkaError:
             self._failed(log)
         else:
-            self._workers.submit(lambda: self._work(log, job))
+            self._workers(log.directory).submit(lambda: self._work(log, job))
 
     def _work(self, log: FlushableLog, job: FlushJob) -> None:
         job.run()

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from kavka.runtime.loggers import get_logger
-from kavka.runtime.thread_pool import ThreadPool
+from kavka.runtime.thread_pool import Workers
 from kavka.storage.fs import FileSystem, is_transient
 from kavka.storage.log.log import SegmentDeletion
 
@@ -28,12 +28,13 @@ class FileRemover:
     __slots__ = ("_fs", "_jobs", "_loop", "_stopped", "_workers")
 
     def __init__(
-        self, fs: FileSystem, loop: asyncio.AbstractEventLoop, workers: ThreadPool
+        self, fs: FileSystem, loop: asyncio.AbstractEventLoop, workers: Callable[[str], Workers]
     ) -> None:
+        """Create the scheduler. ``workers`` returns the thread for a path."""
         self._fs = fs
         self._loop = loop
         self._workers = workers
-        self._jobs: dict[asyncio.TimerHandle, Callable[[], None]] = {}  # pending deletions
+        self._jobs: dict[asyncio.TimerHandle, Callable[[], None]] = {}  # each starts a deletion
         self._stopped = False
 
     def remove_segments(self, deletions: Iterable[SegmentDeletion]) -> None:
@@ -41,13 +42,14 @@ class FileRemover:
         for deletion in deletions:
             self._later(
                 deletion.delay_ms / 1000,
+                deletion.path,
                 lambda deletion=deletion: deletion.run(self._fs),  # type: ignore[misc]
                 f"segment {deletion.base_offset}",
             )
 
     def remove_directory(self, path: str, delay: float) -> None:
         """Remove a directory tree after ``delay`` seconds."""
-        self._later(delay, lambda: self._fs.remove_tree(path), path)
+        self._later(delay, path, lambda: self._fs.remove_tree(path), path)
 
     def cancel(self) -> None:
         """Cancel the pending deletions, leaving them to the next startup."""
@@ -66,11 +68,11 @@ class FileRemover:
         """
         jobs = list(self._jobs.values())
         self._clear()
-        for job in jobs:
-            self._workers.submit(job)
+        for start in jobs:
+            start()
 
     def _later(
-        self, delay: float, remove: Callable[[], None], what: str, is_retry: bool = False
+        self, delay: float, path: str, remove: Callable[[], None], what: str, is_retry: bool = False
     ) -> None:
         if is_retry and self._stopped:
             return
@@ -88,14 +90,17 @@ class FileRemover:
                     return
                 if not is_retry:
                     log.info("Failed to delete files and will retry: %s what=%s", error, what)
-                self._loop.call_soon_threadsafe(self._later, _RETRY_S, remove, what, True)
+                self._loop.call_soon_threadsafe(self._later, _RETRY_S, path, remove, what, True)
+
+        def start() -> None:
+            self._workers(path).submit(job)
 
         def due() -> None:
             del self._jobs[timer]
-            self._workers.submit(job)
+            start()
 
         if delay <= 0:
-            self._workers.submit(job)
+            start()
         else:
             timer = self._loop.call_later(delay, due)
-            self._jobs[timer] = job
+            self._jobs[timer] = start

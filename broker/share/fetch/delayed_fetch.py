@@ -1,6 +1,8 @@
 """The fetch of a ShareFetch request: waiting for records, acquiring them, and responding."""
 
+import asyncio
 from collections.abc import Callable, Hashable, Sequence
+from functools import partial
 from typing import Final, NamedTuple
 
 from kavka.broker.fetch.conversion import INLINE_DECRYPTION_BYTES_MAX
@@ -327,13 +329,17 @@ class DelayedShareFetch(DelayedOperation):
     async def _respond_later(
         self, results: Sequence[PartitionResult], slices: Sequence[FetchSlice]
     ) -> None:
-        """Prepare the records in a worker thread, and then send the response.
+        """Prepare the records in their disks' threads, and then send the response.
 
-        The thread reads uncached records into the page cache and decrypts encrypted records.
+        The threads read uncached records into the page cache and decrypt encrypted records.
         """
         try:
-            loaded = await self._broker.loop.run_in_executor(
-                None, lambda: [_load(each, warm_up=True) for each in slices]
+            disk_of = self._broker.logs.directories.disk_of
+            loaded = await asyncio.gather(
+                *(
+                    disk_of(each.file.path).reads.run(partial(_load, each, warm_up=True))
+                    for each in slices
+                )
             )
             self._respond(results, loaded)
         except Exception as error:

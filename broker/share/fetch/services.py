@@ -12,12 +12,14 @@ if TYPE_CHECKING:
     from kavka.replication.metadata import MetadataCache
     from kavka.replication.purgatory import Purgatory
     from kavka.replication.replica_manager import ReplicaManager
+    from kavka.storage.manager import LogManager
 
 
 class ShareFetchServices(RequestServices, AuthorizerProvider, Protocol):
     """The parts of the broker that share partitions and ShareFetch requests use."""
 
     conversions: "Conversions"
+    logs: "LogManager"
     metadata: "MetadataCache"
     purgatory: "Purgatory"
     replicas: "ReplicaManager"

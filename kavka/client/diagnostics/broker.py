@@ -5,7 +5,12 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
-from kavka.client.diagnostics.checks import CheckResult, format_list, format_number
+from kavka.client.diagnostics.checks import (
+    SLOW_DISK_ADVICE,
+    CheckResult,
+    format_list,
+    format_number,
+)
 from kavka.config.listeners import MANAGEMENT
 from kavka.protocol.keys import api_name
 from kavka.protocol.messages.k30000_describe_statistics import (
@@ -49,11 +54,12 @@ async def diagnose_broker(
     The checks cover CPU, memory, disks, requests, topics and clients. Raises BrokerUnavailable and
     KafkaError.
     """
-    from kavka.client.admin.statistics import read_broker
+    from kavka.client.admin.statistics import read_broker, read_report
 
     before = await read_broker(sender, broker)
     await asyncio.sleep(seconds)
     now = await read_broker(sender, broker)
+    now = now._replace(report=await read_report(sender, broker))
     return list(explain(before, now, await _connections(sender, broker)))
 
 
@@ -136,6 +142,11 @@ def _check_machine(before: "BrokerReading", now: "BrokerReading") -> CheckResult
 
 
 def _check_disks(before: "BrokerReading", now: "BrokerReading") -> CheckResult:
+    if now.report is not None and now.report.slow_directories:
+        # The device's counters miss network file systems, and writes that never complete.
+        paths = format_list(now.report.slow_directories)
+        text = tr("Writes are slow or stalled in %(paths)s", paths=paths)
+        return CheckResult(_DISKS, False, text, SLOW_DISK_ADVICE)
     previous = {each.path: each for each in before.machine.disks}
     details, slow = [], False
     for disk in now.machine.disks:
@@ -169,11 +180,7 @@ def _check_disks(before: "BrokerReading", now: "BrokerReading") -> CheckResult:
         return CheckResult(_DISKS, None, tr("The operating system does not report these metrics"))
     if not details:
         return CheckResult(_DISKS, True, tr("No disk activity"))
-    advice = tr(
-        "Another process may be using the disk, or the disk is failing. Check `iostat -x` and "
-        "`dmesg`"
-    )
-    return CheckResult(_DISKS, not slow, join(details), advice if slow else None)
+    return CheckResult(_DISKS, not slow, join(details), SLOW_DISK_ADVICE if slow else None)
 
 
 def _check_requests(before: "BrokerReading", now: "BrokerReading", seconds: float) -> CheckResult:

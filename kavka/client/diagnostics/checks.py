@@ -1,10 +1,15 @@
 """Result type and text formatting shared by the diagnostics."""
 
 from collections.abc import Iterable
+from typing import Final
 
 import msgspec
 
 from kavka.runtime.texts import enumeration, tr
+
+SLOW_DISK_ADVICE: Final = tr(
+    "Another process may be using the disk, or the disk is failing. Check `iostat -x` and `dmesg`"
+)
 
 
 class CheckResult(msgspec.Struct, frozen=True):

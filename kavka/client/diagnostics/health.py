@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from kavka.client.admin.metadata_views import merge
 from kavka.client.admin.topics import Partition, Topic
-from kavka.client.diagnostics.checks import format_number
+from kavka.client.diagnostics.checks import SLOW_DISK_ADVICE, format_number
 from kavka.protocol.messages.k30007_describe_health import (
     DescribeHealthResponse,
     ShortIsr,
@@ -291,6 +291,20 @@ def _log_directories(reports: Reports, down: list[int]) -> HealthCheck:
             brokers=list(failed),
             details=_explanations({n: report.directory_failures for n, report in failed.items()}),
             advice=tr("Replace the disk and restart the broker."),
+        )
+    if slow := {n: each.slow_directories for n, each in known.items() if each.slow_directories}:
+        return HealthCheck(
+            title=title,
+            state="warning",
+            summary=tr(
+                "None has failed, but a disk is slow or stalled on %(brokers)s",
+                brokers=_named(slow),
+            ),
+            count=None if silent else 0,
+            partial=bool(silent),
+            brokers=list(slow),
+            details=_explanations(slow),
+            advice=SLOW_DISK_ADVICE,
         )
     if silent:
         return _not_reported(title, silent)

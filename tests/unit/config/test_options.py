@@ -88,6 +88,7 @@ LATER_OR_OWN = {
     "fast.failover.grace.ms",
     "fast.failover.timeout.ms",
     "group.max.count",
+    "log.dir.stall.timeout.ms",
     "management.hosts",
     "management.listener",
     "management.local.access",

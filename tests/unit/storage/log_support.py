@@ -253,3 +253,8 @@ def _run_search(search: Search[TimestampedOffset | None]) -> TimestampedOffset |
     except StopIteration as finished:
         found: TimestampedOffset | None = finished.value
         return found
+
+
+def ordered_thread(manager: LogManager) -> ThreadPool:
+    """Return the thread that writes the first directory's checkpoints and deletes its files."""
+    return manager.directories.disk_of(manager.directories[0].path).ordered.threads

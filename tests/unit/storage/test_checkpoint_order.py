@@ -10,7 +10,13 @@ from kavka.storage.checkpoints import LOG_START_OFFSETS, RECOVERY_POINTS, read_o
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.truncation import truncate, truncate_fully
 from kavka.storage.manager import LogManager
-from tests.unit.storage.log_support import FaultyFileSystem, append, read_values, topic_config
+from tests.unit.storage.log_support import (
+    FaultyFileSystem,
+    append,
+    ordered_thread,
+    read_values,
+    topic_config,
+)
 from tests.unit.storage.power_loss_world import Queue
 from tests.unit.storage.test_manager import A0, Disks
 
@@ -61,11 +67,11 @@ def test_a_truncated_log_accepts_no_appends_until_its_checkpoint_is_written(disk
 
     def cut(manager: LogManager) -> None:
         fill(manager)
-        manager._disk.wait()
+        ordered_thread(manager).wait()
         log = manager.get_or_create(A0, topic_config())
         truncate(log, 4)
         fs.full = True
-        manager._disk.wait()
+        ordered_thread(manager).wait()
         fs.full = False
         assert recovery_point(disks) == 5
         append(log, "new")
@@ -81,14 +87,14 @@ def test_a_recreated_partition_does_not_inherit_old_checkpoints(disks: Disks, wr
     def replace(manager: LogManager) -> None:
         fill(manager)
         if written != "soon":
-            manager._disk.wait()
+            ordered_thread(manager).wait()
         manager.delete(A0)
         if written == "before a restart":
             return
         log = manager.get_or_create(A0, topic_config())
         if written == "soon":  # write the old entries, but not the deletion's checkpoint
-            manager._disk.jobs.pop(0)()
-            manager._disk.jobs.pop(0)()
+            ordered_thread(manager).jobs.pop(0)()
+            ordered_thread(manager).jobs.pop(0)()
         append(log, "new")
         log.flush()
 
@@ -114,7 +120,7 @@ def test_an_empty_log_keeps_its_start_offset_without_a_segment_file(disks: Disks
         fs.full = True
         truncate_fully(log, 100)
         fs.full = False
-        manager._disk.wait()
+        ordered_thread(manager).wait()
 
     def look(manager: LogManager) -> None:
         log = manager.get_or_create(A0, topic_config())

@@ -62,6 +62,7 @@ class Counted:
         self.end = 0
         self.flushed = 0
         self.begun = 0
+        self.directory = "t-0"
         self.offline: str | None = None
         self.is_full = False
 
@@ -79,7 +80,7 @@ class Counted:
 
 def test_one_sync_covers_all_earlier_appends() -> None:
     loop, workers, log = ManualLoop(), ManualWorkers(), Counted()
-    flusher = Flusher(loop, workers)
+    flusher = Flusher(loop, lambda _: workers)
     notified: list[tuple[str, int]] = []
 
     def produce(name: str) -> None:
@@ -109,7 +110,7 @@ def test_one_sync_covers_all_earlier_appends() -> None:
 
 def test_logs_do_not_wait_for_each_other() -> None:
     loop, workers = ManualLoop(), ManualWorkers()
-    flusher = Flusher(loop, workers)
+    flusher = Flusher(loop, lambda _: workers)
     flusher.request(Counted())
     flusher.request(Counted())
     loop.turn()
@@ -118,7 +119,7 @@ def test_logs_do_not_wait_for_each_other() -> None:
 
 def test_callbacks_run_when_the_flush_fails() -> None:
     loop, workers, log = ManualLoop(), ManualWorkers(), Counted()
-    flusher = Flusher(loop, workers)
+    flusher = Flusher(loop, lambda _: workers)
     notified: list[str] = []
     flusher.request(log, lambda: notified.append("first"))
     loop.turn()
@@ -131,7 +132,7 @@ def test_callbacks_run_when_the_flush_fails() -> None:
 
 def test_a_retry_on_a_full_disk_runs_once_after_a_backoff() -> None:
     loop, workers, log = ManualLoop(), ManualWorkers(), Counted()
-    flusher = Flusher(loop, workers)
+    flusher = Flusher(loop, lambda _: workers)
     log.end, log.is_full = 1, True
     notified: list[int] = []
 
@@ -157,7 +158,7 @@ def test_a_retry_on_a_full_disk_runs_once_after_a_backoff() -> None:
 
 def test_a_callback_may_request_the_next_flush() -> None:
     loop, workers, log = ManualLoop(), ManualWorkers(), Counted()
-    flusher = Flusher(loop, workers)
+    flusher = Flusher(loop, lambda _: workers)
     flusher.request(log, lambda: flusher.request(log))
     for _ in range(4):
         loop.turn()
@@ -167,7 +168,7 @@ def test_a_callback_may_request_the_next_flush() -> None:
 
 def test_shutdown_does_not_wait_for_free_space() -> None:
     loop, workers, log = ManualLoop(), ManualWorkers(), Counted()
-    flusher = Flusher(loop, workers)
+    flusher = Flusher(loop, lambda _: workers)
     log.is_full = True
     idle: list[int] = []
 
@@ -185,7 +186,7 @@ def test_shutdown_does_not_wait_for_free_space() -> None:
 
 def test_shutdown_waits_for_running_flushes() -> None:
     loop, workers, log = ManualLoop(), ManualWorkers(), Counted()
-    flusher = Flusher(loop, workers)
+    flusher = Flusher(loop, lambda _: workers)
     idle: list[int] = []
     flusher.when_idle(lambda: idle.append(1))
     assert idle == [1]

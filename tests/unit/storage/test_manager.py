@@ -85,12 +85,10 @@ async def crash(manager: LogManager) -> None:
 
 
 async def disk_done(manager: LogManager) -> None:
-    """Wait for the jobs that this event loop iteration submits to the disk thread."""
-    loop = asyncio.get_running_loop()
+    """Wait for the jobs that this event loop iteration submits to the disk threads."""
     await asyncio.sleep(0)
-    done = loop.create_future()
-    manager._disk.submit(lambda: loop.call_soon_threadsafe(done.set_result, None) and None)
-    await done
+    for each in manager.directories:
+        await manager.directories.disk_of(each.path).ordered.run(lambda: None)
 
 
 async def flushed(manager: LogManager) -> None:

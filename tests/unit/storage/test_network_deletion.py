@@ -59,7 +59,7 @@ def test_a_directory_is_removed_on_nfs_once_its_readers_are_done(tmp_path, monke
     workers = ThreadPool("test", 1)
 
     async def scenario():
-        removal.FileRemover(Nfs(), asyncio.get_running_loop(), workers).remove_directory(
+        removal.FileRemover(Nfs(), asyncio.get_running_loop(), lambda _: workers).remove_directory(
             directory, 0
         )
         async with asyncio.timeout(30):

@@ -1,0 +1,177 @@
+"""The threads that wait for one log directory's disk, and the detection of a slow or stalled disk.
+
+Each directory has its own threads, so a disk that hangs does not hold up work on the others.
+
+A long job alone proves little, because it may be syncing or deleting gigabytes. It only starts a
+*probe*, which writes and syncs a few bytes. The disk is *stalled* while the probe is overdue.
+"""
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Callable
+from functools import partial
+from typing import Final, TypeVar
+
+from kavka.runtime.clock import Clock
+from kavka.runtime.thread_pool import ThreadPool, ThreadPoolFactory
+from kavka.storage.fs import FileSystem
+
+T = TypeVar("T")
+
+CHECK_SECONDS: Final = 1.0
+
+_PROBE_FILE: Final = ".kavka_probe"
+_THREADS: Final = 4  # for flushes, and as many for reads
+_CHECKS_TO_PROBE: Final = 2
+_TIMEOUTS_PER_JOB: Final = 4  # for a flush or a read that hangs although probes succeed
+_SLOW_SECONDS: Final = 0.25  # for one probe
+_MEASURE_SECONDS: Final = 1.5  # in which a disk that is not slow completes one fast probe
+
+
+class WatchedPool:
+    """A thread pool that knows the age of its jobs.
+
+    Age is counted in checks and not in seconds, so that a broker that was frozen or short of CPU
+    does not blame its disk for the time that has passed.
+    """
+
+    def __init__(self, threads: ThreadPool) -> None:
+        self.threads = threads
+        self.checks = 0
+        # The value of ``checks`` when each unfinished job was submitted, and when it started.
+        self._submitted: dict[object, int] = {}
+        self._started: dict[object, int] = {}
+
+    @property
+    def longest_pending(self) -> int:
+        """The age of the oldest job, including its time in the queue."""
+        return self._age(self._submitted)
+
+    @property
+    def longest_running(self) -> int:
+        """The longest time that a thread has spent on its current job."""
+        return self._age(self._started)
+
+    def _age(self, jobs: dict[object, int]) -> int:
+        return self.checks - min(jobs.copy().values(), default=self.checks)  # threads change it
+
+    def submit(self, job: Callable[[], None]) -> None:
+        """Run ``job`` in a thread."""
+        key = object()
+        self._submitted[key] = self.checks
+        try:
+            self.threads.submit(partial(self._run, key, job))
+        except RuntimeError:  # the system has no thread to spare
+            del self._submitted[key]
+            raise
+
+    def _run(self, key: object, job: Callable[[], None]) -> None:
+        self._started[key] = self.checks
+        try:
+            job()
+        finally:
+            del self._submitted[key], self._started[key]
+
+    def run(self, job: Callable[[], T]) -> asyncio.Future[T]:
+        """Run ``job`` in a thread, and return a future for its result or its exception."""
+        loop = asyncio.get_running_loop()
+        future: asyncio.Future[T] = loop.create_future()
+
+        def finish(complete: Callable[[], None]) -> None:
+            if not future.cancelled():
+                complete()
+
+        def work() -> None:
+            try:
+                complete = partial(future.set_result, job())
+            except Exception as error:
+                complete = partial(future.set_exception, error)
+            loop.call_soon_threadsafe(finish, complete)
+
+        self.submit(work)
+        return future
+
+
+class Disk:
+    """The disk of one log directory. Owned by the event loop."""
+
+    def __init__(self, path: str, fs: FileSystem, clock: Clock, workers: ThreadPoolFactory) -> None:
+        self._path = path
+        self._fs = fs
+        self._clock = clock
+        self.ordered = WatchedPool(workers("kavka-disk", 1))  # checkpoints and file deletions
+        self.flushes = WatchedPool(workers("kavka-sync", _THREADS))
+        self.reads = WatchedPool(workers("kavka-read", _THREADS))
+        self._small_syncs = WatchedPool(workers("kavka-probe", 1))
+        self._pools = (self.ordered, self.flushes, self.reads, self._small_syncs)
+        self.is_stalled = False
+        self._probing: asyncio.Future[None] | None = None
+        self._fast_at = float("-inf")  # when a probe last ended in good time
+        self._removals = 1  # the previous process may have left one unsynced
+        self._synced_removals = 0
+
+    def stop(self) -> None:
+        """Finish the submitted jobs and stop the threads. *Blocks.*"""
+        for pool in self._pools:
+            pool.threads.stop()
+
+    def note_removal(self) -> None:
+        """Record that a partition's directory was renamed in order to remove it."""
+        self._removals += 1
+
+    @property
+    def has_unsynced_removals(self) -> bool:
+        """Whether a power loss could bring back a removed partition."""
+        return self._synced_removals < self._removals
+
+    def sync_removals(self) -> asyncio.Future[None]:
+        """Make the removals so far durable. The future may raise OSError."""
+        removals = self._removals
+
+        def sync() -> None:
+            if self._synced_removals < removals:
+                covered = self._removals
+                self._fs.sync_dir(self._path)
+                self._synced_removals = covered
+
+        return self._small_syncs.run(sync)
+
+    def check(self, timeout_seconds: float) -> None:
+        """Update ``is_stalled``. Call this every ``CHECK_SECONDS``."""
+        for pool in self._pools:
+            pool.checks += 1
+        limit = timeout_seconds / CHECK_SECONDS
+        longest = max(self.flushes.longest_running, self.reads.longest_running)
+        self.is_stalled = (
+            self._small_syncs.longest_pending > limit or longest > _TIMEOUTS_PER_JOB * limit
+        )
+        if any(pool.longest_pending >= _CHECKS_TO_PROBE for pool in self._pools):
+            self._probe()
+
+    async def is_slow(self) -> bool:
+        """Return whether the disk is stalled, or no probe is fast for ``_MEASURE_SECONDS``."""
+        if self.is_stalled:
+            return True
+        since = self._clock.monotonic() - CHECK_SECONDS  # limits the syncs that clients can cause
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_MEASURE_SECONDS):
+                while self._fast_at < since:
+                    await asyncio.shield(self._probe())
+        return self._fast_at < since
+
+    def _probe(self) -> asyncio.Future[None]:
+        if self._probing is None or self._probing.done():
+            self._probing = self._small_syncs.run(self._write_probe)
+        return self._probing
+
+    def _write_probe(self) -> None:
+        fs, began = self._fs, self._clock.monotonic()
+        with contextlib.suppress(OSError):  # the logs' own writes report a full or failed disk
+            file = fs.open(os.path.join(self._path, _PROBE_FILE), write=True, create=True)
+            with contextlib.closing(file):
+                fs.pwrite(file, b"\n", 0)
+                fs.fdatasync(file)
+        now = self._clock.monotonic()
+        if now - began < _SLOW_SECONDS:
+            self._fast_at = now
