@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from kavka.broker.requests.request import Request
 
 _PLACES_MAX: Final = 20
+_BUSIEST_CLIENTS: Final = 3
 
 
 async def handle(
@@ -55,6 +56,7 @@ async def handle(
         has_console=broker.is_console_running,
     )
     _add_truncations(broker, request, response)
+    _add_saturation(broker, response)
     if broker.rollback is not None:
         response.zookeeper_problem = broker.rollback.problem or ""
     if zookeeper is ZooKeeperState.CONNECTED and broker.store_monitor is not None:
@@ -79,6 +81,17 @@ def _add_truncations(broker: "Broker", request: "Request", report: DescribeHealt
         place
         for partition, place in alarms[:_PLACES_MAX]
         if would_allow(broker, request, Operation.DESCRIBE, Resource.TOPIC, partition.topic)
+    ]
+
+
+def _add_saturation(broker: "Broker", report: DescribeHealthResponse) -> None:
+    saturation = broker.scheduler.saturation
+    ratio, clients = saturation.report(_BUSIEST_CLIENTS)
+    report.saturation = round(ratio * 100)
+    report.saturated_ms = round(saturation.total_seconds * 1000)
+    report.busiest_clients = [
+        f"{client_id!r} ({principal!r:.200}, {host}) {share * 100:.0f} %"
+        for (principal, client_id, host), share in clients
     ]
 
 

@@ -49,6 +49,7 @@ class Alarm(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     # A cleared alarm keeps the ``due`` and ``value`` that it had while raised, for late delivery.
     raise_due: dict[str, int] = {}
     raised_value: float | None = None
+    cause: str = ""  # as the broker reported it
 
     @property
     def series(self) -> tuple[str, tuple[str, ...]]:
@@ -142,6 +143,7 @@ def evaluate(
     minute: int,
     *,
     early_ms: int | None = None,
+    cause_of: "Callable[[str, Key], str]" = lambda metric, key: "",
 ) -> Evaluation:
     """Evaluate the rules for one minute and return the new state of the alarms.
 
@@ -171,6 +173,7 @@ def evaluate(
             if alarm is None:
                 continue
             if alarm.state != "cleared":
+                alarm = msgspec.structs.replace(alarm, cause=cause_of(rule.figure, key))
                 after.append(alarm)
             if alarm.state != "pending" and (old is None or old.state != alarm.state):
                 changed.append(alarm)

@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kavka.client.diagnostics.health import assess, current_reports
+from kavka.client.diagnostics.health import assess, busiest_clients, current_reports
 from kavka.management.metrics.health import facts_of
 from kavka.management.metrics.names import (
     BROKER,
@@ -21,7 +21,7 @@ from kavka.management.metrics.values import (
     unreported_partitions,
     volume_usage,
 )
-from kavka.runtime.texts import tr
+from kavka.runtime.texts import plain, tr
 
 if TYPE_CHECKING:
     from kavka.client.admin.statistics import Reading
@@ -94,6 +94,7 @@ HEALTH_METRICS: Final[Mapping[str, Metric]] = {
             tr("Usage of the broker's bandwidth limit, inbound or outbound, whichever is higher"),
         ),
         ("certificate_days_left", BROKER, "d", tr("Days until the first certificate expires")),
+        ("saturation", BROKER, PERCENT, tr("Share of the time in which requests had to queue")),
     )
 }
 
@@ -151,6 +152,14 @@ def alarm_values(
     return {**metrics, **result}, _gaps(now, bounds)
 
 
+def cause_of(metric: str, key: "Key", now: "Reading") -> str:
+    """Return what a broker reports as the cause of a metric's value, or an empty string."""
+    broker = now.brokers.get(int(key[0])) if metric == "saturation" else None
+    if broker is None or broker.report is None:
+        return ""
+    return plain(busiest_clients(broker.report))
+
+
 def _gaps(now: "Reading", bounds: "Values") -> Gaps:
     silent = {
         str(node) for node, each in now.brokers.items() if each is None or each.report is None
@@ -194,6 +203,7 @@ def _broker_metrics(
     report = broker.report
     if report is None:
         return result
+    result["saturation"] = report.saturation
     result["failed_log_directories"] = report.failed_directories
     result["truncated_partitions"] = report.truncated_partitions
     if report.certificate_expires_ms >= 0:

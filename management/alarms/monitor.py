@@ -15,6 +15,7 @@ import hashlib
 import time
 from collections.abc import Callable, Collection
 from datetime import datetime
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -23,7 +24,7 @@ from kavka.client.diagnostics.health import current_reports
 from kavka.management.alarms import outbox
 from kavka.management.alarms.channels import Channel, Notification
 from kavka.management.alarms.evaluation import Alarm, Evaluation, MetricWindow, evaluate
-from kavka.management.alarms.facts import alarm_values
+from kavka.management.alarms.facts import alarm_values, cause_of
 from kavka.management.alarms.notifier import Notifier
 from kavka.management.alarms.rules import BUILT_IN_RULES, Rule, with_built_in_texts
 from kavka.management.alarms.sending import send
@@ -127,11 +128,14 @@ class AlarmMonitor:
         now = time.time()
         minute = int(now // _MINUTE * _MINUTE)
         current, gaps = alarm_values(None, reading, values)
+        causes = partial(cause_of, now=reading)
         window = MetricWindow()
         window.add(minute, current, rules.values(), gaps)
 
         def step(snapshot: AlarmSnapshot) -> tuple[Evaluation, int, int]:
-            evaluation = evaluate(rules, snapshot.open, window, minute, early_ms=int(now * _MS))
+            evaluation = evaluate(
+                rules, snapshot.open, window, minute, early_ms=int(now * _MS), cause_of=causes
+            )
             if not snapshot.minute:
                 return evaluation, self._brokers.own.broker_id, minute - _MINUTE
             return evaluation, snapshot.broker, snapshot.minute
@@ -142,6 +146,7 @@ class AlarmMonitor:
         rules = await self.rules()
         current, gaps = alarm_values(self._reading, reading, values)
         self._reading = reading
+        causes = partial(cause_of, now=reading)
         self._window.add(minute, current, (rule for rule in rules.values() if rule.enabled), gaps)
         if not self._is_evaluator(await self._state.read(), reading):
             return
@@ -151,7 +156,7 @@ class AlarmMonitor:
             # anyway.
             if 0 <= snapshot.minute - minute < _TAKEOVER_SECONDS:
                 return None  # another console has evaluated this minute
-            evaluation = evaluate(rules, snapshot.open, self._window, minute)
+            evaluation = evaluate(rules, snapshot.open, self._window, minute, cause_of=causes)
             return evaluation, self._brokers.own.broker_id, minute
 
         await self._evaluate(step, reading)

@@ -10,6 +10,7 @@ from typing import Annotated, Final, Literal, get_args
 
 import msgspec
 
+from kavka.client.diagnostics.health import SATURATED_PERCENT, SATURATION_ADVICE
 from kavka.management.alarms.facts import ALARM_METRICS
 from kavka.management.metrics.names import DIMENSIONS
 from kavka.runtime.texts import tr
@@ -324,6 +325,9 @@ BUILT_IN_RULES: Final[Mapping[str, Rule]] = {
         enabled=False,
         statistic="average",
         period=5,
+    ),
+    "broker-saturated": _rule(
+        tr("Broker saturated"), "saturation", ">", SATURATED_PERCENT, "major", SATURATION_ADVICE
     ),
 }
 """Built-in rules by ID."""

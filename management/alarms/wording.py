@@ -15,7 +15,7 @@ from kavka.management.metrics.names import (
     PERCENT,
     TITLES,
 )
-from kavka.runtime.texts import byte_size, enumeration, tr
+from kavka.runtime.texts import byte_size, enumeration, join, tr
 
 _TITLES: Final = {
     **TITLES,
@@ -37,6 +37,7 @@ _TITLES: Final = {
     "volume_usage": tr("Volume usage"),
     "bandwidth_usage": tr("Bandwidth usage"),
     "certificate_days_left": tr("Certificate validity"),
+    "saturation": tr("Saturation"),
 }
 _FLAGS: Final = ("broker_alive", "active_controllers", "producers_blocked")  # either 0 or 1
 _SUFFIXES: Final = {PERCENT: " %", MILLISECONDS: " ms", PER_SECOND: "/s"}
@@ -83,7 +84,9 @@ def summary_of(alarm: Alarm, rule: Rule | None) -> str:
         text = tr("%(name)s (%(series)s)", name=text, series=subject)
     if value := value_of(alarm, rule):
         text = tr("%(name)s: %(reading)s", name=text, reading=_in_context(value, alarm, rule))
-    return tr("Cleared: %(alarm)s", alarm=text) if alarm.state == "cleared" else text
+    if alarm.state == "cleared":
+        return tr("Cleared: %(alarm)s", alarm=text)
+    return join((text, alarm.cause)) if alarm.cause else text
 
 
 def value_of(alarm: Alarm, rule: Rule | None) -> str:

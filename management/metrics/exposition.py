@@ -87,6 +87,13 @@ def _health(writer: PrometheusWriter, sample: Sample, local_id: int) -> None:
         ("bytes", "Size of all truncated records that are kept", report.truncated_bytes),
     ):
         writer.metric(f"kavka_truncated_{name}", "gauge", help_text, (), [((), value)])
+    writer.metric(
+        "kavka_saturated_seconds_total",
+        "counter",
+        "Time in which requests had to queue because the event loop was busy",
+        (),
+        [((), report.saturated_ms / 1000)],
+    )
     if report.zookeeper != ZooKeeperState.NOT_USED:
         writer.metric(
             "kavka_zookeeper_connected",

@@ -52,3 +52,6 @@ class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
     truncated_bytes: int = int64(tag=20)  # of all records that truncations have set aside
     truncated_partitions: int = int32(tag=21)  # partitions in which some of them were committed
     truncated_places: list[str] = array(string, tag=22)  # where the first of those records are
+    saturation: int = int8(tag=23)  # percentage of the last 10 s in which requests had to queue
+    saturated_ms: int = int64(tag=24)  # all such time since the broker started
+    busiest_clients: list[str] = array(string, tag=25)  # of those 10 s, each with its share

@@ -29,6 +29,12 @@ State = Literal["ok", "unknown", "warning", "critical"]
 _SEVERITY: Final[tuple[State, ...]] = ("ok", "unknown", "warning", "critical")
 _PARTITIONS_MAX: Final = 100
 
+SATURATED_PERCENT: Final = 75
+SATURATION_ADVICE: Final = tr(
+    "Its busiest clients are being slowed down. Let producers send larger batches (linger.ms, "
+    "batch.size), limit them with quotas, give the broker a whole core, or add brokers."
+)
+
 Reports: TypeAlias = Mapping[int, DescribeHealthResponse | None]
 """The health reports by broker ID, with an entry for each broker that responds.
 
@@ -85,6 +91,7 @@ class HealthChecks(msgspec.Struct, frozen=True):
     under_replicated: HealthCheck
     producers: HealthCheck
     truncated_records: HealthCheck
+    saturation: HealthCheck
 
     def by_name(self) -> dict[str, HealthCheck]:
         """Return the checks in order, by field name."""
@@ -123,6 +130,7 @@ def assess(facts: Facts) -> Health:
         under_replicated=_under_replicated(partitions, outdated),
         producers=_producers(partitions, capacity, outdated or not all_reported),
         truncated_records=_truncated_records(facts.reports, down),
+        saturation=_saturation(facts.reports),
     )
     states = (each.state for each in checks.by_name().values())
     return Health(max(states, key=_SEVERITY.index), checks)
@@ -354,6 +362,31 @@ def _truncated_records(reports: Reports, down: list[int]) -> HealthCheck:
     if silent:
         return _not_reported(title, silent)
     return HealthCheck(title=title, state="ok", summary=tr("No committed records are set aside"))
+
+
+def _saturation(reports: Reports) -> HealthCheck:
+    title, known = tr("Saturation"), current_reports(reports)
+    silent = reports.keys() - known.keys()
+    if found := {node: each for node, each in known.items() if each.saturation > SATURATED_PERCENT}:
+        return HealthCheck(
+            title=title,
+            state="warning",
+            summary=tr("More requests arrive than %(brokers)s can handle", brokers=_named(found)),
+            count=len(found),
+            partial=bool(silent),
+            brokers=list(found),
+            details=_explanations({node: [busiest_clients(each)] for node, each in found.items()}),
+            advice=SATURATION_ADVICE,
+        )
+    if silent:
+        return _not_reported(title, silent)
+    return HealthCheck(title=title, state="ok", summary=tr("No running broker is saturated"))
+
+
+def busiest_clients(report: DescribeHealthResponse) -> str:
+    """Name the clients that take most of a saturated broker's time."""
+    clients = ", ".join(report.busiest_clients) or tr("none")
+    return tr("busiest clients: %(clients)s", clients=clients)
 
 
 def _explanations(by_broker: Mapping[int, list[str]]) -> list[str]:

@@ -287,6 +287,7 @@ def test_command_channels_get_the_notification_on_stdin_not_as_arguments(tmp_pat
         key=("a\r\nBcc: b@example.com",),
         name="n",
         state="raised",
+        cause="",
         value=1,
         rule="r",
     )

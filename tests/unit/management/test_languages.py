@@ -20,7 +20,7 @@ TRANSLATED = [language for language in LANGUAGES if language != ENGLISH]
 NOT_ON_PAGES = {
     "__main__", "api/figures", "api/probes", "client/settings",
     "client/diagnostics/connectivity", "metrics/exposition", "metrics/jmx",
-    "client/diagnostics/findings", "http/libraries",
+    "client/diagnostics/findings", "client/diagnostics/clocks", "http/libraries",
     "instances/files", "instances/security",  # contents of configuration files
 }  # fmt: skip
 # Like a broker's error messages, those of a schema registry are part of a protocol. Pages show them
