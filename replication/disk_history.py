@@ -4,6 +4,8 @@ Every start gives the directories a new generation number, written first to the 
 ZooKeeper. A directory whose number is lower than the number in ZooKeeper is a new disk, an older
 disk or a restored snapshot. I/O errors are saved in ZooKeeper too, because they also mean lost
 writes: the kernel drops the pages that it could not write.
+
+A directory that the history does not list is not assumed to be intact: it may be a copy.
 """
 
 import asyncio
@@ -11,6 +13,7 @@ import contextlib
 from typing import Final
 
 from kavka.replication import znodes
+from kavka.replication.rollback import stored_count
 from kavka.replication.store.base import MetadataStore, NodeExists, NoNode, StoreError
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.znodes import BadNode, DirectoryRecord
@@ -29,6 +32,7 @@ class DiskHistory:
 
     def __init__(self, store: MetadataStore, broker_id: int, directories: LogDirectories) -> None:
         self._store = SessionRetryingStore(store)
+        self._broker_id = broker_id
         self._path = znodes.log_dirs_path(broker_id)
         self._directories = directories
         self._records: dict[str, DirectoryRecord] = {}
@@ -48,13 +52,41 @@ class DiskHistory:
         except NoNode:
             pass
         except BadNode as error:
-            log.error("Ignored an invalid log directory history znode error=%s", error)
+            log.error("The log directory history is invalid, so data loss is assumed: %s", error)
+            for directory in self._directories.online():
+                directory.distrust()
+        if self._records:
+            self._compare_generations()
+        else:
+            await self._compare_change_counts()
         for directory in self._directories:
-            record = self._records.get(directory.path)
-            if record is not None and directory.offline is None:
-                directory.reconcile(record.generation, failed=record.failed)
             self._on_offline(directory)
         self._directories.on_offline(self._on_offline)
+
+    def _compare_generations(self) -> None:
+        for directory in self._directories.online():
+            record = self._record_of(directory)
+            directory.reconcile(record.generation, failed=record.failed)
+            has_moved = directory.generation > 0 and directory.path not in self._records
+            if has_moved and not directory.was_clean:
+                directory.distrust()  # a copy of a running broker has the latest generation
+
+    async def _compare_change_counts(self) -> None:
+        """Find old copies without a history, as after ``kavka cluster recover``."""
+        stored = await stored_count(self._store, self._broker_id)
+        for directory in self._directories.online():
+            if directory.change_count < stored - 1:  # the last increase may have missed the disk
+                directory.distrust()
+
+    def _record_of(self, directory: LogDirectory) -> DirectoryRecord:
+        """Return a directory's record. At a new path, it may be any directory that has gone."""
+        if directory.path in self._records:
+            return self._records[directory.path]
+        gone = self._records.keys() - {each.path for each in self._directories}
+        return DirectoryRecord(
+            max((each.generation for each in self._records.values()), default=0),
+            failed=directory.generation > 0 and any(self._records[path].failed for path in gone),
+        )
 
     @property
     def is_latest(self) -> bool:
@@ -100,8 +132,7 @@ class DiskHistory:
 
     def _on_offline(self, directory: LogDirectory) -> None:
         if directory.has_failed:
-            record = self._records.get(directory.path, DirectoryRecord(0))
-            self._records[directory.path] = record._replace(failed=True)
+            self._records[directory.path] = self._record_of(directory)._replace(failed=True)
             self._tasks.append(start_restarting(self._record_failure, self._directories.loop))
 
     async def _record_failure(self) -> None:

@@ -6,9 +6,13 @@ of that, and they catch up with the logs after a few elections.
 
 So each broker keeps a *change count*, which it increases whenever it has learned of a metadata
 change, first in ZooKeeper and then on its disks. A higher count on disk proves that ZooKeeper has
-lost changes. The broker then uses nothing from that ZooKeeper. It also creates the znode
-``/kavka/recovery``, which stops the brokers that were down during those changes and cannot notice.
-``kavka cluster recover`` removes the znode when it has rebuilt the metadata.
+lost changes, or that the broker has run against another copy of it. Either way, the broker uses
+nothing from that ZooKeeper, and registers as a *witness* under ``/kavka/witnesses``.
+
+A witness keeps stopped brokers from starting, because one that was down during the lost changes
+cannot notice them. But a running broker *overrules* it by emptying its znode, which leaves only the
+witness out, until ``kavka cluster rejoin``. Running brokers stop only if several witnesses
+outnumber them; those then create ``/kavka/recovery``. ``kavka cluster recover`` removes it.
 """
 
 import asyncio
@@ -31,6 +35,7 @@ from kavka.replication.store.base import (
     SessionEvent,
     StoreError,
     VerifyingStore,
+    Watch,
     WatchEvent,
 )
 from kavka.replication.store.retrying import SessionRetryingStore, across_sessions
@@ -52,6 +57,10 @@ _LOST_OR_WRONG: Final = "ZooKeeper has lost its data, or zookeeper.connect or lo
 _WAY_BACK: Final = (
     "No records were changed. Bring back ZooKeeper's current data, or stop all brokers and run "
     "kavka cluster recover for each"
+)
+_REJOIN: Final = (
+    "If this ZooKeeper is current and that broker has run against another one, run kavka cluster "
+    "rejoin for that broker instead"
 )
 
 
@@ -92,23 +101,48 @@ async def _demanded_recovery(store: MetadataStore) -> str | None:
     return f"{reason.decode(errors='replace')}. {_WAY_BACK}"
 
 
+async def _witnesses(store: MetadataStore, watch: Watch | None = None) -> dict[int, str]:
+    """Return the evidence of each witness by broker id. It is empty if it was overruled."""
+    found: dict[int, str] = {}
+    with suppress(NoNode):
+        for broker_id in sorted(map(int, await store.children(znodes.WITNESSES, watch))):
+            with suppress(NoNode):
+                data, _ = await store.get(znodes.witness_path(broker_id))
+                found[broker_id] = data.decode(errors="replace")
+    return found
+
+
+async def _open_evidence(store: MetadataStore) -> str | None:
+    """Return the error message for a witness that no running broker has overruled, or None."""
+    reason = next(filter(None, (await _witnesses(store)).values()), None)
+    return reason and f"{reason}. {_WAY_BACK}. {_REJOIN}"
+
+
 async def _report_rollback(store: MetadataStore, broker_id: int, evidence: str) -> str:
-    """Stop the other brokers from using an outdated ZooKeeper, and return the error message."""
+    """Register a broker as a witness of lost changes, and return its error message."""
     with suppress(NoNode):
         data, _ = await store.get(znodes.RECOVERED)
         if broker_id not in znodes.decode_brokers(znodes.RECOVERED, data):
             # The others have moved on without this broker, so it must not stop them.
             return (
                 f"ZooKeeper was rebuilt without the disks of broker {broker_id}. To keep their "
-                "records, stop all brokers and run kavka cluster recover for each; otherwise start "
-                "this broker with empty log.dirs"
+                "records, stop all brokers and run kavka cluster recover for each; otherwise run "
+                "kavka cluster rejoin for this broker, or start it with empty log.dirs"
             )
     reason = (
         f"ZooKeeper is older than the logs of broker {broker_id}, as after a restore from a backup "
         f"({evidence})"
     )
-    await demand_recovery(store, reason)
-    return f"{reason}. {_WAY_BACK}"
+    own = znodes.witness_path(broker_id)
+    for path, data in (("/kavka", b""), (znodes.WITNESSES, b""), (own, reason.encode())):
+        with suppress(NodeExists):
+            await store.create(path, data)
+    witnesses = await _witnesses(store)
+    others = set(map(int, await store.children(znodes.BROKER_IDS))) - witnesses.keys()
+    if len(witnesses) > max(1, len(others)):
+        await demand_recovery(store, reason)
+        return f"{reason}. {_WAY_BACK}"
+    return f"{reason}. {_WAY_BACK}. {_REJOIN}"
 
 
 async def _find_problem(
@@ -146,7 +180,7 @@ async def require_current(store: MetadataStore, directories: LogDirectories) -> 
         problem = await _find_problem(
             store, found_id, owner.cluster_id, owner.broker_id, directories.change_count
         )
-    problem = problem or await _demanded_recovery(store)
+    problem = problem or await _demanded_recovery(store) or await _open_evidence(store)
     if problem is not None:
         raise RegistrationError(problem)
 
@@ -228,9 +262,15 @@ class RollbackGuard:
         Raises StoreError, and RegistrationError if another broker has just found a rollback.
         """
         await self._increase()
+        store = SessionRetryingStore(self._store)
+        if (problem := await _open_evidence(store)) is not None:
+            raise RegistrationError(problem)
+        with suppress(NoNode):  # a former witness, now with other disks
+            await store.delete(znodes.witness_path(self._broker_id))
         self._running = True
         if (problem := await across_sessions(self._watch_recovery)) is not None:
             raise RegistrationError(problem)
+        self._on_witness(None)
 
     async def close(self) -> None:
         """Wait briefly for the last change to be counted, and stop."""
@@ -317,6 +357,7 @@ class RollbackGuard:
             log.warning("ZooKeeper has its current data again")
             self.problem = None
         self._on_recovery(None)
+        self._on_witness(None)
 
     async def _probe_while_disconnected(self) -> None:
         """Examine ZooKeeper through a new session, until this task is cancelled.
@@ -376,6 +417,21 @@ class RollbackGuard:
             if (problem := await self._watch_recovery()) is not None:
                 self.problem = problem
                 report_fatal(problem)
+
+    def _on_witness(self, event: WatchEvent | None) -> None:
+        if self._running:
+            self._spawn(self._overrule_witnesses)
+
+    async def _overrule_witnesses(self) -> None:
+        """Show that a broker runs on this ZooKeeper, so that the others can still restart."""
+        store = self._store
+        with suppress(StoreError):  # the next connection looks again
+            with suppress(NodeExists):
+                await store.create(znodes.WITNESSES)
+            for broker_id, reason in (await _witnesses(store, self._on_witness)).items():
+                if reason:
+                    log.error("Kept a broker out: %s. %s. %s", reason, _WAY_BACK, _REJOIN)
+                    await store.set(znodes.witness_path(broker_id), b"")
 
 
 class _GuardedChannel:

@@ -86,7 +86,7 @@ async def _awaits_deletion(store: MetadataStore, broker_id: int, found: Log) -> 
 
 
 async def _set_aside_diverged(store: MetadataStore, broker_id: int, logs: LogManager) -> None:
-    """Set aside the logs that ``kavka cluster recover`` found to conflict with a better replica.
+    """Set aside the logs for which ``kavka cluster recover`` or ``rejoin`` chose another replica.
 
     Following that replica would truncate them.
     """
@@ -98,7 +98,7 @@ async def _set_aside_diverged(store: MetadataStore, broker_id: int, logs: LogMan
     for tp in znodes.decode_partitions(path, data):
         if (found := logs.get(tp)) is not None:
             try:
-                logs.set_aside(found, "kavka cluster recover chose a different log")
+                logs.set_aside(found, "kavka cluster recover or rejoin chose a different log")
             except KafkaError as error:
                 raise LogDirectoryError(f"cannot set the log of {tp} aside: {error}") from None
     synced = asyncio.Event()

@@ -53,7 +53,10 @@ def state_after_loss(
     if (broker_id,) in (state.complete, state.last_known):
         if not is_synced:
             wiped = loss is DataLoss.WIPED or (state.wiped and loss is DataLoss.EMPTY)
-            after = after._replace(isr=(), eligible=(), last_known=(broker_id,), wiped=wiped)
+            outdated = loss is DataLoss.OUTDATED or state.outdated
+            after = after._replace(
+                isr=(), eligible=(), last_known=(broker_id,), wiped=wiped, outdated=outdated
+            )
     elif must_leave:
         isr = tuple(each for each in state.isr if each != broker_id)
         eligible = tuple(each for each in state.eligible if each != broker_id)

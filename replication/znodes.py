@@ -40,6 +40,7 @@ ISOLATED: Final = "/kavka/isolated"
 CHANGE_COUNTS: Final = "/kavka/change_counts"
 RECOVERY: Final = "/kavka/recovery"
 RECOVERED: Final = "/kavka/recovered"
+WITNESSES: Final = "/kavka/witnesses"
 DIVERGED: Final = "/kavka/diverged"
 
 PERSISTENT_PATHS: Final = (
@@ -93,6 +94,10 @@ def log_dirs_path(broker_id: int) -> str:
 
 def change_count_path(broker_id: int) -> str:
     return f"{CHANGE_COUNTS}/{broker_id}"
+
+
+def witness_path(broker_id: int) -> str:
+    return f"{WITNESSES}/{broker_id}"
 
 
 def diverged_path(broker_id: int) -> str:
@@ -328,6 +333,8 @@ class StateNode(NamedTuple):
     log was erased (``wiped``), which is left out of the JSON's ISR field too.
     """
     wiped: bool = False
+    outdated: bool = False
+    """Whether the log of ``last_known`` is an older copy, so that any replica may have more."""
 
     @property
     def complete(self) -> tuple[int, ...]:
@@ -348,6 +355,8 @@ def encode_state(state: StateNode) -> bytes:
     if state.last_known:
         body["last_known_elr"] = list(state.last_known)
         body["isr"] = [] if state.wiped else list(state.last_known)
+        if state.outdated:
+            body["outdated"] = True
     return dump_body(body)
 
 
@@ -365,6 +374,7 @@ def decode_state(path: str, data: bytes) -> StateNode:
             eligible,
             last_known,
             wiped=bool(last_known) and not body["isr"],
+            outdated=bool(body.get("outdated")),
         )
     except (KeyError, TypeError, ValueError) as error:
         raise BadNode(f"{path} does not describe a partition: {error!r}") from None

@@ -110,7 +110,7 @@ def may_recover(replicas: Sequence[int], state: StateNode, ends: Mapping[int, Lo
     if not state.last_known:
         return False
     with_records = {each for each, end in ends.items() if not is_empty(state, each, end)}
-    if not with_records.isdisjoint(state.last_known):
+    if not state.outdated and not with_records.isdisjoint(state.last_known):
         return True
     if not ends.keys() >= set(replicas):
         return False  # a replica that is down may have records

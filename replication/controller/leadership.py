@@ -117,6 +117,8 @@ class LeaderElector:
             ends = {replica: end or UNKNOWN_END for replica, end in reports.items()}
             if elections.may_recover(partition.replicas, state, ends):
                 return self._best(tp, ends)
+            if state.outdated and not state.wiped and tp.topic in allowed:
+                return self._best(tp, ends)
             for emptied in state.last_known:
                 if ends.pop(emptied, None) is not None and not (ends and tp.topic in allowed):
                     blocked[tp] = state.last_known
@@ -128,9 +130,9 @@ class LeaderElector:
         if blocked:
             first, (broker_id, *_) = next(iter(blocked.items()))
             logger.error(
-                "Partitions stay offline: the last replica that could lead has an empty log, and "
-                "others may have records. Start all brokers that host these partitions. If the "
-                "partitions remain offline, restore the disk of the broker with the empty log, or "
+                "Partitions stay offline: the last replica that could lead has an empty log or an "
+                "older copy, and others may have more records. Start all brokers that host these "
+                "partitions. If the partitions remain offline, restore that replica's disk, or "
                 "run: kavka elect --election-type unclean count=%d first=%s broker=%d",
                 len(blocked),
                 first,

@@ -45,6 +45,7 @@ class DataLoss(Enum):
     NONE = auto()
     UNACKNOWLEDGED = auto()  # only unsynced records, in a topic that syncs before it acknowledges
     TAIL = auto()  # the latest records; some records remain
+    OUTDATED = auto()  # any number of records, because the log is an older copy
     EMPTY = auto()  # the log is empty or missing, and may never have had records
     WIPED = auto()  # the log was lost with its disk, or was removed
 
@@ -172,7 +173,10 @@ class LogDirectories:
             synced = syncs or not directory.lost_unsynced_writes
             if synced and not directory.is_replaced:
                 return DataLoss.UNACKNOWLEDGED
-            return DataLoss.TAIL if found.log_end_offset else DataLoss.EMPTY
+            if not found.log_end_offset:
+                return DataLoss.EMPTY
+            is_copy = directory.is_replaced or directory.may_be_snapshot
+            return DataLoss.OUTDATED if is_copy else DataLoss.TAIL
         if any(directory.offline for directory in self):  # the log may be intact on that disk
             return DataLoss.EMPTY if self.lost_unsynced_writes else DataLoss.NONE
         if any(each.is_replaced or each.high_watermarks.get(topic_partition) for each in self):

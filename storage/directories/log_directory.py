@@ -71,7 +71,7 @@ class LogDirectory:
         self.is_replaced = False
         """Whether the disk was replaced or restored to an older state, losing even synced data."""
         self.may_be_snapshot = False
-        """Whether the boot id was deleted, which is how an operator reports a restored snapshot."""
+        """Whether this may be an older copy. An operator reports one by deleting the boot id."""
         self.has_failed = False  # offline after an I/O error, rather than for lack of space
         self.generation = 0  # see ``kavka.replication.disk_history``
         self.change_count = 0  # as found at startup; see ``kavka.replication.rollback``
@@ -395,6 +395,10 @@ class LogDirectory:
         """
         self.is_replaced |= self.generation < generation
         self.lost_unsynced_writes |= failed
+
+    def distrust(self) -> None:
+        """Treat this directory as a snapshot, because nothing shows that it has all writes."""
+        self.lost_unsynced_writes = self.may_be_snapshot = True
 
     def store_generation(self, generation: int) -> None:
         """Write a new generation number to the directory. *May block long.* Raises OSError.

@@ -12,6 +12,7 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import NewPartitions
 from kazoo.client import KazooClient
 
+from kavka.replication.znodes import PRODUCER_ID_BLOCK, decode_producer_id_block
 from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import Cluster, Member, running_cluster
 from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper, running_zookeeper
@@ -113,6 +114,11 @@ def segments(cluster: Cluster) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in cluster.directory.glob("broker-*/*/*.log")}
 
 
+def last_producer_id(cluster: Cluster) -> int:
+    with znodes(cluster) as client:
+        return decode_producer_id_block(client.get(PRODUCER_ID_BLOCK)[0])
+
+
 def delete(cluster: Cluster, topic: str) -> None:
     admin = cluster.admin()
     admin.delete_topics([topic], operation_timeout=20)[topic].result(30)
@@ -145,10 +151,11 @@ def test_a_restored_zookeeper_is_refused_and_then_recovered(own: Cluster) -> Non
         write(later, topic, range(20), partition)
     for number in (1, 2):
         own[number].stop()
+    used = last_producer_id(own)
     stored = {path: data for path, data in segments(own).items() if "broker-3" not in str(path)}
 
     restart_with(own.zookeeper, backup)
-    for number, witness in ((1, 1), (2, 2), (3, 1)):
+    for number, witness in ((1, 1), (2, 2), (3, 2)):
         message = refusal(own[number])
         assert f"ZooKeeper is older than the logs of broker {witness}" in message
         assert "kavka cluster recover" in message
@@ -160,12 +167,12 @@ def test_a_restored_zookeeper_is_refused_and_then_recovered(own: Cluster) -> Non
     output = recover(own[2])
     assert "The backup had retention.ms=1." in output
     assert "users, ACLs" in output
+    assert last_producer_id(own) > used
     own.start()
     for topic, size in (("orders", 3), ("short", 3), ("again", 2), ("later", 2)):
         own.wait_for_isr(topic, size)
     write(producer, "orders", range(100, 110))
     assert read(own, "orders") == list(range(110))
-    # The backup would hand out the id of ``later`` again, whose sequence numbers these repeat.
     for start in (20, 40, 60):
         write(new_producer(own), "later", range(start, start + 20))
     assert read(own, "later") == list(range(80))
@@ -243,6 +250,29 @@ def test_running_brokers_use_zookeeper_again_when_its_current_data_returns(own: 
     own.wait_for_brokers({1, 2, 3})
     own.wait_for_isr("orders", 3)
     assert read(own, "orders") == list(range(10))
+
+
+def test_a_broker_that_ran_against_the_old_zookeeper_rejoins(own: Cluster) -> None:
+    own.create("orders", replica_assignment=[[1, 2, 3]])
+    write(new_producer(own), "orders", range(10))
+    for number in (3, 2, 1):
+        own[number].stop()
+    moved = back_up(own.zookeeper)
+    own[3].start().stop()
+    restart_with(own.zookeeper, moved)
+    own[1].start()
+    own[2].start()
+    assert "kavka cluster rejoin" in refusal(own[3])
+    own[2].stop()
+    own[2].start()
+    write(new_producer(own), "orders", range(10, 20))
+    done = with_settings(own[3], "cluster", "rejoin")
+    assert done.returncode == 0, done.stderr
+    own[3].start()
+    own.wait_for_isr("orders", 3)
+    own[1].stop()
+    own[2].stop()
+    assert read(own, "orders") == list(range(20))
 
 
 def test_recover_does_not_stop_a_running_cluster(cluster: Cluster) -> None:

@@ -2,9 +2,11 @@
 
 import random
 from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
 from kavka.broker.cluster.recovery.rebuild import recover_broker
+from kavka.broker.cluster.recovery.rejoin import rejoin_broker
 from kavka.broker.world import World as Machine
 from kavka.config.broker import BrokerConfig
 from kavka.replication import znodes
@@ -57,6 +59,15 @@ def restore_disk(node: Node, image: PowerLossFileSystem) -> None:
     node._boot()
 
 
+def move_directories(node: Node) -> None:
+    """Give a stopped broker's log directories new paths."""
+    paths = node.settings["log.dirs"].split(",")
+    for path in paths:
+        node.fs.rename(path, f"{path}m")
+    node.fs.sync_dir("/")
+    node.settings["log.dirs"] = ",".join(f"{path}m" for path in paths)
+
+
 async def disk_is_restored(nemesis: "Nemesis") -> None:
     """Restore a broker's disk to the state before a topic was deleted or created again."""
     rng = nemesis.world.random
@@ -78,6 +89,8 @@ async def disk_is_restored(nemesis: "Nemesis") -> None:
     await nemesis.poll(others_have_everything)
     if others_have_everything():
         restore_disk(node, image)
+        if rng.random() < 0.5:
+            move_directories(node)
         await nemesis.moment()
         nemesis.back(node.broker_id)
         await nemesis.moment()
@@ -122,6 +135,15 @@ def has_no_strays(nodes: Mapping[int, Node]) -> bool:
 
 def run_recover(node: Node, brokers: Collection[int], kill_after: float | None = None) -> list[str]:
     """Run ``kavka cluster recover`` on a stopped broker's machine, and return its output."""
+    return _run_command(node, partial(recover_broker, brokers=brokers), kill_after)
+
+
+def run_rejoin(node: Node) -> list[str]:
+    """Run ``kavka cluster rejoin`` on a stopped broker's machine, and return its output."""
+    return _run_command(node, rejoin_broker, None)
+
+
+def _run_command(node: Node, command: Callable[..., Any], kill_after: float | None) -> list[str]:
     world, lines = node.world, []
     loop = NetworkLoop(node.network, node.broker_id, f"recovery {node.broker_id}")
     machine = Machine(
@@ -138,7 +160,7 @@ def run_recover(node: Node, brokers: Collection[int], kill_after: float | None =
     async def run() -> Exception | None:
         config = BrokerConfig(node.settings)
         try:
-            await recover_broker(config, machine, open_store, brokers, say=lines.append)
+            await command(config, machine, open_store, say=lines.append)
         except Exception as error:  # raised again outside the simulated loop
             return error
         return None
@@ -228,14 +250,14 @@ class ZooKeeperRollback:
         rng = self.world.random
         if self.zookeeper.tree.exists(znodes.CLUSTER_ID):
             # A broker that has missed every change cannot know, until one that can has told it.
-            rng.choice(ahead).start_unless_up()
-            self._until(
-                "the rollback is found", lambda: self.zookeeper.tree.exists(znodes.RECOVERY)
-            )
+            witness, tree = rng.choice(ahead), self.zookeeper.tree
+            witness.start_unless_up()
+            paths = znodes.RECOVERY, znodes.witness_path(witness.broker_id)
+            self._until("the rollback is found", lambda: any(map(tree.exists, paths)))
         for node in rng.sample(self.nodes, rng.randint(0, len(self.nodes))):
             node.start_unless_up()
         self._pass(rng.uniform(0.0, 2 * SESSION_TIMEOUT))
-        running = [node.process.broker for node in self.nodes if node.is_ready]
+        running = [node.process.broker for node in ahead if node.is_ready]
         self._until(
             "running brokers name the cause", lambda: all(b.rollback.problem for b in running)
         )

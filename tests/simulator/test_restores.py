@@ -17,7 +17,13 @@ from kavka.storage.directories.meta import BOOT, BOOT_ID, CHANGE_COUNT
 from tests.simulator.clients import values_of
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.node import Node
-from tests.simulator.restores import restore_disk, run_recover, snapshot
+from tests.simulator.restores import (
+    move_directories,
+    restore_disk,
+    run_recover,
+    run_rejoin,
+    snapshot,
+)
 from tests.simulator.scenario import Plan, simulate
 from tests.simulator.store import EMPTY
 from tests.simulator.test_eligible import state
@@ -280,6 +286,66 @@ def test_a_replica_that_fails_to_apply_leader_and_isr_is_offline(where, monkeypa
     wait_until_in_sync(cluster, OTHER)
 
 
+def test_a_restored_disk_sets_the_log_of_a_reassigned_partition_aside() -> None:
+    cluster = Cluster()
+    produce(cluster, 3)
+    image = snapshot(cluster.nodes[3])
+    cluster.zookeeper.reassign({TP: [1, 2]})
+    cluster.wait(lambda: cluster.nodes[3].log(TP) is None)
+    settle(cluster)
+    restore_disk(cluster.nodes[3], image)
+    start(cluster, 3)
+    assert strays(cluster, 3) == ["t-0"]
+
+
+def stop(cluster: Cluster, *numbers: int) -> None:
+    for node in map(cluster.nodes.get, numbers):
+        node.process.loop.start(node.process.stop())
+        cluster.wait(lambda node=node: not node.is_up)
+
+
+@pytest.mark.parametrize("min_isr", ["1", "2"])
+@pytest.mark.parametrize(
+    "case", ["same path", "new path", "live copy", "no history", "invalid history", "recovered"]
+)
+def test_an_older_copy_of_the_last_leader_erases_nothing(case: str, min_isr: str) -> None:
+    cluster = Cluster(min_insync_replicas=min_isr)
+    node, history = cluster.nodes[1], znodes.log_dirs_path(1)
+    produce(cluster, 2)
+    if case != "live copy":
+        stop(cluster, 1)
+    image, backup = snapshot(node), cluster.zookeeper.back_up()
+    node.start_unless_up()
+    cluster.wait(lambda: node.is_ready and cluster.isr() == set(ALL))
+    produce(cluster, 3)
+    stop(cluster, 3, 2, 1)
+    if case == "recovered":
+        cluster.zookeeper.restore(backup)
+        for each in cluster.nodes.values():
+            run_recover(each, ALL)
+    node.fs = image
+    if case in ("new path", "live copy"):
+        move_directories(node)
+    elif case == "no history":
+        cluster.zookeeper.tree.delete(Delete(history))
+    elif case == "invalid history":
+        write_znode(cluster, history, b"{")
+    start(cluster, 1)
+    assert not cluster.leads(1)
+    start(cluster, 2, 3)
+    wait_until_in_sync(cluster)
+    assert len(values(cluster, 1)) == 5
+
+
+def test_the_current_directory_at_a_new_path_leads_at_once(caplog) -> None:
+    cluster = Cluster()
+    produce(cluster, 2)
+    stop(cluster, 3, 2, 1)
+    move_directories(cluster.nodes[1])
+    start(cluster, 1)
+    assert cluster.leads(1) and "may have been lost" not in caplog.text
+
+
 # -- ZooKeeper ------------------------------------------------------------------------------------
 
 
@@ -332,6 +398,8 @@ def test_records_that_a_stale_leader_took_are_kept_beside_the_original_ones(coun
     for _ in range(count):
         assert cluster.produce(b"rival") is ErrorCode.NONE
     refusal(cluster, 2)
+    assert cluster.nodes[1].process.broker.rollback.problem is None
+    refusal(cluster, 3)
     assert "older than the logs" in cluster.nodes[1].process.broker.rollback.problem
     kill(cluster, 1)
     assert "Broker 1 has a conflicting log of t-0" in recover(cluster)
@@ -432,6 +500,79 @@ def test_topics_that_are_rebuilt_without_their_configs_keep_their_records() -> N
     assert (config.retention_ms, config.min_compaction_lag_ms) == (-1, LONG_MAX)
     overrides = cluster.zookeeper.tree.get(znodes.config_path("topics", "_schemas"))[0]
     assert znodes.decode_config("", overrides)["cleanup.policy"] == "compact"
+
+
+def after_a_start_on_the_old_zookeeper() -> Cluster:
+    """Return a stopped cluster whose broker 3 has taken records under a copy of ZooKeeper."""
+    cluster = Cluster(log_flush_interval_messages="1")
+    create(cluster, OTHER, b"a", replicas=(3,))
+    produce(cluster, 2)
+    settle(cluster)
+    moved = cluster.zookeeper.back_up()
+    kill(cluster, *ALL)
+    for _ in range(3):
+        start(cluster, 3)
+        for tp in (TP, OTHER):
+            assert cluster.produce(b"rival", tp=tp, to=3) is ErrorCode.NONE
+        cluster.nodes[3].kill(power=True)  # so each start has a new leader epoch
+    cluster.zookeeper.restore(moved)
+    for number in (1, 2):  # the move has lost none of their changes
+        cluster.nodes[number].fs.unlink(f"/data/{CHANGE_COUNT}")
+    cluster.world.run(cluster.world.now + 3)
+    return cluster
+
+
+def test_one_broker_that_is_ahead_stays_out_alone_until_it_rejoins() -> None:
+    cluster = after_a_start_on_the_old_zookeeper()
+    start(cluster, 1, 2)
+    message = refusal(cluster, 3)
+    assert [cluster.nodes[n].process.broker.rollback.problem for n in (1, 2)] == [None, None]
+    assert "kavka cluster rejoin" in message
+    stop(cluster, 1, 2)
+    refusal(cluster, 3)
+    start(cluster, 1, 2)
+    produce(cluster, 4)
+    assert "1 of its 2 logs" in run_rejoin(cluster.nodes[3])[0]
+    start(cluster, 3)
+    wait_until_in_sync(cluster)
+    assert (values(cluster, 3), strays(cluster, 3)) == ([b"record"] * 6, ["t-0"])
+    assert cluster.produce(b"new", tp=OTHER, to=3) is ErrorCode.NONE
+    assert values(cluster, 3, OTHER) == [b"rival"] * 3 + [b"new"]
+    assert len(list(cluster.log(3, OTHER).leader_epochs.entries())) == 4
+
+
+def test_a_rejoin_lets_a_stopped_cluster_start() -> None:
+    cluster = after_a_start_on_the_old_zookeeper()
+    refusal(cluster, 3)
+    assert "kavka cluster rejoin" in refusal(cluster, 1)
+    with pytest.raises(RecoveryError, match="not kept out"):
+        run_rejoin(cluster.nodes[1])
+    run_rejoin(cluster.nodes[3])
+    start(cluster, 3, 1, 2)
+    wait_until_in_sync(cluster)
+    assert values(cluster, 3) == [b"record"] * 2
+
+
+def test_a_broker_that_knows_of_a_rollback_ignores_the_controller() -> None:
+    cluster = Cluster()
+    number = next(each for each in ALL if each != cluster.controller())
+    cluster.nodes[number].process.broker.rollback.problem = "ZooKeeper is older than the logs"
+    write_znode(cluster, znodes.delete_topic_path("t"))
+    settle(cluster)
+    assert [each for each in ALL if cluster.nodes[each].log(TP) is not None] == [number]
+
+
+def test_a_recovery_skips_the_producer_and_broker_ids_in_use() -> None:
+    cluster = Cluster()
+    kill(cluster, *ALL)
+    cluster.zookeeper.restore(EMPTY)
+    began_ms = cluster.nodes[1].clock.wall_ms()
+    for node in cluster.nodes.values():
+        node.settings |= {"broker.id": "-1", "reserved.broker.max.id": "0"}
+        run_recover(node, ALL)
+    tree = cluster.zookeeper.tree
+    assert tree.get(znodes.BROKER_SEQUENCE)[1].version == 3
+    assert znodes.decode_producer_id_block(tree.get(znodes.PRODUCER_ID_BLOCK)[0]) >= began_ms * 1000
 
 
 @pytest.mark.long

@@ -6,8 +6,16 @@ rebuilds the metadata and removes the znode last, so an interrupted recovery can
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Iterator,
+    Mapping,
+    Sequence,
+)
+from contextlib import asynccontextmanager, suppress
 from typing import Final
 
 from kavka.broker.cluster.recovery.plan import (
@@ -66,11 +74,22 @@ async def recover_broker(
 
     ``brokers`` are all brokers whose disks take part. ``say`` gets the lines of output.
     """
+    async with surveyed(config, world, open_store) as (survey, store):
+        await _Recovery(store, config, world.clock, brokers, say).run(survey)
+
+
+@asynccontextmanager
+async def surveyed(
+    config: BrokerConfig,
+    world: Machine,
+    open_store: Callable[[BrokerConfig], Awaitable[MetadataStore]],
+) -> AsyncIterator[tuple[Survey, MetadataStore]]:
+    """Survey a stopped broker's disks and open its ZooKeeper. Errors become RecoveryError."""
     try:
         survey = await survey_disks(config, world)
         store = await open_store(config)
         try:
-            await _Recovery(store, config, world.clock, brokers, say).run(survey)
+            yield survey, store
         finally:
             await store.close()
     except (LogDirectoryError, StoreError, KafkaError, OSError) as error:
@@ -188,6 +207,8 @@ class _Recovery:
             await self._write_topic(name, topic, controller_epoch, compacts)
         await self._write_diverged(plan)
         await self._skip_used_ids(surveys)
+        for broker_id in sorted(self._brokers):  # an old history would vouch for old copies
+            await self._delete_tree(znodes.log_dirs_path(broker_id))
         nodes = [
             (
                 znodes.change_count_path(each.broker_id),
@@ -203,6 +224,7 @@ class _Recovery:
             (znodes.CLUSTER_ID, znodes.encode_cluster_id(cluster_id)),
         ]
         await write_nodes(store, nodes)
+        await self._delete_tree(znodes.WITNESSES)
         await self._delete_tree(znodes.RECOVERY)
         for line in _summary(len(plan.topics), was_wiped):
             self._say(line)

@@ -16,7 +16,7 @@ from typing import Final
 
 import click
 
-from kavka.cli.commands.cluster_recover import recover
+from kavka.cli.commands.cluster_recover import recover, rejoin
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.config.listeners import SCHEMA_REGISTRY_SETTING
 from kavka.management.instances import zookeeper
@@ -170,6 +170,7 @@ def cluster() -> None:
 
 
 cluster.add_command(recover)
+cluster.add_command(rejoin)
 
 
 @cluster.command()

@@ -1,4 +1,4 @@
-"""The ``kavka cluster recover`` command, which rebuilds ZooKeeper's topics from brokers' disks."""
+"""The commands for disks that are ahead of ZooKeeper: ``kavka cluster recover`` and ``rejoin``."""
 
 import asyncio
 import os
@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 
 from kavka.config import load
+from kavka.config.broker import BrokerConfig
 
 
 def _broker_ids(context: click.Context, parameter: click.Parameter, text: str) -> set[int]:
@@ -15,6 +16,18 @@ def _broker_ids(context: click.Context, parameter: click.Parameter, text: str) -
     if not all(word.isascii() and word.isdigit() for word in words):
         raise click.BadParameter("must be broker ids separated by commas, such as 1,2,3")
     return set(map(int, words))
+
+
+_config_option = click.option(
+    "--config", "path", metavar="FILE", help="The broker's server.properties file."
+)
+_set_option = click.option(
+    "--set",
+    "assignments",
+    metavar="KEY=VALUE",
+    multiple=True,
+    help="Override one setting from the file or the environment. Can be repeated.",
+)
 
 
 @click.command()
@@ -25,14 +38,8 @@ def _broker_ids(context: click.Context, parameter: click.Parameter, text: str) -
     callback=_broker_ids,
     help="The ids of all brokers that still have their data, such as 1,2,3.",
 )
-@click.option("--config", "path", metavar="FILE", help="The broker's server.properties file.")
-@click.option(
-    "--set",
-    "assignments",
-    metavar="KEY=VALUE",
-    multiple=True,
-    help="Override one setting from the file or the environment. Can be repeated.",
-)
+@_config_option
+@_set_option
 def recover(brokers: set[int], path: str | None, assignments: tuple[str, ...]) -> int:
     """Rebuild a wiped or outdated ZooKeeper from the disks.
 
@@ -46,6 +53,40 @@ def recover(brokers: set[int], path: str | None, assignments: tuple[str, ...]) -
     from kavka.broker.cluster.zookeeper import open_store
     from kavka.broker.world import World
 
+    config = _broker_config(path, assignments)
+    try:
+        asyncio.run(recover_broker(config, World(), open_store, brokers, say=click.echo))
+    except RecoveryError as error:
+        raise click.ClickException(str(error)) from None
+    return 0
+
+
+@click.command()
+@_config_option
+@_set_option
+def rejoin(path: str | None, assignments: tuple[str, ...]) -> int:
+    """Readmit a broker that ran against another ZooKeeper.
+
+    Run this command on the stopped broker's machine, with its corrected settings. The other brokers
+    can keep running. If their ZooKeeper is the outdated one, use kavka cluster recover instead.
+
+    No record is deleted. At its next start, the broker renames the logs that another replica can
+    replace to -stray directories, and copies those partitions again.
+    """
+    from kavka.broker.cluster.recovery.rebuild import RecoveryError
+    from kavka.broker.cluster.recovery.rejoin import rejoin_broker
+    from kavka.broker.cluster.zookeeper import open_store
+    from kavka.broker.world import World
+
+    config = _broker_config(path, assignments)
+    try:
+        asyncio.run(rejoin_broker(config, World(), open_store, say=click.echo))
+    except RecoveryError as error:
+        raise click.ClickException(str(error)) from None
+    return 0
+
+
+def _broker_config(path: str | None, assignments: tuple[str, ...]) -> BrokerConfig:
     for assignment in assignments:
         if "=" not in assignment:
             raise click.UsageError(f"--set {assignment} must have the form KEY=VALUE")
@@ -55,12 +96,7 @@ def recover(brokers: set[int], path: str | None, assignments: tuple[str, ...]) -
             "zookeeper.connect is not set: pass the settings of a broker of the cluster in --config"
         )
     _require_own_directories(config.log_dirs)
-
-    try:
-        asyncio.run(recover_broker(config, World(), open_store, brokers, say=click.echo))
-    except RecoveryError as error:
-        raise click.ClickException(str(error)) from None
-    return 0
+    return config
 
 
 def _require_own_directories(paths: Collection[str]) -> None:
