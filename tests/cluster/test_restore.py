@@ -235,6 +235,7 @@ def test_running_brokers_use_zookeeper_again_when_its_current_data_returns(own: 
     with znodes(own) as client:
         for write_done in [client.set_async("/consumers", b"") for _ in range(1000)]:
             write_done.get()
+        wait_for("the old sessions' expiry", lambda: not client.get_children("/brokers/ids"))
     for member in own.running:
         member.resume()
     for member in own.running:
