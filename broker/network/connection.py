@@ -269,6 +269,9 @@ class Connection(ClientIdentity):
 
         The socket also becomes readable when the client disconnects.
         """
+        if self._paused == _YIELDED and self._tls is None and self._reader.read_ahead():
+            self.active = self._context.now
+            return  # emptying the socket is cheaper than removing it from the event loop
         # Requests that were received before a disconnect are still handled.
         has_requests = (bool(self._reader.leftover) and not self._paused & _MEMORY) or (
             self._tls is not None and self._tls.has_data
@@ -541,6 +544,8 @@ class Connection(ClientIdentity):
         self.flush()
         if self._may_read() and self._reader.leftover:
             self._dispatch(self._reader.restore(), deadline)
+            if self._reading and self._tls is None and not self._reader.leftover:
+                return  # the event loop reports any further input
         if self._may_read():
             (self._read if self._tls is None else self._read_tls)(deadline)
         if not (self._paused & (_YIELDED | _HANDSHAKE) or self.closed or self._input_ended):

@@ -28,11 +28,11 @@ COORDINATION: Final = Lane(2)
 RESPONSES: Final = Lane(2)
 """Large responses, and the fetches of consumers that are far behind."""
 
-FETCH: Final = Lane(2, min_members=32)
+FETCH: Final = Lane(0.5, min_members=8)
 """Consumers near the end of the log.
 
-Such a fetch costs about the same however many records it returns. A few consumers that got the
-whole share would only fetch more often, and not read more.
+Such a fetch costs about the same however many records it returns. With a larger share, consumers
+would only fetch more often, and not read more.
 """
 
 PRODUCE: Final = Lane(1)

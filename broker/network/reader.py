@@ -22,6 +22,7 @@ _HTTP_METHODS: Final = frozenset(
     (b"GET ", b"POST", b"PUT ", b"HEAD", b"DELE", b"OPTI", b"PATC", b"CONN", b"PRI ")
 )
 _UNMEASURED: Final = -1
+_READ_AHEAD_BYTES: Final = 4096
 
 
 class ByteSource(Protocol):
@@ -129,6 +130,14 @@ class RequestReader:
             return 0
         self._traffic.bytes_in += count
         return count
+
+    def read_ahead(self) -> bool:
+        """Save a small request for later, unless bytes are waiting. Return whether it did."""
+        if self.leftover or self.large is not None:
+            return False
+        start = max(len(self._buffer) - _READ_AHEAD_BYTES, 0)
+        self.save(start, start + self.read_more(start))
+        return bool(self.leftover)
 
     def save(self, start: int, end: int) -> None:
         """Copy unhandled bytes out of the shared buffer."""
