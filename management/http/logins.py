@@ -27,6 +27,7 @@ from kavka.management.credentials import ANY_JAAS_PASSWORD, CredentialChecker, F
 from kavka.management.forwarding import ANONYMOUS, ConsoleUser
 from kavka.management.store import Store
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.runtime.clock_jumps import GuardedClock
 from kavka.runtime.texts import tr
 from kavka.wire_client import BrokerUnavailable
 
@@ -76,6 +77,7 @@ class LoginManager:
         credentials: CredentialChecker,
         startup_token: str = "",
     ) -> None:
+        self._clock = GuardedClock()
         self._credentials = credentials
         self._startup_token = startup_token
         self._outage_ms = config.get_int("management.login.outage.seconds") * _MS
@@ -143,7 +145,7 @@ class LoginManager:
             )
         now = _now_ms()
         if self._is_expired(login, now):
-            if self._store.is_writable:
+            if self._store.is_writable and self._is_expired(login, now - self._clock.jump_ms()):
                 await self._delete(name)
             return None
         if not await self._credentials.is_valid(login.user, login.credentials):
@@ -282,7 +284,7 @@ class LoginManager:
         Returns how many valid logins of the given kind ("session" or "token") the user had
         before this call.
         """
-        now = _now_ms()
+        now = _now_ms() - self._clock.jump_ms()
         user_logins = []
         obsolete = []
         revoked = []

@@ -202,5 +202,5 @@ def _load_producers(
             # The log was written by a version without snapshots, or copied without them. A log that
             # has leader epochs had snapshots too and lost them in a power loss, so it is replayed.
             producers.write_empty_snapshot(end_offset)
-    if rebuild_producers(producers, segments, start_offset, end_offset, repair.now_ms):
+    if rebuild_producers(producers, segments, start_offset, end_offset, repair.clock):
         producers.take_snapshot()

@@ -67,6 +67,7 @@ class LogRepair:
         self.open_files = open_files
         self.producers = producers
         self._keys = keys
+        self.clock = clock
         self.now_ms = clock.wall_ms()
         self.names = set(fs.listdir(directory))
         self.epochs = LeaderEpochCache(os.path.join(directory, LEADER_EPOCHS))
@@ -308,7 +309,7 @@ class LogRepair:
             self.producers.end_offset = offset
         elif self.producers.end_offset != offset or not offset:
             start = segments.first.base_offset
-            rebuild_producers(self.producers, segments, min(start, offset), offset, self.now_ms)
+            rebuild_producers(self.producers, segments, min(start, offset), offset, self.clock)
 
     def log_truncation(
         self, segment: Segment, cut: TruncationPoint | None, lost_segments: int

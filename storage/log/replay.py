@@ -5,6 +5,8 @@ from typing import NamedTuple
 
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.records.batch import CONTROL_MASK, BatchHeader, read_header
+from kavka.runtime.clock import Clock
+from kavka.runtime.clock_jumps import expiry_time_ms
 from kavka.runtime.loggers import get_logger
 from kavka.storage.log.batch_scan import BatchPosition
 from kavka.storage.log.segment import Segment
@@ -82,14 +84,14 @@ def rebuild_producers(
     segments: Segments,
     log_start_offset: int,
     end_offset: int,
-    now_ms: int,
+    clock: Clock,
 ) -> bool:
     """Rebuild the producer state as of ``end_offset``, from a snapshot and the log.
 
     Loads the newest usable snapshot and replays the batches after it. Returns whether any part of
     the log had to be replayed. Does not change transaction indexes. Raises OSError.
     """
-    start = producers.reload(log_start_offset, end_offset, now_ms)
+    start = producers.reload(log_start_offset, end_offset, expiry_time_ms(clock))
     if start < end_offset:
         for segment in segments.reaching(start):
             if segment.base_offset >= end_offset:

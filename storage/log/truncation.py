@@ -100,7 +100,7 @@ def truncate(log: Log, offset: int) -> bool:
     with log.health.during("truncate", fatal=True):
         offset = log.files.truncate_to(offset, now_ms)
         log.end_at(offset)
-        rebuild_producers(log.producers, log.segments, log.log_start_offset, offset, now_ms)
+        rebuild_producers(log.producers, log.segments, log.log_start_offset, offset, log.clock)
         _notify_owner(log, deletions)
     return True
 

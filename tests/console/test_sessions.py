@@ -9,6 +9,7 @@ from kavka.config.broker import BrokerConfig
 from kavka.management.http import logins
 from kavka.management.http.logins import Login, LoginManager
 from kavka.protocol.errors import KafkaError
+from kavka.runtime.clock_jumps import GuardedClock
 from tests.management.memory_store import AnyCredentials, MemoryCredentials
 
 MINUTE = 60_000
@@ -59,6 +60,20 @@ class Environment:
 
 def run(monkeypatch: pytest.MonkeyPatch, test: Callable[[Environment], Awaitable[None]]) -> None:
     asyncio.run(test(Environment(monkeypatch)))  # type: ignore[arg-type]
+
+
+def test_a_token_works_again_once_a_clock_jump_is_undone(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test(env: Environment) -> None:
+        console = env.console()
+        console._clock = GuardedClock(lambda: env.now, lambda: 0)
+        token = await console.create_token("alice", "192.0.2.1", HOUR, "")
+        env.now += 2 * HOUR
+        assert await console.find(token, "token") is None
+        await console.begin("bob", "192.0.2.1")  # deletes expired logins
+        env.now -= 2 * HOUR
+        assert await env.console().find(token, "token")
+
+    run(monkeypatch, test)
 
 
 def test_an_idle_session_expires(monkeypatch: pytest.MonkeyPatch) -> None:

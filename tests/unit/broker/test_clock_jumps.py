@@ -4,6 +4,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 import time_machine
@@ -19,6 +20,9 @@ from kavka.runtime.clock import SystemClock
 from kavka.runtime.clock_jumps import GuardedClock, expiry_time_ms
 from kavka.storage.compaction.cleanable import DirtyRange
 from kavka.storage.compaction.cleaning_pass import make_job
+from kavka.storage.fs import FileSystem
+from kavka.storage.log.replay import rebuild_producers
+from kavka.storage.producers.manager import ProducerStateManager
 
 DAY = 86_400
 YEAR = 365 * DAY
@@ -68,7 +72,7 @@ def wait_until(condition: Callable[[], bool]) -> None:
 
 
 def test_nothing_expires_until_a_jump_is_accepted(
-    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, tmp_path: Path
 ) -> None:
     caplog.set_level("INFO", "kavka")
     intervals = (
@@ -110,6 +114,14 @@ def test_nothing_expires_until_a_jump_is_accepted(
         assert "checks passed" not in doctor.stdout
         assert "Compared with this machine" in doctor.stdout
         assert all(kept().values()), kept()
+        reloaded = ProducerStateManager(
+            FileSystem(), str(tmp_path), "t-0", expiration_ms=DAY * 1000
+        )
+        reloaded.restore(log.producers.entries(), 2)
+        reloaded.take_snapshot()
+        reloaded.end_offset = 3
+        rebuild_producers(reloaded, log.segments, 0, 2, log.clock)  # as after a truncation
+        assert len(reloaded) == 1
         job = make_job(log, DirtyRange(0, 0, 0, 0, 0), broker.parts.config)
         assert job.now_ms < (time.time() + DAY) * 1000  # old tombstones stay
         assert job.now_ms + job.delete_retention_ms > clock.real_wall_ms()  # and so do new ones
