@@ -23,7 +23,7 @@ from kavka.management.forwarding import ConsoleUser
 from kavka.management.problems import Problem
 from kavka.management.store import Store
 from kavka.management.tasks.job import Job, Task, TaskCancelled, TaskFailure, TaskTakenOver
-from kavka.management.tasks.kinds import KINDS, kind_of
+from kavka.management.tasks.kinds import BROKER_SETTINGS, KINDS, SETTING, kind_of
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30011_read_export import FILE_PREFIX
 from kavka.runtime.loggers import get_logger
@@ -268,6 +268,8 @@ class TaskEngine:
         task = job.task
         if self._credentials is None or task.cancelled_by:
             return
+        if task.kind in (BROKER_SETTINGS, SETTING) and job.checkpoint is not None:
+            return  # a rollback could reopen a listener, or restore a compromised certificate
         if not await self._credentials.is_valid(task.person, task.credentials):
             with suppress(Problem):  # the task has just ended
                 await self._mark_cancelled(job.name, _REVOCATION)

@@ -14,10 +14,11 @@ from kavka.client.admin.users import delete_user, set_password
 from kavka.management.forwarding import ConsoleUser
 from kavka.management.http import streams
 from kavka.management.problems import Problem
-from kavka.management.tasks import engine
+from kavka.management.tasks import broker_settings, engine
 from kavka.management.tasks.setting import NewSetting
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30013_check_access import CheckAccessRequest
+from kavka.wire_client import BrokerUnavailable
 from tests import secured
 from tests.broker_process import BrokerProcess, free_port, running_broker, wait_for
 from tests.console.browser import Browser
@@ -142,6 +143,35 @@ def test_a_task_is_rolled_back(
     monkeypatch.setattr(engine, "kind_of", lambda _: Endless())
     assert asyncio.run(run()) == "Cancelled because the user's credentials changed"
     assert steps == expected
+
+
+def test_a_change_of_settings_that_has_begun_is_finished(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    credentials, applied = MemoryCredentials(bob=("now",)), {}
+
+    async def overrides(*_) -> dict[str, str]:
+        return {"listeners": "public"}
+
+    async def change(cluster, broker: int, values: dict[str, str]) -> None:
+        applied[broker] = values["listeners"]
+        if credentials.users.pop("bob", None):  # a JAAS user of the listener that was removed
+            raise BrokerUnavailable("restarting")
+
+    async def run() -> str:
+        tasks = engine.TaskEngine(
+            MemoryStore({}), lambda _: None, str(tmp_path), credentials=credentials
+        )
+        step = {broker: {"listeners": "private"} for broker in (1, 2)}
+        user = ConsoleUser("bob", "", credentials=("now",))
+        name = await tasks.begin(user, "broker_settings", broker_settings.NewSettings("", [step]))
+        await asyncio.gather(*tasks._working.values())
+        return (await tasks.all())[name].state
+
+    monkeypatch.setattr(engine, "_RETRY_SECONDS", 0)
+    monkeypatch.setattr(broker_settings, "_overrides", overrides)
+    monkeypatch.setattr(broker_settings, "change", change)
+    assert (asyncio.run(run()), applied) == ("success", {1: "private", 2: "private"})
 
 
 def test_other_brokers_get_no_digests_of_credentials(monkeypatch: pytest.MonkeyPatch) -> None:

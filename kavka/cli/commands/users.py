@@ -9,7 +9,7 @@ because command-line arguments are visible to every user of the machine.
 import os
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Final, TypeVar
 
 import click
@@ -121,11 +121,8 @@ def set_password(
             raise ConfigError("", f"The password was rejected: {problem}")
     elif not password:
         raise ConfigError("", "The password is empty")
-    changes = [
-        password_change(name, mechanism, password, iterations)
-        for mechanism in _mechanisms(mechanism_names)
-    ]
-    _alter(path, assignments, changes)
+    passwords = dict.fromkeys(_mechanisms(mechanism_names), (iterations, password))
+    _run(path, assignments, lambda store: write_passwords(store, name, passwords))
     click.echo(
         f"Saved the {', '.join(mechanism_names or _MECHANISM_NAMES)} credentials for user {name}"
     )
@@ -188,10 +185,26 @@ def _mechanisms(names: tuple[str, ...]) -> "list[ScramMechanism]":
     return [MECHANISMS[name] for name in dict.fromkeys(names or _MECHANISM_NAMES)]
 
 
-def _alter(
-    path: str | None, assignments: tuple[str, ...], changes: "list[CredentialChange]"
+async def write_passwords(
+    store: "OverrideStore", name: str, passwords: "dict[ScramMechanism, tuple[int, str]]"
 ) -> None:
-    _run(path, assignments, lambda store: write_changes(store, changes))
+    """Store a user's iteration count and password for each mechanism. Raises ConfigError.
+
+    A credential that already matches is kept. Startup scripts set the same password each time, and
+    a new salt would revoke the user's API tokens.
+    """
+    from kavka.protocol.sasl import scram
+    from kavka.replication.znodes import sanitize
+
+    stored = await store.read("users", sanitize(name)) if name else {}
+    changes = []
+    for mechanism, (iterations, password) in passwords.items():
+        with suppress(KeyError, scram.ScramError):
+            old = scram.parse_credential(mechanism, stored[mechanism.sasl_name])
+            if old.iterations == iterations and scram.verify_password(mechanism, old, password):
+                continue
+        changes.append(password_change(name, mechanism, password, iterations))
+    await write_changes(store, changes)
 
 
 async def write_changes(store: "OverrideStore", changes: "list[CredentialChange]") -> None:

@@ -145,9 +145,8 @@ def add_user(connect: str, name: str, added: str) -> int:
 
     async def write() -> None:
         async with users.opened_store(config) as store:
-            for mechanism, (iterations, password) in credentials.items():
-                change = users.password_change(name, MECHANISMS[mechanism], password, iterations)
-                await users.write_changes(OverrideStore(store, SystemClock()), [change])
+            passwords = {MECHANISMS[mechanism]: each for mechanism, each in credentials.items()}
+            await users.write_passwords(OverrideStore(store, SystemClock()), name, passwords)
 
     asyncio.run(write())
     click.echo(f"Completed updating config for entity: user-principal '{sanitize(name)}'.")

@@ -56,6 +56,21 @@ def password_matches(path: Path, user: str, mechanism: ScramMechanism, password:
     return credential is not None and scram.verify_password(mechanism, credential, password)
 
 
+def test_setting_the_same_password_again_keeps_the_credentials(
+    tmp_path: Path, store: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def salts(password: str) -> set[bytes]:
+        given(monkeypatch, password)
+        assert execute(["users", "set", "a b", *store]) == 0
+        assert password_matches(tmp_path, "a b", ScramMechanism.SHA_512, password)
+        stored = users_in(tmp_path / "deep/data/metadata.db").credentials("a b")
+        return {each.salt for each in stored.values()}
+
+    first = salts(PASSWORD)
+    assert salts(PASSWORD) == first
+    assert not first & (salts(PASSWORD + "!") | salts(PASSWORD))
+
+
 def test_a_user_is_created_listed_and_removed(
     tmp_path: Path,
     store: list[str],
