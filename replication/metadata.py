@@ -23,8 +23,6 @@ logger = get_logger("kavka.metadata")
 NO_LEADER: Final = -1
 LEADER_DURING_DELETE: Final = -2  # in UpdateMetadata, this leader id removes the partition
 
-_DELETED_TOPICS_MAX: Final = 10_000
-
 
 class BrokerEndpoint(NamedTuple):
     """The address of one of a broker's listeners."""
@@ -95,7 +93,6 @@ class MetadataCache:
         self.brokers: Mapping[int, BrokerInfo] = {}
         self.topics: Mapping[str, TopicMetadata] = {}
         self.pinned_counts: dict[str, int] = {}  # by internal topic; see pinned_counts.py
-        self.deleted_topics: dict[str, None] = {}  # names since the start, oldest first
         self.version = 0
         self.brokers_version = 0
         self._names: dict[bytes, str] = {}
@@ -288,11 +285,6 @@ class MetadataCache:
         self._announce(deleted)
 
     def _announce(self, deleted: Sequence[TopicPartition]) -> None:
-        names = self.deleted_topics
-        for name, _ in deleted:
-            names[name] = names.pop(name, None)
-            if len(names) > _DELETED_TOPICS_MAX:
-                del names[next(iter(names))]
         self.version += 1
         self._changed.fire()
         if deleted:

@@ -364,7 +364,6 @@ class ReplicaManager:
             new_log = self._logs.get_or_create(
                 TopicPartition(topic, state.partition_index), config, topic_id, is_new=state.is_new
             )
-            new_log.producers.is_new_topic = topic not in self._metadata.deleted_topics
             self._offline.discard((topic, state.partition_index))
             partition = Partition(
                 topic,
@@ -515,7 +514,6 @@ class ReplicaManager:
         if partition is None or partition.log is not old:
             return
         partition.log = new
-        new.producers.is_new_topic = old.producers.is_new_topic
         if partition.is_leader:
             partition.advance_high_watermark()
             if partition.flush_due:

@@ -66,7 +66,6 @@ class Interceptor:
         """Responses that a delay fault has not sent yet."""
         self.original_log_levels: dict[logging.Logger, int] = {}
         """The levels that loggers had before a client changed them (KIP-412)."""
-        self._deleted_topics: dict[int, dict[str, None]] = {}  # by broker id
         self._lock = threading.Lock()
         self._postponed: list[Release] | None = None  # None unless a reset is running
 
@@ -75,18 +74,7 @@ class Interceptor:
 
         The broker calls this method through its ``World.between`` hook.
         """
-        self._restore_deleted_topics(broker)
         return _InterceptedService(self, broker, service)
-
-    def _restore_deleted_topics(self, broker: "Broker") -> None:
-        """Tell a restarted broker which topics were deleted, since producers outlive a reset."""
-        names = broker.metadata.deleted_topics
-        earlier = self._deleted_topics.setdefault(broker.node_id, names)
-        if earlier is not names:
-            names.update(earlier)
-            self._deleted_topics[broker.node_id] = names
-            for partition in broker.replicas:
-                partition.log.producers.is_new_topic = partition.topic not in names
 
     @contextmanager
     def resetting(self) -> Iterator[None]:

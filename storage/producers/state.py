@@ -7,8 +7,8 @@ Only v2 batches with a producer id are passed in.
 
 A producer's state is kept until it expires, even if its records are deleted. An unknown producer
 may start at any sequence number (KIP-360), because its state may have been lost in a crash, or the
-new leader may never have had its records. For the exceptions, see ``is_new_topic`` and
-:meth:`ProducerState.record_first_sequence`.
+new leader may never have had its records. The exception is a batch that may have overtaken an
+earlier one: see :meth:`ProducerState._check_first_sequence`.
 """
 
 from collections import deque
@@ -66,7 +66,6 @@ class ProducerState:
         "end_offset",
         "expiration_ms",
         "first_unstable_offset",
-        "is_new_topic",
         "name",
     )
 
@@ -84,13 +83,6 @@ class ProducerState:
         A transaction is unstable from its first record until its marker is below the high
         watermark. This offset is never below the log start offset. The last stable offset is the
         smaller of this offset and the high watermark.
-        """
-        self.is_new_topic = False
-        """Whether the log's very first batch must have sequence number 0 (KAFKA-15591).
-
-        Any other has overtaken a batch that failed, and whose retries would be out of order. Unlike
-        in Kafka, this is false if the topic was deleted and created again. Its producers
-        continue their sequences, and for librdkafka the rejection would be fatal.
         """
         self._log_start = 0
         self._entries: dict[int, ProducerEntry] = {}
@@ -266,9 +258,20 @@ class ProducerState:
         return None
 
     def _check_first_sequence(self, header: BatchHeader) -> None:
+        """Reject an unknown producer's batch if it may have overtaken one that will be resent.
+
+        In an empty log, a sequence above 0 means either that, or that the producer has outlived an
+        earlier log. Kafka's OUT_OF_ORDER_SEQUENCE_NUMBER (KAFKA-15591) is fatal to librdkafka in
+        the second case. A retriable error suits both, because producers resend their oldest batch
+        first. After :meth:`note_rejected`, that batch is accepted.
+        """
         epoch, first = self._first_sequences.get(header.producer_id, (None, 0))
-        if self.is_new_topic and self.end_offset == 0:
-            epoch, first = header.producer_epoch, 0
+        if header.producer_epoch != epoch and header.base_sequence > 0 and self.end_offset == 0:
+            raise KafkaError(
+                ErrorCode.LEADER_NOT_AVAILABLE,  # clients expect it from a new topic
+                f"producer {header.producer_id} sent sequence {header.base_sequence} to the empty "
+                f"partition {self.name}, and must retry from its oldest unacknowledged batch",
+            )
         if header.producer_epoch == epoch and header.base_sequence > first:
             raise KafkaError(
                 ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,

@@ -99,8 +99,8 @@ ACCEPTED = (
     ),
     Accepted(
         PRODUCE_ERROR,
-        _values(ErrorCode.NONE, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER),
-        "A partition's very first batch must have sequence 0 (KAFKA-15591, fixed after Kafka 4.3).",
+        _values(ErrorCode.NONE, ErrorCode.LEADER_NOT_AVAILABLE),
+        "A partition's very first batch must be resent unless it has sequence 0 (KAFKA-15591).",
         Situation.FIRST_BATCH_OUT_OF_ORDER,
         diverges=True,
     ),

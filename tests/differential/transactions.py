@@ -143,8 +143,6 @@ class TransactionalProducer:
         for partition in partitions:
             expected = self._sequences.get((identity, partition), 0)
             sequence = pair.pick(0, expected + 1) if self._errs() else expected
-            if sequence and not partition.end:
-                pair.situations.append(Situation.FIRST_BATCH_OUT_OF_ORDER)
             repeats_sequence |= sequence < expected
             records = batches.draw_records(pair)
             data[partition] = batches.build(

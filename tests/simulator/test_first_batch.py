@@ -29,10 +29,12 @@ def append(cluster: Cluster, *sequences: int, producer: int = 1) -> ErrorCode:
     return ErrorCode.NONE
 
 
-def test_only_the_very_first_batch_of_a_partition_needs_sequence_zero() -> None:
+@pytest.mark.parametrize("oldest", [0, 1])
+def test_an_empty_partition_makes_a_producer_resend_its_oldest_batch(oldest: int) -> None:
     cluster = Cluster()
-    assert append(cluster, 1) is append(cluster, 1, 2) is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
-    assert append(cluster, 0, 1) is ErrorCode.NONE
+    assert append(cluster, 1) is ErrorCode.LEADER_NOT_AVAILABLE
+    assert append(cluster, 2) is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+    assert append(cluster, *range(oldest, 3)) is ErrorCode.NONE
     assert append(cluster, 5, producer=2) is ErrorCode.NONE
 
 

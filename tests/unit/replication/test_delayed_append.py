@@ -30,7 +30,7 @@ class Case:
         self.manager = ReplicaManager(
             ME,
             cast(Any, SimpleNamespace(get_or_create=lambda *_, **__: self.log)),
-            cast(Any, SimpleNamespace(has_partition=lambda *_: True, deleted_topics={})),
+            cast(Any, SimpleNamespace(has_partition=lambda *_: True)),
             lambda _: cast(Any, None),
             cast(
                 Any,

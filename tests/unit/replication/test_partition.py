@@ -41,7 +41,6 @@ class FakeLog:
         self.recovery_point = 0
         self.high_watermark = 0
         self.leader_epochs = LeaderEpochCache("epochs")
-        self.producers = SimpleNamespace()
         self.offline = None
         self.health = SimpleNamespace(offline=None)
 

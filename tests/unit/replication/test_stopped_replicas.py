@@ -31,8 +31,11 @@ def stopped(*, delete: bool, known: bool) -> tuple[ReplicaManager, Partition]:
     """
     manager = ReplicaManager(
         ME,
-        cast(Any, SimpleNamespace(get_or_create=lambda *_, **__: FakeLog(), delete=lambda _: None)),
-        cast(Any, SimpleNamespace(has_partition=lambda *_: known, deleted_topics={})),
+        cast(
+            Any,
+            SimpleNamespace(get_or_create=lambda *_, **__: FakeLog(), delete=lambda *_, **__: None),
+        ),
+        cast(Any, SimpleNamespace(has_partition=lambda *_: known)),
         lambda _: cast(Any, None),
         cast(Any, SimpleNamespace(notify=lambda _: None)),
         ManualClock(),

@@ -61,13 +61,6 @@ def send(producer, sequence, value=b"-", version=12):
     return producer.produce(producer.name, value, version=version)
 
 
-def write_earlier_record(producer):
-    """Write as another producer, because a partition's very first batch has a stricter rule."""
-    other = TransactionalProducer(producer.connection, f"{producer.name}-other").init()
-    assert other.produce(producer.name, b"-", version=12) is NONE
-    end(other, True)
-
-
 def end(producer, committed):
     response = producer.request_end(committed)
     assert response.error_code == NONE
@@ -92,17 +85,15 @@ def write_marker(producer, epoch, transaction_version):
 
 
 def test_transaction_v2_starts_with_sequence_0(producer):
-    write_earlier_record(producer)
     assert send(producer, 1) is OUT_OF_ORDER
     assert [send(producer, 0), send(producer, 1)] == [NONE, NONE]
     end(producer, True)
     assert send(producer, 2) is OUT_OF_ORDER
-    assert end_offset(producer.connection, producer.name, READ_COMMITTED) == 5
+    assert end_offset(producer.connection, producer.name, READ_COMMITTED) == 3
 
 
 @pytest.mark.parametrize("version", [9, 12])
 def test_a_batch_cannot_overtake_a_first_one_that_was_too_large(producer, version):
-    write_earlier_record(producer)
     if version < 12:
         producer.add(producer.name)
     assert send(producer, 0, bytes(3000), version) is ErrorCode.MESSAGE_TOO_LARGE
@@ -111,7 +102,6 @@ def test_a_batch_cannot_overtake_a_first_one_that_was_too_large(producer, versio
 
 
 def test_a_batch_cannot_overtake_a_first_one_that_failed_verification(producer):
-    write_earlier_record(producer)
     assert send(producer, 5, version=9) is ErrorCode.INVALID_TXN_STATE
     producer.add(producer.name)
     assert send(producer, 6, version=9) is OUT_OF_ORDER
@@ -120,7 +110,6 @@ def test_a_batch_cannot_overtake_a_first_one_that_failed_verification(producer):
 
 
 def test_a_new_epoch_discards_the_first_sequence_of_the_old_one(producer):
-    write_earlier_record(producer)
     assert send(producer, 0, version=9) is ErrorCode.INVALID_TXN_STATE
     producer.init().add(producer.name)
     assert send(producer, 3, version=9) is NONE
