@@ -1,14 +1,15 @@
 """Kafka's scripts, as entries to the ``kavka`` commands.
 
-The scripts differ from the commands where Compose files rely on it: they wait for a broker that is
-still starting, accept abbreviated options and ``--zookeeper``, and exit with 1 on a usage error.
+The scripts differ from the commands where users of Kafka's rely on it: they parse arguments and
+report failures as Kafka's tools do, wait for a broker that is still starting, and accept
+``--zookeeper``.
 """
 
 import os
 import socket
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import AsyncExitStack, suppress
 from importlib import import_module
 from typing import Final
@@ -16,6 +17,7 @@ from typing import Final
 import click
 
 from kavka import __version__
+from kavka.cli.image.arguments import Argument, find_subcommand, parse, without_stray_words
 from kavka.cli.main import cli, execute
 from kavka.config import images, variables
 from kavka.config.option import ConfigError
@@ -43,6 +45,7 @@ OWN_COMMANDS: Final = {
     "kafka-broker-api-versions": "cluster_tools.api_versions",
     "kafka-cluster": "cluster_tools.cluster",
     "kafka-metadata-quorum": "cluster_tools.metadata_quorum",
+    "kafka-run-class": "scripts.run_class",
     "kafka-server-start": "server_tools.server_start",
     "kafka-storage": "server_tools.storage",
     "ub": "cluster_tools.utility_belt",
@@ -50,40 +53,118 @@ OWN_COMMANDS: Final = {
 }
 """The scripts that only the image has, each with its command in this package."""
 
-_SERVER_OPTIONS: Final = ("--bootstrap-server", "--broker-list")
+_TOOLS: Final = "org.apache.kafka.tools"
+CLASSES: Final = {
+    "kafka-acls": (f"{_TOOLS}.AclCommand", "kafka.admin.AclCommand"),
+    "kafka-broker-api-versions": (
+        f"{_TOOLS}.BrokerApiVersionsCommand",
+        "kafka.admin.BrokerApiVersionsCommand",
+    ),
+    "kafka-cluster": (f"{_TOOLS}.ClusterTool", "kafka.tools.ClusterTool"),
+    "kafka-configs": ("kafka.admin.ConfigCommand",),
+    "kafka-console-consumer": (f"{_TOOLS}.consumer.ConsoleConsumer", "kafka.tools.ConsoleConsumer"),
+    "kafka-console-producer": (f"{_TOOLS}.ConsoleProducer", "kafka.tools.ConsoleProducer"),
+    "kafka-console-share-consumer": (f"{_TOOLS}.consumer.ConsoleShareConsumer",),
+    "kafka-consumer-groups": (
+        f"{_TOOLS}.consumer.group.ConsumerGroupCommand",
+        "kafka.admin.ConsumerGroupCommand",
+    ),
+    "kafka-delete-records": (f"{_TOOLS}.DeleteRecordsCommand", "kafka.admin.DeleteRecordsCommand"),
+    "kafka-dump-log": (f"{_TOOLS}.DumpLogSegments", "kafka.tools.DumpLogSegments"),
+    "kafka-get-offsets": (f"{_TOOLS}.GetOffsetShell", "kafka.tools.GetOffsetShell"),
+    "kafka-leader-election": (
+        f"{_TOOLS}.LeaderElectionCommand",
+        "kafka.admin.LeaderElectionCommand",
+    ),
+    "kafka-metadata-quorum": (f"{_TOOLS}.MetadataQuorumCommand",),
+    "kafka-reassign-partitions": (
+        f"{_TOOLS}.reassign.ReassignPartitionsCommand",
+        "kafka.admin.ReassignPartitionsCommand",
+    ),
+    "kafka-server-start": ("kafka.Kafka",),
+    "kafka-share-groups": (f"{_TOOLS}.consumer.group.ShareGroupCommand",),
+    "kafka-storage": ("kafka.tools.StorageTool",),
+    "kafka-topics": (f"{_TOOLS}.TopicCommand", "kafka.admin.TopicCommand"),
+    "kafka-transactions": (f"{_TOOLS}.TransactionsCommand",),
+}
+"""The main class of each script in Kafka 4.3, followed by its earlier name."""
+
 _WAIT_SECONDS: Final = 60.0  # Java's default.api.timeout.ms
 _POLL_SECONDS: Final = 0.25
 
 
 def run(script: str, arguments: Sequence[str]) -> int:
     """Run one of Kafka's scripts, and return its exit code."""
-    if list(arguments) == ["--version"]:
-        click.echo(f"{__version__} (Kavka)")
-        return 0
-    words: list[str] = []
-    if script in COMMANDS:
-        root: click.Command = cli
-        words = COMMANDS[script].split()
-    else:
-        module, _, name = OWN_COMMANDS[script].partition(".")
-        root = getattr(import_module(f"kavka.cli.image.{module}"), name)
-    words = _in_click_order(root, [*words, *arguments])
     try:
-        if script == "kafka-configs" and _adds_user_to_zookeeper(words):
-            from kavka.cli.image.server_tools import add_user
-
-            root, words = add_user, words[1:]
+        if script == "kafka-run-class":  # its other arguments are those of the class
+            code = execute(arguments, command=run_class, program=script)
         else:
-            words = _without_zookeeper(words)
-        if servers := _value_of(words, _SERVER_OPTIONS):
-            wait_for_port(servers, _WAIT_SECONDS)
-    except ConfigError as error:
+            code = _run(script, arguments)
+    except (ConfigError, click.UsageError) as error:
         print(f"{script}: {error.message}", file=sys.stderr)
         return 1
     except KeyboardInterrupt:
         return 130
-    code = execute(words) if root is cli else execute(words, command=root, program=script)
     return 1 if code == 2 or not arguments else code
+
+
+def _run(script: str, words: Sequence[str]) -> int:
+    prefix = COMMANDS.get(script, "").split()
+    root: click.Command = cli
+    if not prefix:
+        module, _, name = OWN_COMMANDS[script].partition(".")
+        root = getattr(import_module(f"kavka.cli.image.{module}"), name)
+    command, path, words = find_subcommand(root, [*prefix, *words])
+    arguments = parse(command, words)
+    options = dict(arguments)
+    if "--version" in options:
+        click.echo(f"{__version__} (Kavka)")
+        return 0
+    has_subcommands = isinstance(command, click.Group) or len(path) > len(prefix)
+    if not has_subcommands and not _takes_words(command, options):
+        arguments = without_stray_words(arguments)
+
+    servers = options.get("--bootstrap-server")
+    if script != "kafka-reassign-partitions":  # whose --broker-list has ids
+        servers = servers or options.get("--broker-list")
+    if connect := options.get("--zookeeper"):  # as the scripts took it before Kafka 3.0
+        adds_user = (options.get("--add-config") or "").startswith("SCRAM-")
+        if adds_user and not images.is_embedded_zookeeper(connect):
+            from kavka.cli.image.server_tools import add_user
+
+            root, path = add_user, []
+        else:
+            servers = broker_of(connect, _WAIT_SECONDS)
+            broker = Argument("--bootstrap-server", servers)
+            arguments = [broker if each.name == "--zookeeper" else each for each in arguments]
+    # The console consumer and producer wait by themselves, within their own timeouts.
+    if servers and "--as-script" not in options:
+        wait_for_port(servers, _WAIT_SECONDS)
+    words = [*path, *(word for each in arguments for word in each.words())]
+    return execute(words, command=root, program="kavka" if root is cli else script)
+
+
+def _takes_words(command: click.Command, options: Collection[str | None]) -> bool:
+    """Return whether a command has a use for words that belong to no option."""
+    if "--describe" in options or "--alter" in options:  # kavka configs has one only without these
+        return False
+    return any(isinstance(each, click.Argument) for each in command.params)
+
+
+@click.command(context_settings={"allow_interspersed_args": False})
+@click.option("-name", expose_value=False, help="Ignored: it names the JVM's log files.")
+@click.option("-loggc", is_flag=True, expose_value=False, help="Ignored: there is no JVM.")
+@click.argument("main_class", metavar="CLASS")
+@click.argument("arguments", nargs=-1)
+def run_class(main_class: str, arguments: tuple[str, ...]) -> int:
+    """Run the script that stands in for one of Kafka's main classes."""
+    for script, classes in CLASSES.items():
+        if main_class in classes:
+            return run(script, arguments)
+    raise click.ClickException(
+        f"Could not find or load main class {main_class}. This image has no Java, and stands in "
+        f"only for these classes: {', '.join(classes[0] for classes in CLASSES.values())}"
+    )
 
 
 def wait_for_port(servers: str, seconds: float) -> None:
@@ -100,60 +181,6 @@ def wait_for_port(servers: str, seconds: float) -> None:
                 continue
             return
         time.sleep(_POLL_SECONDS)  # nothing announces that a port has opened
-
-
-def _in_click_order(command: click.Command, words: list[str]) -> list[str]:
-    """Move subcommands to the front, and spell out abbreviated options.
-
-    Kafka's scripts take the connection options before the subcommand, and any unique prefix of an
-    option.
-    """
-    path = []
-    context = click.Context(command)
-    while isinstance(command, click.Group):
-        names = command.list_commands(context)
-        name = next((word for word in words if word in names), None)
-        if name is None:
-            break
-        words.remove(name)
-        path.append(name)
-        command = command.get_command(context, name) or command
-    options = {"--zookeeper", *(name for each in command.params for name in each.opts)}
-
-    def spelled_out(word: str) -> str:
-        name, equals, value = word.partition("=")
-        matches = [each for each in options if each.startswith(name)]
-        return matches[0] + equals + value if name.startswith("--") and len(matches) == 1 else word
-
-    return [*path, *map(spelled_out, words)]
-
-
-def _value_of(words: Sequence[str], options: Sequence[str]) -> str | None:
-    for word, following in zip(words, [*words[1:], None], strict=False):
-        name, equals, value = word.partition("=")
-        if name in options:
-            return value if equals else following
-    return None
-
-
-def _adds_user_to_zookeeper(words: Sequence[str]) -> bool:
-    """Return whether the options of kafka-configs create a user, as entrypoints do at startup."""
-    connect = _value_of(words, ["--zookeeper"])
-    return (
-        connect is not None
-        and not images.is_embedded_zookeeper(connect)
-        and (_value_of(words, ["--add-config"]) or "").startswith("SCRAM-")
-    )
-
-
-def _without_zookeeper(words: list[str]) -> list[str]:
-    """Replace ``--zookeeper``, which the scripts took before Kafka 3.0, by a broker's address."""
-    connect = _value_of(words, ["--zookeeper"])
-    if connect is None:
-        return words
-    index = next(i for i, word in enumerate(words) if word.partition("=")[0] == "--zookeeper")
-    end = index + (1 if "=" in words[index] else 2)
-    return [*words[:index], "--bootstrap-server", broker_of(connect, _WAIT_SECONDS), *words[end:]]
 
 
 def broker_of(connect: str, seconds: float) -> str:
