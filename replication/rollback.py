@@ -121,8 +121,10 @@ async def _open_evidence(store: MetadataStore) -> str | None:
 async def _report_rollback(store: MetadataStore, broker_id: int, evidence: str) -> str:
     """Register a broker as a witness of lost changes, and return its error message."""
     with suppress(NoNode):
-        data, _ = await store.get(znodes.RECOVERED)
-        if broker_id not in znodes.decode_brokers(znodes.RECOVERED, data):
+        data, recovered = await store.get(znodes.RECOVERED)
+        counted = await store.exists(znodes.change_count_path(broker_id))
+        has_run_since = counted is not None and counted.mzxid > recovered.mzxid
+        if not has_run_since and broker_id not in znodes.decode_brokers(znodes.RECOVERED, data):
             # The others have moved on without this broker, so it must not stop them.
             return (
                 f"ZooKeeper was rebuilt without the disks of broker {broker_id}. To keep their "

@@ -468,6 +468,13 @@ def test_a_broker_that_was_left_out_of_the_recovery_does_not_stop_the_others() -
     assert cluster.produce(b"record", to=state(cluster).leader) is ErrorCode.NONE
     cluster.nodes[3].replace_disk()
     start(cluster, 3)
+    backup = cluster.zookeeper.back_up()  # from now on it is a witness like the others
+    kill(cluster, 1)
+    create(cluster, OTHER, b"a", replicas=(3,))
+    kill(cluster, 2, 3)
+    cluster.zookeeper.restore(backup)
+    refusal(cluster, 3)
+    assert "older than the logs of broker 3" in refusal(cluster, 1)
 
 
 def test_a_cluster_that_an_empty_broker_founded_in_a_wiped_zookeeper_is_replaced() -> None:
