@@ -139,11 +139,12 @@ class LogManager:
         began = self._clock.monotonic()
         found: list[DiscoveredLog] = []
         pending_deletion: list[str] = []
+        strays: dict[str, TopicPartition] = {}
         config_of = cache(topic_config)  # shared by the partitions of a topic
         for directory in self.directories.online():
             try:
                 directory.read_checkpoints()
-                live, to_delete = directory.scan()
+                live, to_delete, unused = directory.scan()
             except PermissionError:
                 raise
             except OSError as error:
@@ -151,6 +152,7 @@ class LogManager:
                 continue
             found += (DiscoveredLog(directory, each, config_of(each.topic)) for each in live)
             pending_deletion += to_delete
+            strays |= unused
         reject_duplicates(found)
         total = RecoveryStats()
         for one, loaded in await load_all(
@@ -177,7 +179,7 @@ class LogManager:
         delay = self._config.get_int("log.segment.delete.delay.ms") / 1000
         for path in pending_deletion:
             self.remover.remove_directory(path, delay)
-        await self.truncated.start([each for each in self if each.offline is None])
+        await self.truncated.start([each for each in self if each.offline is None], strays)
         self._started = True
         self.maintenance.begin(loop)
         self.directories.watch_disks()
@@ -349,6 +351,7 @@ class LogManager:
             self.set_aside(gone, "it was reassigned, but holds truncated committed records")
             return True
         target = self._retire(gone, deletion_directory(topic_partition, self._random))
+        self.truncated.forget(gone)
         self.remover.remove_directory(target, gone.config.file_delete_delay_ms / 1000)
         log.info("Partition deleted partition=%s bytes=%d", topic_partition, gone.size)
         return True
@@ -359,6 +362,7 @@ class LogManager:
         Raises KafkaError KAFKA_STORAGE_ERROR.
         """
         target = self._retire(stray, stray_directory(stray.topic_partition, self._random))
+        self.truncated.moved(stray, target)
         log.warning(
             "Set a stray log aside because %s partition=%s bytes=%d path=%s",
             reason,
@@ -400,7 +404,7 @@ class LogManager:
         topic_partition = current.topic_partition
         home = self._directory_of[topic_partition]
         cleaned_to = home.cleaner_offsets.get(topic_partition)
-        self.truncated.moved(current, copy)
+        self.truncated.moved(current, copy.directory)
         self._forget(current, home)
         self._adopt(directory, copy)
         if cleaned_to is not None:
@@ -413,7 +417,6 @@ class LogManager:
         gone.abandon()
         del self._logs[topic_partition], self._directory_of[topic_partition]
         self.maintenance.forget(gone)
-        self.truncated.forget(gone)
         if self.cleaner is not None:
             self.cleaner.on_deleted(topic_partition)
         directory.remove(topic_partition)

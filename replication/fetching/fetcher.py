@@ -23,6 +23,7 @@ from kavka.protocol.schema import Message
 from kavka.replication.fetching.context import FetcherContext, FetcherSettings, LeaderConnection
 from kavka.replication.fetching.fetch_state import INITIAL_BACKOFF_S
 from kavka.replication.fetching.followed_partitions import FollowedPartitions
+from kavka.replication.fetching.leader_queries import FETCH_VERSION
 from kavka.replication.fetching.reconciliation import LogReconciler, ResponseHandler
 from kavka.replication.fetching.session import FetchSessionHandler
 from kavka.runtime.backoff import backoff
@@ -34,7 +35,6 @@ from kavka.wire_client import BrokerUnavailable
 log = get_logger("kavka.replication.fetching")
 
 # The version for inter.broker.protocol.version=2.3, so that a Kafka 2.3 leader understands it.
-FETCH_VERSION: Final = 11
 
 _IN_FLIGHT_MAX: Final = 2
 

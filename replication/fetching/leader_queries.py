@@ -1,9 +1,15 @@
-"""A follower's OffsetForLeaderEpoch and ListOffsets requests, and their responses."""
+"""The requests with which a follower examines its leader's log, and their responses."""
 
 from collections.abc import Iterable
 from typing import Final
 
 from kavka.protocol import codec
+from kavka.protocol.messages.k01_fetch import (
+    FetchPartition,
+    FetchRequest,
+    FetchResponse,
+    FetchTopic,
+)
 from kavka.protocol.messages.k02_list_offsets import (
     ListOffsetsPartition,
     ListOffsetsPartitionResponse,
@@ -18,10 +24,12 @@ from kavka.protocol.messages.k23_offset_for_leader_epoch import (
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
+from kavka.protocol.records.batch import HEADER_SIZE, read_header
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.fetching.fetch_state import PartitionFetchState
 
 # The versions for inter.broker.protocol.version=2.3, so that a Kafka 2.3 leader understands them.
+FETCH_VERSION: Final = 11
 EPOCHS_VERSION: Final = 3
 OFFSETS_VERSION: Final = 5
 
@@ -87,3 +95,27 @@ def read_offsets(body: memoryview) -> OffsetResults:
         for topic in response.topics
         for result in topic.partitions
     }
+
+
+def batch_request(node_id: int, state: PartitionFetchState, offset: int) -> FetchRequest:
+    """Build a request for the leader's first batch at or past ``offset``."""
+    topic, index = state.topic_partition
+    partition = FetchPartition(
+        partition=index,
+        current_leader_epoch=state.leader_epoch,
+        fetch_offset=offset,
+        log_start_offset=state.partition.log.log_start_offset,
+        partition_max_bytes=1,
+    )
+    return FetchRequest(
+        replica_id=node_id, topics=[FetchTopic(topic=topic, partitions=[partition])]
+    )
+
+
+def read_base_offset(body: memoryview) -> int | None:
+    """Return the offset of a Fetch response's first batch, if any. Raises MalformedFrame."""
+    for topic in codec.decode(FetchResponse, body, FETCH_VERSION).responses:
+        for data in topic.partitions:
+            if data.records is not None and len(data.records) >= HEADER_SIZE:
+                return read_header(data.records).base_offset
+    return None

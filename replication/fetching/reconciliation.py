@@ -22,11 +22,14 @@ from kavka.replication.fetching.followed_partitions import FollowedPartitions
 from kavka.replication.fetching.leader_queries import (
     EARLIEST,
     EPOCHS_VERSION,
+    FETCH_VERSION,
     LATEST,
     OFFSETS_VERSION,
     OffsetResults,
+    batch_request,
     epochs_request,
     offsets_request,
+    read_base_offset,
     read_epochs,
     read_offsets,
 )
@@ -182,10 +185,36 @@ class LogReconciler:
             yield
             if not self._partitions.is_at(state, FetchStage.COMPARING):
                 return
+        if decision.offset < partition_log.high_watermark <= result.end_offset:
+            request = batch_request(self._node_id, state, decision.offset)
+            self._send(request, FETCH_VERSION, partial(self._take_batch, state, decision))
+            return
         state.stage = FetchStage.COMPARE
         self._truncate(state, decision.offset, done=decision.done)
 
-    def _truncate(self, state: PartitionFetchState, offset: int, *, done: bool = True) -> None:
+    def _take_batch(
+        self, state: PartitionFetchState, decision: Truncation, body: memoryview
+    ) -> SlicedWork[None]:
+        """Truncate committed records, given the batch that the leader has in their place.
+
+        A leader that has copied a compacted log lacks the epochs of which no batch was left. If it
+        has only a gap where these records were, nothing is lost.
+        """
+        found = read_base_offset(body)
+        yield
+        if self._partitions.is_at(state, FetchStage.COMPARING):
+            state.stage = FetchStage.COMPARE
+            is_gap = found is not None and found >= state.partition.log.high_watermark
+            self._truncate(state, decision.offset, done=decision.done, is_superseded=is_gap)
+
+    def _truncate(
+        self,
+        state: PartitionFetchState,
+        offset: int,
+        *,
+        done: bool = True,
+        is_superseded: bool = False,
+    ) -> None:
         """Truncate the local log to ``offset``. Then fetch if ``done``, or else compare again."""
         partition_log, stage = state.partition.log, state.stage
         before, high_watermark = partition_log.log_end_offset, partition_log.high_watermark
@@ -220,7 +249,9 @@ class LogReconciler:
             return
         state.stage = FetchStage.TRUNCATING
         is_wanted = partial(self._partitions.is_at, state, FetchStage.TRUNCATING)
-        self._truncated.truncate(partition_log, offset, is_wanted, finish)
+        self._truncated.truncate(
+            partition_log, offset, is_wanted, finish, is_superseded=is_superseded
+        )
 
     # -- offset out of range ------------------------------------------------------------------
 

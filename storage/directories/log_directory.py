@@ -195,13 +195,14 @@ class LogDirectory:
         found = next((each for each in self._logs if str(each).lower() == name), None)
         return found if found != topic_partition and self.ignores_case() else None
 
-    def scan(self) -> tuple[list[TopicPartition], list[str]]:
-        """Return the live partitions, and the paths of directories that are pending deletion.
+    def scan(self) -> tuple[list[TopicPartition], list[str], dict[str, TopicPartition]]:
+        """Return the live partitions, the paths that await deletion, and the stray logs by path.
 
         Raises OSError.
         """
         live: list[TopicPartition] = []
         to_delete: list[str] = []
+        strays: dict[str, TopicPartition] = {}
         for name in self._fs.listdir(self.path):
             path = os.path.join(self.path, name)
             if name in _NOT_OURS or name.startswith("."):
@@ -218,9 +219,10 @@ class LogDirectory:
                 to_delete.append(path)
             elif found.kind == "stray":
                 log.warning("Ignored a stray log, which can be deleted by hand path=%s", path)
+                strays[path] = found.topic_partition
             else:
                 live.append(found.topic_partition)
-        return live, to_delete
+        return live, to_delete, strays
 
     # -- space ------------------------------------------------------------------------------
 

@@ -46,10 +46,12 @@ def _in_order(directories: Sequence[str]) -> tuple[str, list[str]]:
         owner, tail = parse_directory(os.path.basename(parent)), parse_tail(name)
         if owner is None or tail is None:
             raise ValueError(f"{path} is not a <topic>-<partition>/truncated-… directory")
-        found.append((owner.topic_partition, tail.first_offset, tail.last_offset, path))
+        found.append((owner.topic_partition, tail.first_offset, tail, path))
     found.sort()
-    for (partition, _, last, before), (other, first, _, path) in pairwise(found):
-        if (other, first) != (partition, last + 1):
+    for (partition, _, lower, before), (other, first, upper, path) in pairwise(found):
+        # A log is truncated from its end. Higher offsets that went later were written anew, and
+        # their markers belong to other transactions.
+        if (other, first) != (partition, lower.last_offset + 1) or upper.time_ms > lower.time_ms:
             raise ValueError(f"{path} does not continue {before}; export them separately")
     partition, first, _, _ = found[0]
     return f"{partition}/{segment_file(first, LOG_SUFFIX)}", [path for *_, path in found]

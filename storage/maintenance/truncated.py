@@ -44,13 +44,14 @@ _COPIES_AT_ONCE: Final = 3  # leaves threads of the default executor to others
 
 
 class _Kept(NamedTuple):
-    log: Log
+    partition: TopicPartition
+    directory: str  # of the log, which may be a stray one
     tail: Tail
     since: float  # monotonic, so that a jump of the wall clock deletes nothing
 
     @property
     def path(self) -> str:
-        return os.path.join(self.log.directory, self.tail.name)
+        return os.path.join(self.directory, self.tail.name)
 
 
 class TruncatedRecords:
@@ -60,7 +61,7 @@ class TruncatedRecords:
         self._config = config
         self._fs = fs
         self._clock = clock
-        self._kept: dict[Log, list[_Kept]] = {}
+        self._kept: dict[str, list[_Kept]] = {}  # by directory
         self._waiting: dict[Log, Tail] = {}  # truncations that wait for disk space
         self._copying = asyncio.Semaphore(_COPIES_AT_ONCE)
         self._stopping = asyncio.Event()
@@ -70,26 +71,31 @@ class TruncatedRecords:
         self.size = 0
         """The bytes of all tails."""
 
-    async def start(self, logs: list[Log]) -> None:
-        """Find the tails that earlier runs have left."""
+    async def start(self, logs: list[Log], strays: dict[str, TopicPartition]) -> None:
+        """Find the tails that earlier runs have left, also in the stray logs at these paths."""
+        live = {each.directory: each for each in logs}
+        partitions = {each.directory: each.topic_partition for each in logs} | strays
 
-        def load() -> dict[Log, list[Tail] | OSError]:
-            found: dict[Log, list[Tail] | OSError] = {}
-            for each in logs:
+        def load() -> dict[str, list[Tail] | OSError]:
+            found: dict[str, list[Tail] | OSError] = {}
+            for each in partitions:
                 try:
-                    found[each] = load_tails(self._fs, each.directory)
+                    found[each] = load_tails(self._fs, each)
                 except OSError as error:
                     found[each] = error
             return found
 
-        if not logs:
+        if not partitions:
             return
-        for log, tails in (await asyncio.to_thread(load)).items():
-            if isinstance(tails, OSError):
+        for directory, tails in (await asyncio.to_thread(load)).items():
+            if not isinstance(tails, OSError):
+                for tail in tails:
+                    age = max(self._clock.wall_ms() - tail.time_ms, 0) / 1000
+                    self._add(partitions[directory], directory, tail, age)
+            elif (log := live.get(directory)) is not None:
                 logger.error("%s", log.health.handle_error(tails, "list the truncated records of"))
-                continue
-            for tail in tails:
-                self._add(log, tail, max(self._clock.wall_ms() - tail.time_ms, 0) / 1000)
+            else:
+                logger.warning("Failed to list a stray log: %s path=%s", tails, directory)
 
     async def stop(self) -> None:
         """Abandon the pending truncations, and wait for their threads."""
@@ -110,11 +116,14 @@ class TruncatedRecords:
         offset: int,
         is_wanted: Callable[[], bool],
         done: Callable[[KafkaError | None], None],
+        *,
+        is_superseded: bool = False,
     ) -> None:
         """Set the batches from ``offset`` aside in a thread, truncate the log, and call ``done``.
 
         Without room for the batches, the truncation waits. If ``is_wanted()`` becomes false in the
-        meantime, the log stays unchanged, and ``done`` is not called.
+        meantime, the log stays unchanged, and ``done`` is not called. ``is_superseded`` means that
+        the leader has compacted the committed batches away, so they raise no alarm.
         """
 
         def goes_on() -> bool:
@@ -122,7 +131,7 @@ class TruncatedRecords:
 
         async def run() -> None:
             try:
-                while not await self._try_truncate(log, offset, goes_on):
+                while not await self._try_truncate(log, offset, goes_on, is_superseded):
                     await self._sleep(_RETRY_S)
                     if not goes_on():
                         return
@@ -138,7 +147,9 @@ class TruncatedRecords:
         self._truncations[task] = None
         task.add_done_callback(self._truncations.pop)
 
-    async def _try_truncate(self, log: Log, offset: int, goes_on: Callable[[], bool]) -> bool:
+    async def _try_truncate(
+        self, log: Log, offset: int, goes_on: Callable[[], bool], is_superseded: bool
+    ) -> bool:
         """Make one attempt, and return whether the log was truncated. Raises KafkaError."""
         async with self._copying:
             if not goes_on():
@@ -146,7 +157,7 @@ class TruncatedRecords:
             log.health.require_online()
             first = max(offset, log.log_start_offset)  # earlier records were deleted on purpose
             ranges = ranges_from(log, first)
-            tail = self._tail_of(log, first, ranges) if ranges else None
+            tail = self._tail_of(log, first, ranges, is_superseded) if ranges else None
             if tail is None or not self._keeps(log, tail):
                 truncate(log, offset)
                 return True
@@ -170,15 +181,16 @@ class TruncatedRecords:
             return True
         finally:
             if is_needed:
-                self._add(log, tail, 0.0)
+                self._add(log.topic_partition, log.directory, tail, 0.0)
             elif failure is None:
                 await asyncio.to_thread(self._remove, [path])
 
-    def _tail_of(self, log: Log, offset: int, ranges: list[FileRange]) -> Tail:
+    def _tail_of(self, log: Log, offset: int, ranges: list[FileRange], is_superseded: bool) -> Tail:
         self._last_ms = max(self._clock.wall_ms(), self._last_ms + 1)  # makes the name unique
         first = max(min(offset, ranges[0].base_offset), log.log_start_offset)  # a batch goes whole
         size = sum(each.size for each in ranges)
-        return Tail(self._last_ms, offset < log.high_watermark, first, log.log_end_offset - 1, size)
+        is_committed = offset < log.high_watermark and not is_superseded
+        return Tail(self._last_ms, is_committed, first, log.log_end_offset - 1, size)
 
     def _keeps(self, log: Log, tail: Tail) -> bool:
         limit = self._config.get_int(RETENTION_BYTES)
@@ -214,16 +226,16 @@ class TruncatedRecords:
             )
         self._waiting[log] = tail
 
-    def _add(self, log: Log, tail: Tail, age: float) -> None:
-        kept = _Kept(log, tail, self._clock.monotonic() - age)
-        self._kept.setdefault(log, []).append(kept)
+    def _add(self, partition: TopicPartition, directory: str, tail: Tail, age: float) -> None:
+        kept = _Kept(partition, directory, tail, self._clock.monotonic() - age)
+        self._kept.setdefault(directory, []).append(kept)
         self.size += tail.size
         if tail.is_committed:
             logger.error(
                 "Truncated committed records that the leader lacked. Recover them with kavka "
                 "export-truncated, or delete their directory partition=%s first_offset=%d "
                 "last_offset=%d bytes=%d path=%s",
-                log.topic_partition,
+                partition,
                 tail.first_offset,
                 tail.last_offset,
                 tail.size,
@@ -234,18 +246,18 @@ class TruncatedRecords:
 
     # -- reporting ----------------------------------------------------------------------------
 
-    def _select(self, logs: Iterable[Log], *, committed: bool) -> list[_Kept]:
-        found = (each for log in logs for each in self._kept.get(log, ()))
+    def _select(self, directories: Iterable[str], *, committed: bool) -> list[_Kept]:
+        found = (each for path in directories for each in self._kept.get(path, ()))
         return [each for each in found if each.tail.is_committed == committed]
 
     def has_committed(self, log: Log) -> bool:
         """Return whether a log's directory holds a tail that only an operator may remove."""
-        return bool(self._select([log], committed=True))
+        return bool(self._select([log.directory], committed=True))
 
     def alarms(self) -> list[tuple[TopicPartition, str]]:
         """Return the partition and the place of each tail with committed records."""
         kept = self._select(self._kept, committed=True)
-        return [(each.log.topic_partition, each.path) for each in kept] + [
+        return [(each.partition, each.path) for each in kept] + [
             (log.topic_partition, f"{log.directory} needs up to {tail.size} free bytes to truncate")
             for log, tail in self._waiting.items()
             if tail.is_committed
@@ -273,8 +285,8 @@ class TruncatedRecords:
     def _all(self) -> list[_Kept]:
         return [each for tails in self._kept.values() for each in tails]
 
-    def _uncommitted(self, logs: Iterable[Log]) -> list[_Kept]:
-        return sorted(self._select(logs, committed=False), key=lambda each: each.since)
+    def _uncommitted(self, directories: Iterable[str]) -> list[_Kept]:
+        return sorted(self._select(directories, committed=False), key=lambda each: each.since)
 
     def _missing(self, tails: list[_Kept]) -> list[_Kept]:
         missing = []
@@ -290,7 +302,7 @@ class TruncatedRecords:
         Return whether there were any.
         """
         chosen = []
-        for each in self._uncommitted(logs):
+        for each in self._uncommitted(log.directory for log in logs):
             if size > 0:
                 chosen.append(each)
                 size -= each.tail.size
@@ -313,15 +325,15 @@ class TruncatedRecords:
 
     def _drop(self, tails: list[_Kept]) -> None:
         for each in tails:
-            if each in (known := self._kept.get(each.log, [])):
+            if each in (known := self._kept.get(each.directory, [])):
                 known.remove(each)
                 self.size -= each.tail.size
                 if not known:
-                    del self._kept[each.log]
+                    del self._kept[each.directory]
 
     def forget(self, log: Log) -> None:
         """Forget the tails of a log whose directory is gone."""
-        self.size -= sum(each.tail.size for each in self._kept.pop(log, ()))
+        self.size -= sum(each.tail.size for each in self._kept.pop(log.directory, ()))
 
     # -- moves between log directories --------------------------------------------------------
 
@@ -330,7 +342,7 @@ class TruncatedRecords:
 
         ``mirrored`` holds the names of the tails in ``directory``, and is updated.
         """
-        while differing := mirrored ^ {each.tail.name for each in self._kept.get(log, ())}:
+        while differing := mirrored ^ {one.tail.name for one in self._kept.get(log.directory, ())}:
             name = min(differing)
             target = os.path.join(directory, name)
             if name in mirrored:
@@ -342,7 +354,7 @@ class TruncatedRecords:
                     raise failure
             mirrored ^= {name}
 
-    def moved(self, old: Log, new: Log) -> None:
-        """Hand the mirrored tails over to the log that replaces ``old``."""
-        if old in self._kept:
-            self._kept[new] = [each._replace(log=new) for each in self._kept.pop(old)]
+    def moved(self, log: Log, directory: str) -> None:
+        """Note that the tails of ``log`` are now in ``directory``."""
+        if tails := self._kept.pop(log.directory, None):
+            self._kept[directory] = [each._replace(directory=directory) for each in tails]

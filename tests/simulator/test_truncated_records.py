@@ -14,10 +14,10 @@ from kavka.storage.log.epochs import EpochEndOffset
 from kavka.storage.log.log import Log
 from kavka.storage.log.truncated_files import files_of, load_tails
 from tests.simulator.clients import values_of
-from tests.simulator.cluster import Cluster
+from tests.simulator.cluster import TP, Cluster
 from tests.simulator.restores import restore_disk, snapshot
 from tests.simulator.store import SimStore
-from tests.unit.storage.log_support import append
+from tests.unit.storage.log_support import append, batch
 
 pytestmark = [
     pytest.mark.simulator,
@@ -83,7 +83,8 @@ def test_an_older_copy_that_leads_raises_the_alarm_until_an_operator_decides(era
     assert (report(erased, 2).truncated_partitions, report(erased, 2).truncated_bytes) == (0, 0)
 
 
-def test_the_records_outlast_a_reassignment_but_not_their_topic(erased) -> None:
+@pytest.mark.parametrize("is_down", [False, True])
+def test_the_records_outlast_a_reassignment_but_not_their_topic(erased, is_down: bool) -> None:
     def directories(number: int) -> list[str]:
         return [name for name in erased.nodes[number].fs.listdir("/data") if "t-0" in name]
 
@@ -91,13 +92,49 @@ def test_the_records_outlast_a_reassignment_but_not_their_topic(erased) -> None:
         await SimStore(erased.zookeeper, 0, erased.outside).create(path, data)
 
     plan = b'{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1,2]}]}'
+    node = erased.nodes[3]
+    if is_down:
+        node.kill(power=False)
+        erased.wait(lambda: erased.isr() == {1, 2})
     erased.run(create("/admin/reassign_partitions", plan))
-    erased.wait(lambda: directories(3) != ["t-0"])
+    erased.wait(lambda: erased.zookeeper.replicas(TP) == [1, 2])
+    node.start_unless_up()
+    erased.wait(lambda: node.is_ready and directories(3) != ["t-0"])
     erased.run(create(f"{znodes.DELETE_TOPICS}/t", b""))
     erased.wait(lambda: not directories(2), 90)
     assert report(erased, 2).truncated_bytes == 0
     [stray] = directories(3)
     assert set_aside(erased, 3, f"/data/{stray}") == VALUES[10:]
+    [path] = report(erased, 3).truncated_places
+    node.kill(power=False)
+    node.start()
+    erased.wait(lambda: node.is_ready)
+    assert report(erased, 3).truncated_places == [path]
+    node.fs.remove_tree(f"/data/{stray}")
+    erased.world.run(erased.world.now + 11)
+    assert (report(erased, 3).truncated_partitions, report(erased, 3).truncated_bytes) == (0, 0)
+
+
+@pytest.mark.parametrize("is_compacted", [True, False])
+def test_an_epoch_that_compaction_has_removed_raises_no_alarm(is_compacted: bool) -> None:
+    cluster = Cluster()
+    cluster.produce(b"shared")
+    cluster.wait(cluster.replicas_match)
+    for _ in range(2):  # makes room for two more epochs
+        cluster.nodes[3].kill(power=False)
+        cluster.wait(lambda: cluster.isr() == {1, 2})
+        cluster.nodes[3].start()
+        cluster.wait(lambda: cluster.isr() == {1, 2, 3} and cluster.nodes[3].is_ready)
+    cluster.nodes[1].kill(power=False)
+    # Broker 3 has epoch 1. In its place the next leader has a gap, or else more records of epoch 0.
+    append(cluster.log(3), b"committed", epoch=1)
+    cluster.log(3).advance_high_watermark(2)
+    if not is_compacted:
+        append(cluster.log(2), b"rival")
+    cluster.log(2).append_as_follower(batch(b"latest", base_offset=2, leader_epoch=2)[1])
+    cluster.wait(lambda: cluster.log(3).log_end_offset == 3)
+    assert set_aside(cluster, 3) == [b"committed"]
+    assert report(cluster, 3).truncated_partitions == (not is_compacted)
 
 
 def test_a_copied_log_without_a_high_watermark_is_kept_quietly_for_a_time(monkeypatch) -> None:

@@ -14,17 +14,24 @@ from kavka.cli.commands.log_tools import export_truncated
 from kavka.cli.export_reader import read_export
 from kavka.config.broker import BrokerConfig
 from kavka.config.topic import resolve
+from kavka.protocol.records.batch import read_header
+from kavka.protocol.records.control import ControlType, EndTxnMarker, build_end_txn_marker
 from kavka.protocol.topics import TopicPartition
+from kavka.runtime import clock_jumps
 from kavka.storage.directories.capacity_guard import CapacityGuard
 from kavka.storage.directories.key_use import keys_in_use
 from kavka.storage.fs import DiskSpace, FileSystem
+from kavka.storage.log.append import AppendOrigin
+from kavka.storage.log.log import Log
 from kavka.storage.log.truncated_files import FileRange, Tail, files_of, load_tails, write_tail
+from kavka.storage.log.truncation import truncate
 from kavka.storage.maintenance import truncated
 from tests import encryption
-from tests.unit.storage.log_support import append, new_manager
+from tests.unit.storage.log_support import DAY_MS, PartitionDir, append, new_manager
 from tests.unit.storage.power_loss_fs import Killed, PowerLossFileSystem
 
 VALUES = [b"secret %0993d" % number for number in range(20)]
+TRANSACTION = {"producer_id": 7, "producer_epoch": 0, "transactional": True}
 
 
 class Disk(FileSystem):
@@ -116,6 +123,58 @@ def test_deleted_records_do_not_come_back(tmp_path) -> None:
 
     asyncio.run(main())
     assert export(tmp_path) == VALUES[7:]
+
+
+def end_transaction(log: Log, *, commit: bool) -> None:
+    marker = EndTxnMarker(ControlType.COMMIT if commit else ControlType.ABORT, 0)
+    built = build_end_txn_marker(marker, producer_id=7, producer_epoch=0, timestamp=1)
+    data = memoryview(bytearray(built))
+    log.append_as_leader([(read_header(data), data)], 0, AppendOrigin.COORDINATOR)
+
+
+def test_each_transaction_is_exported_with_its_outcome(tmp_path) -> None:
+    async def main() -> None:
+        async with running(tmp_path) as broker:
+            for sequence, outcome in enumerate(outcomes):
+                append(broker.log, outcome, base_sequence=sequence, **TRANSACTION)
+                if outcome != "open":
+                    end_transaction(broker.log, commit=outcome == "committed")
+            await broker.truncate(21)  # between a transaction and its marker
+            await broker.truncate(20)
+
+    outcomes = ["aborted", "committed", "aborted", "open"]
+    asyncio.run(main())
+    export(tmp_path)
+    with (tmp_path / "lost.tar").open("rb") as file:
+        assert [each.transaction for each in read_export(file)] == outcomes
+
+
+def test_the_marker_of_a_later_history_commits_no_exported_record(tmp_path) -> None:
+    async def main() -> None:
+        async with running(tmp_path) as broker:
+            append(broker.log, "never committed", base_sequence=0, **TRANSACTION)
+            await broker.truncate(20)
+            append(broker.log, "committed", base_sequence=0, **TRANSACTION)
+            end_transaction(broker.log, commit=True)
+            await broker.truncate(21)
+
+    asyncio.run(main())
+    assert "export them separately" in export(tmp_path)
+
+
+def test_a_truncation_after_a_clock_jump_expires_no_producer(tmp_path, monkeypatch) -> None:
+    directory = PartitionDir(str(tmp_path))
+    log, now_ms = directory.open(), directory.clock.wall_ms()
+    producer = {"producer_id": 7, "producer_epoch": 0, "base_sequence": 0, "timestamp": now_ms}
+    append(log, "once", **producer)
+    log.roll()  # writes a producer snapshot
+    append(log, "truncated")
+    directory.clock.advance(2 * DAY_MS / 1000)
+    monkeypatch.setattr(clock_jumps, "jump_ms", lambda _: 2 * DAY_MS)
+    truncate(log, 1)
+    append(log, "once", **producer)
+    assert log.log_end_offset == 1
+    log.close()
 
 
 def test_without_room_the_log_stays_whole_and_the_alarm_is_raised(tmp_path) -> None:
