@@ -61,4 +61,15 @@ async def handle(
 def error_response(
     code: ErrorCode, body: AlterPartitionReassignmentsRequest
 ) -> AlterPartitionReassignmentsResponse:
-    return AlterPartitionReassignmentsResponse(error_code=code)
+    # Java's client reports the error only for the partitions that the response lists.
+    topics = [
+        ReassignableTopicResponse(
+            name=topic.name,
+            partitions=[
+                ReassignablePartitionResponse(partition_index=each.partition_index, error_code=code)
+                for each in topic.partitions
+            ],
+        )
+        for topic in body.topics
+    ]
+    return AlterPartitionReassignmentsResponse(error_code=code, responses=topics)

@@ -437,9 +437,10 @@ def test_only_the_controller_handles_admin_requests(tmp_path: Path) -> None:
         result = elected.replica_election_results[0].partition_result[0]
         assert result.error_code == expected
         assert (await admin.call(2, election, k43.ElectLeadersResponse)).error_code == expected
-        move = k45.AlterPartitionReassignmentsRequest()
+        target = k45.ReassignableTopic(name="t", partitions=[k45.ReassignablePartition()])
+        move = k45.AlterPartitionReassignmentsRequest(topics=[target])
         moved = await admin.call(0, move, k45.AlterPartitionReassignmentsResponse)
-        assert moved.error_code == expected
+        assert moved.error_code == moved.responses[0].partitions[0].error_code == expected
         listing = k46.ListPartitionReassignmentsRequest()
         listed = await admin.call(0, listing, k46.ListPartitionReassignmentsResponse)
         assert listed.error_code == expected
