@@ -285,11 +285,11 @@ def render(value: Value) -> str | None:
     if isinstance(value, int):
         return str(value)
     if isinstance(value, float):
-        return _java_double(value)
+        return java_double(value)
     return ",".join(value)
 
 
-def _java_double(value: float) -> str:
+def java_double(value: float) -> str:
     """Format a number like Java's ``Double.toString``.
 
     Magnitudes from 0.001 up to, but excluding, 10^7 use decimal notation. Others use scientific

@@ -9,7 +9,7 @@ import msgspec
 
 from kavka.cli.output import sanitize
 from kavka.config.text_files import TextError, json_entries, read_text
-from kavka.protocol.topics import TopicPartition
+from kavka.protocol.topics import TopicPartition, topic_name_problem
 
 if TYPE_CHECKING:
     from kavka.client.admin.log_dirs import ReplicaLogDirs, TopicPartitionReplica
@@ -22,10 +22,17 @@ _VERSION: Final = 1
 _BYTE_POSITION: Final = re.compile(r"\(byte (\d+)\)$")
 
 
-class PartitionEntry(msgspec.Struct, frozen=True):
+class _Topic(msgspec.Struct, frozen=True):
+    topic: str
+
+    def __post_init__(self) -> None:
+        if problem := topic_name_problem(self.topic):
+            raise ValueError(f"Topic name is invalid: {problem}")
+
+
+class PartitionEntry(_Topic, frozen=True):
     """A partition entry in a JSON file."""
 
-    topic: str
     partition: int
 
     @property
@@ -44,10 +51,6 @@ class ReassignmentEntry(PartitionEntry, frozen=True):
 
     replicas: list[int]
     log_dirs: list[str] | None = None
-
-
-class _Topic(msgspec.Struct, frozen=True):
-    topic: str
 
 
 class _Topics(msgspec.Struct, frozen=True):

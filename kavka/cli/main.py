@@ -7,7 +7,7 @@ any other failure.
 import io
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from importlib import import_module
 from keyword import iskeyword
 from typing import Final, NoReturn
@@ -66,6 +66,27 @@ class _LazyGroup(click.Group):
         command: click.Command = getattr(module, name)
         return command
 
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        name, command, rest = super().resolve_command(ctx, args)
+        if command is not None:
+            _warn_of_repeated_options(command, rest)
+        return name, command, rest
+
+
+def _warn_of_repeated_options(command: click.Command, words: Sequence[str]) -> None:
+    """Warn about each option of which click keeps only the last value."""
+    context = click.Context(command, resilient_parsing=True)
+    _, rest, given = command.make_parser(context).parse_args(list(words))
+    for each in command.params:
+        takes_one = isinstance(each, click.Option) and not (each.multiple or each.is_flag)
+        # Shell aliases set a default broker, which users override on purpose.
+        if takes_one and given.count(each) > 1 and "--bootstrap-server" not in each.opts:
+            click.echo(f"WARN: {each.opts[0]} is repeated; only its last value is used", err=True)
+    if isinstance(command, click.Group) and rest and rest[0] in command.commands:
+        _warn_of_repeated_options(command.commands[rest[0]], rest[1:])
+
 
 @click.group(cls=_LazyGroup, context_settings=_CONTEXT)
 @click.version_option(__version__, message="%(prog)s %(version)s")
@@ -73,7 +94,17 @@ def cli() -> None:
     """A Kafka-compatible broker."""
 
 
-def _run(command: click.Command, arguments: Sequence[str], program: str) -> tuple[int, str]:
+Reporter = Callable[[click.ClickException], tuple[int, str]]
+"""A function that returns the exit code and the error message for a failure."""
+
+
+def _report(error: click.ClickException) -> tuple[int, str]:
+    return error.exit_code, error.format_message()
+
+
+def _run(
+    command: click.Command, arguments: Sequence[str], program: str, report: Reporter
+) -> tuple[int, str]:
     """Run one command line and return its exit code and error message, which may be empty.
 
     Exceptions other than click's own propagate.
@@ -86,18 +117,22 @@ def _run(command: click.Command, arguments: Sequence[str], program: str) -> tupl
         where = error.ctx.command_path if error.ctx is not None else program
         return error.exit_code, f"{error.format_message().rstrip('.')} (see {where} --help)"
     except click.ClickException as error:
-        return error.exit_code, error.format_message()
+        return report(error)
     except click.Abort:  # Ctrl-C, unless the command takes it as its normal end
         return 130, ""
     return result if isinstance(result, int) else 0, ""
 
 
 def execute(
-    arguments: Sequence[str], *, command: click.Command = cli, program: str = _PROGRAM
+    arguments: Sequence[str],
+    *,
+    command: click.Command = cli,
+    program: str = _PROGRAM,
+    report: Reporter = _report,
 ) -> int:
     """Run one command line and return its exit code."""
     try:
-        code, message = _run(command, arguments, program)
+        code, message = _run(command, arguments, program, report)
     except ConfigError as error:
         code, message = 1, error.message
     except KeyboardInterrupt:  # before the broker installed its signal handlers

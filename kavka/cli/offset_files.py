@@ -11,7 +11,7 @@ import click
 
 from kavka.cli.output import sanitize
 from kavka.config.text_files import Row, TextError, read_text, rows
-from kavka.protocol.topics import TopicPartition
+from kavka.protocol.topics import TopicPartition, topic_name_problem
 
 _COLUMNS: Final = ("group", "topic", "partition", "offset")
 _COLUMN_ALIASES: Final = {
@@ -80,7 +80,10 @@ def _parse(path: str, table: list[Row], groups: Sequence[str]) -> OffsetsByGroup
             raise click.ClickException(f"{where} has no topic")
         tp = TopicPartition(values["topic"], _number(values, "partition", where))
         offset = _number(values, "offset", where)
-        of_group = offsets.setdefault(values["group"] if "group" in values else groups[0], {})
+        group = values["group"] if "group" in values else groups[0]
+        if group in groups and (problem := topic_name_problem(tp.topic)):
+            raise click.ClickException(f"{where} has an invalid topic: {sanitize(problem)}")
+        of_group = offsets.setdefault(group, {})
         if of_group.setdefault(tp, offset) != offset:
             raise click.ClickException(f"{where} gives {sanitize(str(tp))} a second offset")
     return offsets

@@ -49,6 +49,7 @@ _MESSAGES: Final[Mapping[int, Text]] = {
     ),
     ErrorCode.INVALID_REPLICA_ASSIGNMENT: tr("Replica assignment is invalid."),
     ErrorCode.INVALID_CONFIG: tr("Configuration is invalid."),
+    ErrorCode.POLICY_VIOLATION: tr("Request parameters do not satisfy the configured policy."),
     ErrorCode.SECURITY_DISABLED: tr("Security features are disabled."),
     ErrorCode.KAFKA_STORAGE_ERROR: tr("Disk error when trying to access log file on the disk."),
     ErrorCode.NON_EMPTY_GROUP: tr("The group is not empty."),

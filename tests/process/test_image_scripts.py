@@ -7,12 +7,15 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from confluent_kafka import KafkaException, Producer
 
 from kavka.broker.embed import EmbeddedBroker
 from kavka.cli.image import layout, scripts
 from kavka.cli.main import execute
 from tests.broker_process import free_port, wait_for
 from tests.java import run_tool
+
+_PLAN = '{"partitions": [{"topic": "my orders", "partition": 0, "replicas": [1], "offset": 1}]}'
 
 
 @pytest.fixture(scope="module")
@@ -53,6 +56,81 @@ def test_scripts(address, capsys, line, code, output):
     script, *arguments = line.format(address=address).split()
     assert scripts.run(script, arguments) == code
     assert output in "".join(capsys.readouterr())
+
+
+def test_only_scripts_fail_like_kafkas_tools(address, capsys):
+    server = ["--bootstrap-server", address]
+    create = [*server, "--create", "--topic", "twice"]
+    assert [scripts.run("kafka-topics", create) for _ in range(2)] == [0, 1]
+    out, err = capsys.readouterr()
+    assert "Error while executing topic command : Topic 'twice' already exists." in out
+    assert "org.apache.kafka.common.errors.TopicExistsException: Topic 'twice'" in err
+    delete = [*server, "--delete", "--group", "missing"]
+    assert scripts.run("kafka-consumer-groups", delete) == 0
+    assert "GroupIdNotFoundException" in capsys.readouterr().out
+    assert execute(["topics", *create]) == execute(["groups", *delete]) == 1
+    out, err = capsys.readouterr()
+    assert not out and "Exception" not in err
+
+
+def test_the_group_tool_fails_without_a_cluster(monkeypatch, capsys):
+    monkeypatch.setattr(scripts, "_WAIT_SECONDS", 0)
+    words = ["--bootstrap-server", f"127.0.0.1:{free_port()}", "--list", "--timeout", "200"]
+    assert scripts.run("kafka-consumer-groups", words) == 1
+    assert "TimeoutException" in capsys.readouterr().out
+
+
+def test_no_value_of_a_repeated_option_is_dropped_silently(address, capsys):
+    topic = ["--bootstrap-server", address, "--topic", "repeated"]
+    assert execute(["topics", "--create", *topic]) == 0
+    added = ["--add-config", "segment.ms=700000", "--add-config", "retention.ms=800000"]
+    assert execute(["configs", "--alter", *topic, *added]) == 0
+    assert execute(["configs", "--describe", *topic]) == 0
+    assert execute(["records", "offsets", "--topic", "other", *topic]) == 0
+    out, err = capsys.readouterr()
+    assert "segment.ms=700000" in out and "retention.ms=800000" in out
+    assert err == "WARN: --topic is repeated; only its last value is used\n"
+
+
+def test_api_versions_succeeds_if_an_advertised_address_is_unreachable(capsys):
+    own, advertised = (f"PLAINTEXT://127.0.0.1:{free_port()}" for _ in range(2))
+    with EmbeddedBroker({"listeners": own, "advertised.listeners": advertised}):
+        assert scripts.run("kafka-broker-api-versions", ["--bootstrap-server", own]) == 0
+    assert " -> ERROR: " in capsys.readouterr().out
+
+
+def test_an_open_transaction_is_terminated(address, capsys):
+    server = ["--bootstrap-server", address]
+    assert execute(["topics", *server, "--create", "--topic", "payments"]) == 0
+    producer = Producer({"bootstrap.servers": address, "transactional.id": "stuck"})
+    producer.init_transactions()
+    producer.begin_transaction()
+    producer.produce("payments", b"1")
+    producer.flush()
+    words = [*server, "forceTerminateTransaction", "--transactionalId", "stuck"]
+    assert scripts.run("kafka-transactions", words) == 0
+    with pytest.raises(KafkaException, match="fenced"):
+        producer.commit_transaction()
+
+
+@pytest.mark.parametrize(
+    ("line", "text", "place"),
+    [
+        ("reassign --execute --reassignment-json-file", _PLAN, "entry 1"),
+        ("records delete --offset-json-file", _PLAN, "entry 1"),
+        (
+            "reassign --generate --broker-list 1 --topics-to-move-json-file",
+            _PLAN.replace("partitions", "topics"),
+            "entry 1",
+        ),
+        ("groups --reset-offsets --group g --from-file", "a,0,1\nmy orders,0,1", "Line 2"),
+    ],
+)
+def test_an_invalid_topic_in_a_file_is_named(address, tmp_path, capsys, line, text, place):
+    (tmp_path / "file").write_text(text)
+    assert execute([*line.split(), str(tmp_path / "file"), "--bootstrap-server", address]) == 1
+    message = capsys.readouterr().err
+    assert place in message and "'my orders'" in message
 
 
 def test_every_script_is_installed_and_has_a_command(tmp_path, capsys):

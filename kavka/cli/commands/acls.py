@@ -9,12 +9,14 @@ import click
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.options import JSON, grouped_options, reject_options, select_action
 from kavka.cli.output import print_json, sanitize
+from kavka.cli.script_mode import is_script
 
 if TYPE_CHECKING:
     from kavka.client.admin.acls import Acl
     from kavka.client.connection import ClusterClient
 
 _ANY_HOST: Final = "*"
+_NO_PRINCIPAL: Final = "(all)"  # --principal without a value
 
 
 class _Resource(NamedTuple):
@@ -183,6 +185,8 @@ class _PrincipalOptions(NamedTuple):
 @click.option(
     "--principal",
     "listed",
+    is_flag=False,
+    flag_value=_NO_PRINCIPAL,
     multiple=True,
     metavar="User:NAME",
     help="List only the ACLs of this principal. Requires --list.",
@@ -251,7 +255,8 @@ def acls(
 
         resources.append(_Resource("CLUSTER", CLUSTER, "LITERAL"))
     if action == "list":
-        return connection.run(lambda client: _list(client, resources, principals.listed, as_json))
+        listed = [each for each in principals.listed if each != _NO_PRINCIPAL]
+        return connection.run(lambda client: _list(client, resources, listed, as_json))
     if not resources:
         raise click.UsageError(
             "You must provide at least one resource: --topic <topic> or --cluster or --group "
@@ -415,7 +420,8 @@ async def _remove(cluster: "ClusterClient", rules: _AclsByResource, force: bool)
             )
         if force or _confirmed(question):
             deleted = await delete_acls(cluster, filters)
-            click.echo(f"{len(deleted)} ACLs were removed from resource filter `{resource}`")
+            summary = f"{len(deleted)} ACLs were removed from resource filter `{resource}`"
+            click.echo(summary, err=is_script())
     return 0
 
 

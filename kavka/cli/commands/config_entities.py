@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import click
 
 from kavka.cli.output import sanitize
+from kavka.cli.script_mode import error_text, is_script
+from kavka.config.option import java_double
 
 if TYPE_CHECKING:
     from kavka.client.admin.configs import ConfigResource, Setting
@@ -72,14 +74,14 @@ def parse_entity(types: Sequence[str], names: Sequence[str], *, alter: bool) -> 
     return ConfigEntity(tuple(types), tuple(names))
 
 
-def parse_changes(added: str | None, file: str | None, deleted: str | None) -> ConfigChanges:
+def parse_changes(added: Sequence[str], file: str | None, deleted: Sequence[str]) -> ConfigChanges:
     """Parse --add-config, --add-config-file and --delete-config.
 
     Raises UsageError or ConfigError if they are invalid.
     """
-    if added is not None and file is not None:
+    if added and file is not None:
         raise click.UsageError("Only one of --add-config or --add-config-file must be specified")
-    if added is None and file is None and deleted is None:
+    if not added and file is None and not deleted:
         raise click.UsageError(
             "At least one of --add-config, --add-config-file, or --delete-config must be specified "
             "with --alter"
@@ -89,7 +91,7 @@ def parse_changes(added: str | None, file: str | None, deleted: str | None) -> C
         from kavka.client.settings import read_file
 
         values = {name: _unwrapped(value) for name, value in read_file(file).items()}
-    for pair in _COMMA.split(added) if added else ():
+    for pair in (pair for text in added for pair in _COMMA.split(text) if pair):
         name, equals, value = pair.partition("=")
         if not equals:
             raise click.UsageError(
@@ -97,7 +99,7 @@ def parse_changes(added: str | None, file: str | None, deleted: str | None) -> C
                 '"key=[val1,val2]" to group values which contain commas.'
             )
         values[name.strip()] = _unwrapped(value)
-    names = tuple(each.strip() for each in (deleted or "").split(",") if each.strip())
+    names = tuple(each.strip() for each in ",".join(deleted).split(",") if each.strip())
     if not values and not names:
         raise click.UsageError(f"{file or 'The command'} has no settings, so nothing would change")
     return ConfigChanges(values, names)
@@ -265,10 +267,10 @@ async def describe(cluster: "ClusterClient", target: ConfigEntity, show_all: boo
 
     kind = ConfigResource[_KINDS[target.types[0]]]
     names = list(target.names) or await _all_names(cluster, kind)
-    is_one_group = kind is ConfigResource.GROUP and target.names and not show_all
-    if is_one_group and await _is_unknown_group(cluster, names[0]):
+    if any(target.names) and not show_all and await _is_unknown(cluster, kind, names[0]):
         click.echo(
-            f"The group '{sanitize(names[0])}' doesn't exist and doesn't have dynamic config."
+            f"The {target.singular} '{sanitize(names[0])}' doesn't exist and doesn't have dynamic "
+            "config."
         )
         return 0
     results = await describe_configs(cluster, kind, names)
@@ -276,7 +278,8 @@ async def describe(cluster: "ClusterClient", target: ConfigEntity, show_all: boo
     for name in names:
         result = results[name]
         if isinstance(result, KafkaError):
-            click.echo(f"Cannot describe {target.singular} '{sanitize(name)}': {result}", err=True)
+            reason = error_text(result)
+            click.echo(f"Cannot describe {target.singular} '{sanitize(name)}': {reason}", err=True)
             failed += 1
             continue
         if name:
@@ -293,14 +296,18 @@ async def describe(cluster: "ClusterClient", target: ConfigEntity, show_all: boo
     return 1 if failed else 0
 
 
-async def _is_unknown_group(cluster: "ClusterClient", name: str) -> bool:
-    """Return True if the group does not exist and has no configs.
+async def _is_unknown(cluster: "ClusterClient", kind: "ConfigResource", name: str) -> bool:
+    """Return True if the entity does not exist and has no configs, and that is not an error.
 
     Return False if the cluster cannot list the groups that have configs.
     """
-    from kavka.client.admin.configs import configured_groups
+    from kavka.client.admin.configs import ConfigResource, configured_groups
     from kavka.client.admin.groups import list_groups
+    from kavka.protocol.topics import topic_name_problem
 
+    if kind is not ConfigResource.GROUP:
+        is_valid = topic_name_problem(name) is None
+        return is_script() and is_valid and name not in await _all_names(cluster, kind)
     configured = await configured_groups(cluster)
     if configured is None or name in configured:
         return False
@@ -350,7 +357,10 @@ async def _describe_quotas(cluster: "ClusterClient", target: ConfigEntity) -> in
             else f"the default {_ENTITY_LABELS[kind]}"
             for kind, name in parts.items()
         ]
-        values = ", ".join(f"{key}={value}" for key, value in quota.values.items())
+        values = ", ".join(
+            f"{key}={java_double(value) if is_script() else value}"
+            for key, value in quota.values.items()
+        )
         click.echo(f"Quota configs for {', '.join(named)} are {values}")
     if target.types != ("users",) or "" in target.names:
         return 0

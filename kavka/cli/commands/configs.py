@@ -82,6 +82,16 @@ class _Command(click.Command):
 )
 @click.option("--ip", metavar="IP", help="Short for --entity-type ips --entity-name IP.")
 @click.option(
+    "--broker-defaults", is_flag=True, help="Short for --entity-type brokers --entity-default."
+)
+@click.option(
+    "--user-defaults", is_flag=True, help="Short for --entity-type users --entity-default."
+)
+@click.option(
+    "--client-defaults", is_flag=True, help="Short for --entity-type clients --entity-default."
+)
+@click.option("--ip-defaults", is_flag=True, help="Short for --entity-type ips --entity-default.")
+@click.option(
     "--all",
     "all_",
     is_flag=True,
@@ -89,6 +99,7 @@ class _Command(click.Command):
 )
 @click.option(
     "--add-config",
+    multiple=True,
     metavar="NAME=VALUE,...",
     help="Settings to add or change. Put values that contain commas in brackets: a=1,b=[x,y]",
 )
@@ -97,6 +108,7 @@ class _Command(click.Command):
 )
 @click.option(
     "--delete-config",
+    multiple=True,
     metavar="NAME,...",
     help="Overrides to remove, so that these settings revert to their defaults.",
 )
@@ -113,10 +125,10 @@ def configs(
     entities: tuple[str, ...],
     entity_default: bool,
     all_: bool,
-    add_config: str | None,
+    add_config: tuple[str, ...],
     add_config_file: str | None,
-    delete_config: str | None,
-    **short: str | None,
+    delete_config: tuple[str, ...],
+    **short: str | bool | None,
 ) -> int:
     """List settings, or describe and alter them in a cluster.
 
@@ -144,9 +156,13 @@ def configs(
     kinds, entity_names = list(types), list(entities)
     for option, kind in _SHORT.items():
         name = short[option.replace("-", "_")]
-        if name is not None:
+        if isinstance(name, str):
             kinds.append(kind)
             entity_names.append(name)
+    for option, kind in _SHORT.items():
+        if short.get(f"{option}_defaults"):
+            kinds.append(kind)
+            entity_names.append("")
     from kavka.cli.commands import config_entities
 
     target = config_entities.parse_entity(kinds, entity_names, alter=alter)

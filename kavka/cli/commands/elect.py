@@ -7,6 +7,7 @@ import click
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.options import JSON
 from kavka.cli.output import print_json
+from kavka.cli.script_mode import error_text, is_script
 
 if TYPE_CHECKING:
     from kavka.protocol.topics import TopicPartition
@@ -105,11 +106,13 @@ def elect(
         click.echo(f"Valid replica already elected for partitions {_listed(unneeded)}")
     for tp, error in failed.items():
         click.echo(
-            f"Error completing leader election ({kind.name}) for partition: {tp}: {error}",
-            err=True,
+            f"Error completing leader election ({kind.name}) for partition: {tp}: "
+            f"{error_text(error)}",
+            err=as_json or not is_script(),
         )
     if failed:
-        raise click.ClickException(f"{len(failed)} replica(s) could not be elected")
+        message = f"{len(failed)} replica(s) could not be elected"
+        raise click.ClickException(message) from next(iter(failed.values()))
     return 0
 
 

@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple, cast
 import click
 
 from kavka.cli.output import column_width, format_row, sanitize
+from kavka.cli.script_mode import error_text, is_script, item_exit_code
+from kavka.protocol.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
     from kavka.client.admin.offset_resets import Move, ResetStrategy, Target
@@ -130,7 +132,8 @@ async def reset(
 ) -> int:
     """Plan the reset, execute it if requested, and print the new offsets.
 
-    All groups are planned first, so no offsets change if one group cannot be reset.
+    All groups are planned first, so no offsets change if one group cannot be reset. Like Kafka's
+    tool, the script instead skips consumer groups that have members.
     """
     from kavka.cli.offset_files import read_offsets
     from kavka.client.admin.offset_resets import (
@@ -140,6 +143,7 @@ async def reset(
     )
 
     plans: dict[str, list[Move]] = {}
+    skipped = set()
     from_file = None if options.file is None else read_offsets(options.file, names)
     for name in names:
         target: Target | Mapping[TopicPartition, int]
@@ -148,10 +152,19 @@ async def reset(
             await require_partitions(cluster, target)
         else:
             target, tps = await _target(cluster, options)
-        plans[name] = await plan_reset(cluster, name, target, tps, share=share)
-    if not any(plans.values()):
+        try:
+            plans[name] = await plan_reset(cluster, name, target, tps, share=share)
+        except KafkaError as error:
+            if error.code is not ErrorCode.NON_EMPTY_GROUP or not is_script():
+                raise
+            if share:  # Kafka's tool for share groups exits with 1 here
+                raise click.ClickException(str(error)) from None
+            click.echo(f"\nError: {sanitize(str(error))}")
+            plans[name] = []
+            skipped.add(name)
+    if not any(plans.values()) and not skipped:
         message = "There is nothing to reset, because no offsets are committed. Specify --topic"
-        if options.execute:
+        if options.execute and not is_script():
             raise click.ClickException(message)
         click.echo(f"WARN: {message}", err=True)
     for moves in plans.values():
@@ -160,12 +173,18 @@ async def reset(
                 click.echo(f"WARN: {move.note}", err=True)
     if options.execute:
         for name, moves in plans.items():
+            if name in skipped:
+                continue
             results = await reset_offsets(cluster, name, moves, share=share)
             failed = [f"{tp}: {error}" for tp, error in results.items() if error is not None]
             if failed:
-                raise click.ClickException("; ".join(failed))
+                raise click.ClickException("; ".join(failed)) from next(
+                    filter(None, results.values())
+                )
     if options.export:
         _print_csv(plans)
+        if is_script():
+            click.echo()
     else:
         _print_plans(plans)
     return 0
@@ -229,9 +248,9 @@ async def delete_offsets(
     click.echo()
     click.echo(format_row(widths, ("TOPIC", "PARTITION", "STATUS")))
     for tp, error in sorted(results.items()):
-        status = "Successful" if error is None else f"Error: {error}"
+        status = "Successful" if error is None else f"Error: {error_text(error)}"
         click.echo(format_row(widths, (tp.topic, tp.partition, status)))
-    return 1 if failed else 0
+    return item_exit_code(failed)
 
 
 async def _delete_share_offsets(cluster: "ClusterClient", group: str, topics: Sequence[str]) -> int:
@@ -246,4 +265,4 @@ async def _delete_share_offsets(cluster: "ClusterClient", group: str, topics: Se
     for topic, error in sorted(results.items()):
         status = "Successful" if error is None else f"Error: {error}"
         click.echo(format_row(widths, (topic, status)))
-    return 1 if any(results.values()) else 0
+    return item_exit_code(any(results.values()))

@@ -8,6 +8,8 @@ from kavka.cli.commands import group_offsets, group_tables
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.options import JSON, reject_options, select_action
 from kavka.cli.output import print_json, sanitize
+from kavka.cli.script_mode import error_text, is_script, item_exit_code
+from kavka.protocol.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -16,7 +18,7 @@ if TYPE_CHECKING:
 
 _ACTIONS: Final = (
     "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, "
-    "--delete-offsets"
+    "--delete-offsets, --validate-regex"
 )
 _CONSUMER_PROTOCOL_TYPES: Final = (
     "",
@@ -41,6 +43,9 @@ _CONSUMER_PROTOCOL_TYPES: Final = (
     "--delete-offsets",
     is_flag=True,
     help="Delete a group's committed offsets for the given topics.",
+)
+@click.option(
+    "--validate-regex", metavar="REGEX", help="Check the syntax of a subscription's RE2 pattern."
 )
 @click.option(
     "--group",
@@ -129,6 +134,7 @@ def groups(
     delete: bool,
     reset_offsets: bool,
     delete_offsets: bool,
+    validate_regex: str | None,
     names: tuple[str, ...],
     all_groups: bool,
     topics: tuple[str, ...],
@@ -156,9 +162,12 @@ def groups(
             "delete": delete,
             "reset-offsets": reset_offsets,
             "delete-offsets": delete_offsets,
+            "validate-regex": validate_regex is not None,
         },
         _ACTIONS,
     )
+    if validate_regex is not None:
+        return _validate_regex(validate_regex)
     if names and all_groups:
         raise click.UsageError('Option "--group" can\'t be used with option "--all-groups"')
     if action == "list":
@@ -226,6 +235,18 @@ def groups(
         )
 
     return connection.run(reset, timeout=seconds)
+
+
+def _validate_regex(expression: str) -> int:
+    from kavka.runtime.re2_syntax import parse
+
+    try:
+        parse(expression, extended=False)
+    except ValueError as error:
+        click.echo(f"The regular expression `{expression}` is invalid: {error}.")
+        return item_exit_code(failed=True)
+    click.echo(f"The regular expression `{expression}` is valid.")
+    return 0
 
 
 async def _names(cluster: "ClusterClient", names: "Sequence[str]", share: bool) -> list[str]:
@@ -332,6 +353,8 @@ async def _describe(
     kind = "Share" if share else "Consumer"
     for name in missing:
         click.echo(f"\nError: {kind} group '{sanitize(name)}' does not exist.", err=True)
+    if missing and is_script():
+        raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {missing[0]} not found.")
     return 1 if missing else 0
 
 
@@ -353,9 +376,11 @@ async def _delete(cluster: "ClusterClient", names: "Sequence[str]", share: bool)
     if not failed:
         click.echo(f"Deletion of requested {kind} groups ({deleted}) was successful.")
         return 0
-    click.echo(f"\nError: Deletion of some {kind} groups failed:", err=True)
+    click.echo(f"\nError: Deletion of some {kind} groups failed:", err=not is_script())
     for name, error in failed.items():
-        click.echo(f"* Group '{sanitize(name)}' could not be deleted due to: {error}", err=True)
+        reason = error_text(error) if isinstance(error, KafkaError) else error
+        line = f"* Group '{sanitize(name)}' could not be deleted due to: {reason}"
+        click.echo(line, err=not is_script())
     if deleted:
         click.echo(f"\nThese {kind} groups were deleted successfully: {deleted}")
-    return 1
+    return item_exit_code(failed=True)

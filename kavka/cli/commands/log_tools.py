@@ -79,6 +79,8 @@ def _keyring(path: str | None) -> "Keyring":
 @click.option(
     "--share-group-state-decoder", is_flag=True, help="Decode records as __share_group_state data."
 )
+# Kafka's buffer size for checking indexes, which does not change the output.
+@click.option("--max-message-size", type=int, hidden=True, expose_value=False)
 @_KEYS
 def dump_log(
     paths: tuple[str, ...],

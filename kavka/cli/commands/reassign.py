@@ -9,6 +9,7 @@ import click
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.options import JSON, reject_options, select_action
 from kavka.cli.output import ProgressLine, print_json
+from kavka.cli.script_mode import is_script
 
 if TYPE_CHECKING:
     from kavka.client.admin.log_dirs import ReplicaLogDirs, TopicPartitionReplica
@@ -34,6 +35,12 @@ _VERIFY: Final = (
 )
 _POLL_SECONDS: Final = 1.0
 _RETRY_SECONDS: Final = 0.1
+
+
+def _throttle(context: click.Context, option: click.Parameter, rate: int | None) -> int | None:
+    if rate == 0:
+        raise click.BadParameter("0 would stop the move. Use -1 for no limit")
+    return None if rate is None or rate < 0 else rate
 
 
 @click.command()
@@ -71,7 +78,8 @@ _RETRY_SECONDS: Final = 0.1
 )
 @click.option(
     "--throttle",
-    type=click.IntRange(min=1),
+    type=int,
+    callback=_throttle,
     metavar="BYTES",
     help="Limit reassignment traffic to this many bytes per second on each broker. Requires "
     "--execute.",
@@ -82,6 +90,12 @@ _RETRY_SECONDS: Final = 0.1
     help="Start the reassignment even if others are active. Requires --execute.",
 )
 @click.option(
+    "--disallow-replication-factor-change",
+    "keep_factor",
+    is_flag=True,
+    help="Reject moves that change a partition's replication factor. Requires --execute.",
+)
+@click.option(
     "--preserve-throttles", is_flag=True, help="Keep the throttles after --verify or --cancel."
 )
 @click.option(
@@ -90,7 +104,8 @@ _RETRY_SECONDS: Final = 0.1
 @click.option(
     "--replica-alter-log-dirs-throttle",
     "directory_throttle",
-    type=click.IntRange(min=1),
+    type=int,
+    callback=_throttle,
     metavar="BYTES",
     help="Limit moves between a broker's log directories to this many bytes per second. Requires "
     "--execute.",
@@ -118,6 +133,7 @@ def reassign(
     disable_rack_aware: bool,
     throttle: int | None,
     additional: bool,
+    keep_factor: bool,
     preserve_throttles: bool,
     wait: bool,
     directory_throttle: int | None,
@@ -144,6 +160,7 @@ def reassign(
     if action != "execute":
         given = {"throttle": throttle, "replica-alter-log-dirs-throttle": directory_throttle}
         reject_options(action, {**given, "additional": additional})
+        reject_options(action, {"disallow-replication-factor-change": keep_factor})
     if action != "verify":
         reject_options(action, {"wait": wait})
     if action == "list":
@@ -168,7 +185,7 @@ def reassign(
     if action == "execute":
         throttles = _Throttles(throttle, directory_throttle)
         return connection.run(
-            lambda cluster: _execute(cluster, file, throttles, additional, seconds)
+            lambda cluster: _execute(cluster, file, throttles, additional, keep_factor, seconds)
         )
     if action == "cancel":
         return connection.run(lambda cluster: _cancel(cluster, file, preserve_throttles, seconds))
@@ -282,6 +299,7 @@ async def _execute(
     file: _ReassignmentFile,
     throttles: _Throttles,
     additional: bool,
+    keep_factor: bool,
     seconds: float,
 ) -> int:
 
@@ -296,10 +314,15 @@ async def _execute(
 
     plan = file.plan
     if not additional and await list_reassignments(cluster):
+        if is_script():
+            click.echo(_EXISTING)
+            return 1
         raise click.ClickException(_EXISTING)
     current = await current_replicas(cluster, dict.fromkeys(tp.topic for tp in plan))
     before = await find_replicas(cluster, plan)
-    results = await begin_reassignment(cluster, plan, throttles.between_brokers)
+    results = await begin_reassignment(
+        cluster, plan, throttles.between_brokers, keep_factor=keep_factor
+    )
     click.echo("Current partition replica assignment\n")
     click.echo(reassignment_text([(tp, current[tp]) for tp in sorted(plan)], before))
     click.echo("\nSave this to use as the --reassignment-json-file option during rollback")
@@ -312,7 +335,8 @@ async def _execute(
                 f"The inter-broker throttle limit was set to {throttles.between_brokers} B/s"
             )
     if failed:
-        raise click.ClickException(f"Error reassigning partition(s): {'; '.join(failed)}")
+        message = f"Error reassigning partition(s): {'; '.join(failed)}"
+        raise click.ClickException(message) from next(filter(None, results.values()))
     plural = "" if len(plan) == 1 else "s"
     click.echo(f"Successfully started partition reassignment{plural} for {_listed([*plan])}")
     if throttles.between_directories is not None:

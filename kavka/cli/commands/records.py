@@ -122,7 +122,7 @@ def _rule(topic: str | None, partitions: str | None) -> list[_Rule]:
             "--partitions expects a comma separated list of numeric partition ids, but received: "
             f"{partitions}"
         ) from None
-    return [(_regex(topic.replace(",", "|") if topic else ".*"), chosen)]
+    return [(_regex(re.sub(" *, *", "|", topic) if topic else ".*"), chosen)]
 
 
 def _rules(text: str) -> list[_Rule]:

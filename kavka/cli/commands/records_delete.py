@@ -6,6 +6,7 @@ import click
 
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.options import parse_time, reject_options
+from kavka.cli.script_mode import error_text, item_exit_code
 
 if TYPE_CHECKING:
     from kavka.client.connection import ClusterClient
@@ -104,10 +105,10 @@ def _delete_from_file(connection: ConnectionOptions, path: str) -> int:
     for tp, result in results.items():
         if isinstance(result, KafkaError):
             failed += 1
-            click.echo(f"partition: {tp}\terror: {result}")
+            click.echo(f"partition: {tp}\terror: {error_text(result)}")
         else:
             click.echo(f"partition: {tp}\tlow_watermark: {result}")
-    return 1 if failed else 0
+    return item_exit_code(failed > 0)
 
 
 async def _require_in_range(cluster: "ClusterClient", before: "dict[TopicPartition, int]") -> None:

@@ -6,14 +6,15 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from kavka.cli.commands import topic_tables
-from kavka.cli.connection import ConnectionOptions, connection_options, unknown_topic_error
+from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.options import JSON, parse_pairs, reject_options, select_action
 from kavka.cli.output import ProgressLine, print_json
+from kavka.cli.script_mode import is_script
+from kavka.protocol.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
     from kavka.client.admin.topics import Topic
     from kavka.client.connection import ClusterClient
-    from kavka.protocol.errors import KafkaError
 
 _ACTIONS: Final = (
     "Command must include exactly one action: --list, --describe, --create, --alter or --delete"
@@ -89,6 +90,8 @@ _DELETE_BATCH_SIZE: Final = 100  # topics per DeleteTopics request
     is_flag=True,
     help="Describe only partitions whose ISR size equals min.insync.replicas.",
 )
+# Kafka's page size, which does not change the output.
+@click.option("--partition-size-limit-per-response", type=int, hidden=True, expose_value=False)
 @JSON
 @connection_options
 def topics(
@@ -215,7 +218,7 @@ async def _matching_topics(
 ) -> "list[Topic]":
     """Return the topics that match ``--topic``. With ``confirmed``, ask every broker.
 
-    Raises ClickException if none matches and ``required`` is true.
+    Raises KafkaError if none matches and ``required`` is true.
     """
     from kavka.client.admin.metadata_views import confirmed_topics
     from kavka.client.admin.topics import list_topics
@@ -230,14 +233,16 @@ async def _matching_topics(
         pattern = _pattern(selector)
         exact = [each for each in matches if pattern.fullmatch(each.name)]
     if not exact and required:
-        raise unknown_topic_error(f"Topic '{selector}' does not exist as expected")
+        raise KafkaError(
+            ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Topic '{selector}' does not exist as expected"
+        )
     return exact
 
 
 def _pattern(text: str) -> re.Pattern[str]:
     """Compile a topic pattern as Kafka's tools do: commas separate alternatives."""
     try:
-        return re.compile(text.strip().replace(",", "|").strip("\"'"))
+        return re.compile(re.sub(" *, *", "|", text.strip()).strip("\"'"))
     except re.error as error:
         raise click.UsageError(f"{text} is an invalid regex: {error}") from None
 
@@ -269,16 +274,15 @@ def _create(
     if_not_exists: bool,
 ) -> int:
     from kavka.client.admin.topics import NewTopic, create_topics
-    from kavka.protocol.errors import ErrorCode
 
     if "." in name or "_" in name:
-        click.echo(_COLLISION, err=True)
+        click.echo(_COLLISION, err=not is_script())
     new_topic = NewTopic(name, partitions, factor, settings, assignment)
     error = connection.run(lambda cluster: create_topics(cluster, [new_topic]))[name]
     if error is None:
         click.echo(f"Created topic {name}.")
     elif not (if_not_exists and error.code is ErrorCode.TOPIC_ALREADY_EXISTS):
-        raise click.ClickException(str(error))
+        raise click.ClickException(str(error)) from error
     return 0
 
 
@@ -327,7 +331,8 @@ def _report(results: "dict[str, KafkaError | None]", done: str) -> int:
     succeeded = [name for name in results if name not in failed]
     if succeeded:
         click.echo(f"These topics were {done}: {', '.join(succeeded)}", err=True)
-    raise click.ClickException("; ".join(f"{name}: {error}" for name, error in failed.items()))
+    message = "; ".join(f"{name}: {error}" for name, error in failed.items())
+    raise click.ClickException(message) from next(iter(failed.values()))
 
 
 async def _describe(
@@ -348,6 +353,9 @@ async def _describe(
     if topic_id:
         matches = [topic for topic in matches if topic.id == topic_id]
         if not matches and not if_exists:
-            raise unknown_topic_error(f"TopicId '{topic_id}' does not exist as expected")
+            raise KafkaError(
+                ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+                f"TopicId '{topic_id}' does not exist as expected",
+            )
     await topic_tables.describe(cluster, matches, options)
     return 0

@@ -81,6 +81,17 @@ def list_all(
     return 0
 
 
+@transactions.command("forceTerminateTransaction")
+@click.option("--transactionalId", "name", required=True, metavar="ID", help="Transactional id.")
+@connection_options
+def terminate(connection: ConnectionOptions, name: str) -> int:
+    """Abort a transactional id's open transaction, and fence its producer."""
+    from kavka.client.admin.transactions import fence_producer
+
+    connection.run(lambda cluster: fence_producer(cluster, name))
+    return 0
+
+
 @transactions.command()
 @click.option(
     "--transactional-id", "name", required=True, metavar="ID", help="Transactional id to describe."

@@ -21,7 +21,7 @@ _COMMON: Final = (
 _NEVER_ABBREVIATED: Final = frozenset({
     "--broker-defaults", "--client-defaults", "--ip-defaults", "--user-defaults",
     "--disallow-replication-factor-change", "--partition-size-limit-per-response",
-    "--validate-regex", "--version",
+    "--max-message-size", "--validate-regex", "--version",
 })  # fmt: skip
 """Options that would make abbreviations in use ambiguous, such as --partition for --partitions."""
 

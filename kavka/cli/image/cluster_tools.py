@@ -1,5 +1,6 @@
 """The scripts with which health checks and init containers ask whether a cluster is up."""
 
+import asyncio
 import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
@@ -8,15 +9,23 @@ import click
 
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.image.scripts import broker_of
-from kavka.cli.output import sanitize
-from kavka.client.admin.brokers import describe_cluster
+from kavka.cli.output import column_width, format_row, sanitize
+from kavka.client.admin.brokers import describe_cluster, unregister_broker
+from kavka.client.admin.topics import metadata
 from kavka.protocol import keys
+from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
+from kavka.wire_client import BrokerUnavailable
 
 if TYPE_CHECKING:
     from kavka.client.connection import ClusterClient
 
 _POLL_SECONDS: Final = 0.5
+_BROKER_SECONDS: Final = 5.0  # the request timeout of Kafka's tool
+_SERVERS: Final = click.option(
+    "--bootstrap-server", "-b", "servers", required=True, metavar="HOST:PORT,..."
+)
+_CONFIG: Final = click.option("--command-config", "--config", "-c", "file", metavar="FILE")
 
 
 @click.command()
@@ -28,17 +37,30 @@ def api_versions(connection: ConnectionOptions) -> int:
 
 async def _print_api_versions(cluster: "ClusterClient") -> int:
     from kavka import __version__
-    from kavka.client.admin.topics import metadata
 
     request = ApiVersionsRequest(client_software_name="kavka", client_software_version=__version__)
-    for broker in (await metadata(cluster, [])).brokers:
-        response = await cluster.send(request, ApiVersionsResponse, broker.node_id)
+
+    async def ask(node: int) -> ApiVersionsResponse | str:
+        # Health checks run where advertised addresses may be unreachable, and must still pass.
+        try:
+            async with asyncio.timeout(_BROKER_SECONDS):
+                return await cluster.send(request, ApiVersionsResponse, node)
+        except (BrokerUnavailable, KafkaError, TimeoutError) as error:
+            return str(error) or "The request timed out."
+
+    brokers = (await metadata(cluster, [])).brokers
+    responses = await asyncio.gather(*(ask(each.node_id) for each in brokers))
+    for broker, response in zip(brokers, responses, strict=True):
+        facts = f"id: {broker.node_id} rack: {broker.rack or 'null'} isFenced: false"
+        node = sanitize(f"{broker.host}:{broker.port} ({facts})")
+        if isinstance(response, str):
+            click.echo(f"{node} -> ERROR: {sanitize(response)}")
+            continue
         lines = [
             f"\t{_version_text(each.api_key, each.min_version, each.max_version)}"
             for each in sorted(response.api_keys, key=lambda each: each.api_key)
         ]
-        facts = f"id: {broker.node_id} rack: {broker.rack or 'null'} isFenced: false"
-        click.echo(sanitize(f"{broker.host}:{broker.port} ({facts}) -> ("))
+        click.echo(f"{node} -> (")
         click.echo(",\n".join(lines) + "\n)")
     return 0
 
@@ -54,12 +76,38 @@ def _version_text(key: int, lowest: int, highest: int) -> str:
 
 @click.group()
 def cluster() -> None:
-    """Describe the cluster."""
+    """Describe the cluster, or unregister a broker."""
+
+
+@cluster.command("list-endpoints")
+@_SERVERS
+@_CONFIG
+def list_endpoints(servers: str, file: str | None) -> int:
+    """Print the address and the rack of each running broker."""
+    brokers = ConnectionOptions(servers, file, {}).run(lambda client: metadata(client, [])).brokers
+    hosts, racks = [each.host for each in brokers], [each.rack or "" for each in brokers]
+    widths = (10, column_width(0, hosts), 10, column_width(0, racks) or 10, 10, 15)
+    click.echo(format_row(widths, ("ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE")))
+    for each in brokers:
+        cells = (each.node_id, each.host, each.port, each.rack or "null", "unfenced", "broker")
+        click.echo(format_row(widths, cells))
+    return 0
+
+
+@cluster.command()
+@_SERVERS
+@_CONFIG
+@click.option("--id", "-i", "broker", type=click.IntRange(0, 2**31 - 1), required=True)
+def unregister(servers: str, file: str | None, broker: int) -> int:
+    """Unregister a broker that has been removed permanently."""
+    ConnectionOptions(servers, file, {}).run(lambda client: unregister_broker(client, broker))
+    click.echo(f"Broker {broker} is no longer registered.")
+    return 0
 
 
 @cluster.command("cluster-id")
-@click.option("--bootstrap-server", "-b", "servers", required=True, metavar="HOST:PORT,...")
-@click.option("--command-config", "--config", "-c", "file", metavar="FILE")
+@_SERVERS
+@_CONFIG
 def cluster_id(servers: str, file: str | None) -> int:
     """Print the cluster ID."""
     description = ConnectionOptions(servers, file, {}).run(describe_cluster)

@@ -11,14 +11,17 @@ import sys
 import time
 from collections.abc import Collection, Sequence
 from contextlib import AsyncExitStack, suppress
+from functools import partial
 from importlib import import_module
 from typing import Final
 
 import click
 
 from kavka import __version__
+from kavka.cli.image import failures
 from kavka.cli.image.arguments import Argument, find_subcommand, parse, without_stray_words
 from kavka.cli.main import cli, execute
+from kavka.cli.script_mode import as_script
 from kavka.config import images, variables
 from kavka.config.option import ConfigError
 
@@ -141,7 +144,11 @@ def _run(script: str, words: Sequence[str]) -> int:
     if servers and "--as-script" not in options:
         wait_for_port(servers, _WAIT_SECONDS)
     words = [*path, *(word for each in arguments for word in each.words())]
-    return execute(words, command=root, program="kavka" if root is cli else script)
+    program = "kavka" if root is cli else script
+    with as_script():
+        return execute(
+            words, command=root, program=program, report=partial(failures.report, script)
+        )
 
 
 def _takes_words(command: click.Command, options: Collection[str | None]) -> bool:

@@ -130,8 +130,10 @@ def _credential(text: str) -> "CredentialChange":
 @click.option("--alter", is_flag=True, required=True, expose_value=False)
 @click.option("--entity-type", type=click.Choice(["users"]), expose_value=False)
 @click.option("--entity-name", "--user", "name", required=True)
-@click.option("--add-config", "added", required=True, metavar="MECHANISM=[password=…]")
-def add_user(connect: str, name: str, added: str) -> int:
+@click.option(
+    "--add-config", "added", required=True, multiple=True, metavar="MECHANISM=[password=…]"
+)
+def add_user(connect: str, name: str, added: tuple[str, ...]) -> int:
     """Store a user's SCRAM credentials in ZooKeeper, which works before any broker has started."""
     from kavka.protocol.sasl.scram import MECHANISMS
     from kavka.replication.controller.override_store import OverrideStore
@@ -139,7 +141,7 @@ def add_user(connect: str, name: str, added: str) -> int:
 
     credentials = config_entities.parse_credentials(
         config_entities.ConfigEntity(("users",), (name,)),
-        config_entities.parse_changes(added, None, None),
+        config_entities.parse_changes(added, None, ()),
     )
     config = load.load(None, {}, [f"zookeeper.connect={connect}"])
 

@@ -321,13 +321,13 @@ async def list_reassignments(
 
 
 async def begin_reassignment(
-    cluster: ClusterClient, plan: Plan, throttle: int | None = None
+    cluster: ClusterClient, plan: Plan, throttle: int | None = None, *, keep_factor: bool = False
 ) -> dict[TopicPartition, KafkaError | None]:
     """Start a reassignment. Return an error for each partition, or None if its move has started.
 
     ``throttle`` is in bytes per second per broker. The caller must remove the throttle afterwards
     with :func:`clear_throttles`. If the plan names an unknown partition or broker, KafkaError is
-    raised and nothing is changed.
+    raised and nothing is changed. With ``keep_factor``, a change of the replication factor fails.
     """
     current = await _validate_plan(cluster, plan)
     moves: dict[TopicPartition, tuple[set[int], set[int]]] = {}
@@ -345,7 +345,7 @@ async def begin_reassignment(
             sources = running[tp][0] if tp in running else set(current[tp])
             moves[tp] = sources, set(after) - sources
         await throttle_moves(cluster, moves, throttle)
-    results = await _alter(cluster, plan)
+    results = await _alter(cluster, plan, keep_factor)
     if throttle is not None and not running and all(results.values()):  # every partition failed
         brokers = {broker for both in moves.values() for each in both for broker in each}
         await clear_throttles(cluster, {tp.topic for tp in plan}, brokers)
@@ -360,7 +360,9 @@ async def cancel_reassignment(
 
 
 async def _alter(
-    cluster: ClusterClient, plan: Mapping[TopicPartition, Sequence[int] | None]
+    cluster: ClusterClient,
+    plan: Mapping[TopicPartition, Sequence[int] | None],
+    keep_factor: bool = False,
 ) -> dict[TopicPartition, KafkaError | None]:
     topics: defaultdict[str, list[ReassignablePartition]] = defaultdict(list)
     for tp, replicas in plan.items():
@@ -371,10 +373,13 @@ async def _alter(
     request = AlterPartitionReassignmentsRequest(
         topics=[ReassignableTopic(name=t, partitions=p) for t, p in topics.items()],
         timeout_ms=_WAIT_MS,
+        allow_replication_factor_change=not keep_factor,
     )
 
     async def attempt() -> AlterPartitionReassignmentsResponse:
-        response = await cluster.send_to_controller(request, AlterPartitionReassignmentsResponse)
+        response = await cluster.send_to_controller(
+            request, AlterPartitionReassignmentsResponse, min_version=1 if keep_factor else 0
+        )
         raise_on_error(response.error_code, response.error_message)
         return response
 

@@ -192,6 +192,8 @@ def _topic(response: MetadataResponseTopic) -> Topic | KafkaError:
         return error_for_code(
             response.error_code, tr("Topic '%(name)s' does not exist", name=response.name)
         )
+    if response.error_code == ErrorCode.INVALID_TOPIC_EXCEPTION:
+        return error_for_code(response.error_code, f"Topic name {response.name!r} is invalid")
     if response.error_code not in (ErrorCode.NONE, ErrorCode.LEADER_NOT_AVAILABLE):
         return error_for_code(response.error_code)
     return Topic(

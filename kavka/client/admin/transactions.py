@@ -13,9 +13,13 @@ from typing import Final
 import msgspec
 
 from kavka.client.connection import BrokerUnresponsive, ClusterClient
-from kavka.client.errors import error_for_code, raise_on_error, unwrap
+from kavka.client.errors import error_for_code, error_or_none, raise_on_error, unwrap
 from kavka.client.routing import TRANSACTION, send_to_coordinators, send_to_leaders
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages.k22_init_producer_id import (
+    InitProducerIdRequest,
+    InitProducerIdResponse,
+)
 from kavka.protocol.messages.k27_write_txn_markers import (
     WritableTxnMarker,
     WritableTxnMarkerTopic,
@@ -41,6 +45,7 @@ _NONE: Final = -1
 _DURATIONS_SINCE: Final = 1  # ListTransactions versions that added these filters
 _PATTERNS_SINCE: Final = 2
 _PARTITIONS_AT_ONCE: Final = 500
+_FENCE_BACKOFF_SECONDS: Final = 0.1
 
 
 class TransactionListing(msgspec.Struct, frozen=True):
@@ -156,6 +161,26 @@ async def describe_transactions(
         }
 
     return await send_to_coordinators(cluster, names, send, TRANSACTION)
+
+
+async def fence_producer(cluster: ClusterClient, name: str) -> None:
+    """Abort the open transaction of a transactional id, and fence its producer.
+
+    Raises KafkaError.
+    """
+    timeout_ms = round(cluster.timeout * 1000)
+    request = InitProducerIdRequest(transactional_id=name, transaction_timeout_ms=timeout_ms)
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + cluster.timeout
+
+    async def send(node: int, ids: list[str]) -> Mapping[str, KafkaError | None]:
+        while True:
+            code = (await cluster.send(request, InitProducerIdResponse, node)).error_code
+            if code != ErrorCode.CONCURRENT_TRANSACTIONS or loop.time() > deadline:
+                return {name: error_or_none(code)}
+            await asyncio.sleep(_FENCE_BACKOFF_SECONDS)  # the abort is still being written
+
+    unwrap(await send_to_coordinators(cluster, [name], send, TRANSACTION), name)
 
 
 async def describe_producers(

@@ -21,5 +21,5 @@ def test_brackets_group_values_in_options_and_files(
 ) -> None:
     file = tmp_path / "added.properties"
     file.write_text(f"name={written}\n")
-    assert parse_changes(None, str(file), None).added == {"name": value}
-    assert parse_changes(f"name={written}", None, None).added == {"name": value}
+    assert parse_changes((), str(file), ()).added == {"name": value}
+    assert parse_changes([f"name={written}"], None, ()).added == {"name": value}

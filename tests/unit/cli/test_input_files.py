@@ -83,7 +83,7 @@ def test_files_that_would_change_nothing_fail(saved) -> None:
     with pytest.raises(click.ClickException, match="lists no topics"):
         read_topics(saved('{"topics": []}'))
     with pytest.raises(click.ClickException, match="no settings"):
-        parse_changes(None, saved("# nothing\n"), None)
+        parse_changes((), saved("# nothing\n"), ())
 
 
 def test_a_json_syntax_error_names_its_line(saved) -> None:
