@@ -45,12 +45,14 @@ public final class Tools {
 
         @Override
         public synchronized void write(int octet) {
-            text.write(octet);
+            write(new byte[] {(byte) octet}, 0, 1);
         }
 
         @Override
         public synchronized void write(byte[] octets, int from, int count) {
-            text.write(octets, from, count);
+            if (status == null) { // a real exit would have prevented later output
+                text.write(octets, from, count);
+            }
         }
 
         /** Returns and clears the output written since the last call. */
@@ -160,6 +162,7 @@ public final class Tools {
             }
         }
         int first = status == null ? 0 : status;
+        status = null;
         runShutdownHooks();
         return first;
     }
