@@ -1,8 +1,9 @@
 """The interface that the three schema types share."""
 
+import re
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cached_property
 from typing import Any, ClassVar, Final, Literal, Self, get_args
 
 from kavka.schemas import limits
@@ -11,6 +12,13 @@ from kavka.schemas.limits import Budget, LimitExceeded
 
 SchemaType = Literal["AVRO", "JSON", "PROTOBUF"]
 SCHEMA_TYPES: Final[tuple[SchemaType, ...]] = get_args(SchemaType)
+
+_CONSTANTS: Final = ("null", "true", "false", "NaN", "-Infinity")
+_NUMBER_OR_TIME: Final = re.compile(r"[-+.\d]*+(?:[eT][-+.\d]*+)?[Zs]?", re.IGNORECASE)
+BASE64: Final = re.compile(r"[a-z\d+/=]*", re.IGNORECASE)
+
+Vocabulary = set[str | re.Pattern[str]]
+"""Names, and patterns that match every part of other texts, such as ``BASE64``."""
 
 
 class Schema(ABC):
@@ -87,7 +95,14 @@ class Schema(ABC):
             return [*reasons, f"the schemas are too complex to compare: {describe_limit(error)}"]
         return list(reasons)
 
-    def decode(self, payload: bytes, *, indexes: Sequence[int] = (), native: bool = False) -> Any:
+    def decode(
+        self,
+        payload: bytes,
+        *,
+        indexes: Sequence[int] = (),
+        native: bool = False,
+        steps: int | None = None,
+    ) -> Any:
         """Decode a record's key or value, given without its wire format prefix.
 
         By default, the result can be passed to ``json.dumps``: bytes become base64 strings, dates
@@ -95,20 +110,49 @@ class Schema(ABC):
         ``native`` is true, these values are returned as Python objects instead.
 
         ``indexes`` selects the Protobuf message type (see :meth:`message_indexes`). Raises
-        InvalidRecord if the payload does not match the schema or exceeds a limit.
+        InvalidRecord if the payload does not match the schema or exceeds a limit. ``steps``
+        replaces the usual limit on work.
         """
         if len(payload) > limits.MAX_PAYLOAD_BYTES:
             raise InvalidRecord(f"the record is larger than {limits.MAX_PAYLOAD_BYTES:,} bytes")
-        with _record_budget() as budget:
-            return self._decode(payload, indexes, native, budget)
+        try:
+            return self._decode(payload, indexes, native, Budget(steps or limits.MAX_RECORD_STEPS))
+        except (LimitExceeded, RecursionError) as error:
+            raise _too_complex(error) from None
+
+    @cached_property
+    def is_bounded_by_steps(self) -> bool:
+        """Whether decoding a small payload in few steps always takes little time."""
+        return True
+
+    def may_generate(self, text: str) -> bool:
+        """Return whether a token of decoded JSON can contain ``text`` if no stored string does.
+
+        That holds for parts of names, numbers and times, for example. Case is ignored.
+        """
+        if self._vocabulary is None:
+            return True
+        pattern = re.compile(re.escape(text), re.IGNORECASE)
+        known: Vocabulary = {_NUMBER_OR_TIME, *_CONSTANTS, *self._vocabulary}
+        return any(
+            pattern.search(each) if isinstance(each, str) else each.fullmatch(text)
+            for each in known
+        )
+
+    @cached_property
+    def _vocabulary(self) -> Vocabulary | None:
+        """The texts that decoding adds, besides constants, numbers and times. None if unknown."""
+        return None
 
     def encode(self, value: Any, *, indexes: Sequence[int] = ()) -> bytes:
         """Validate a value against the schema and encode it. Raises InvalidRecord if it is invalid.
 
         The value may be in either form that :meth:`decode` returns: JSON-compatible or native.
         """
-        with _record_budget() as budget:
-            return self._encode(value, indexes, budget)
+        try:
+            return self._encode(value, indexes, Budget(limits.MAX_RECORD_STEPS))
+        except (LimitExceeded, RecursionError) as error:
+            raise _too_complex(error) from None
 
     @abstractmethod
     def _compare(self, writer: Self, budget: Budget) -> Iterable[str]: ...
@@ -138,9 +182,5 @@ def describe_limit(error: LimitExceeded | RecursionError) -> str:
     return str(error) if isinstance(error, LimitExceeded) else "it is nested too deeply"
 
 
-@contextmanager
-def _record_budget() -> Iterator[Budget]:
-    try:
-        yield Budget(limits.MAX_RECORD_STEPS)
-    except (LimitExceeded, RecursionError) as error:
-        raise InvalidRecord(f"the record is too complex: {describe_limit(error)}") from None
+def _too_complex(error: LimitExceeded | RecursionError) -> InvalidRecord:
+    return InvalidRecord(f"the record is too complex: {describe_limit(error)}")

@@ -37,11 +37,17 @@ def schema_id_of(
     if data is None:
         return None
     header = _last_header(headers, key)
-    return _read_id(Reader(data if header is None else header))
+    return _split_id(data if header is None else header)[0]
 
 
 def deserialize(
-    schema: Schema, data: bytes, headers: Headers = (), *, key: bool = False, native: bool = False
+    schema: Schema,
+    data: bytes,
+    headers: Headers = (),
+    *,
+    key: bool = False,
+    native: bool = False,
+    steps: int | None = None,
 ) -> Any:
     """Decode a record's value, or the record's key if ``key`` is true.
 
@@ -49,18 +55,21 @@ def deserialize(
     for the form of the result. Raises InvalidRecord if the data cannot be decoded.
     """
     header = _last_header(headers, key)
-    reader = Reader(data if header is None else header)
-    if _read_id(reader) is None:
+    schema_id, after_id = _split_id(data if header is None else header)
+    if schema_id is None:
         raise InvalidRecord("the record has no schema id")
-    after_id = data[len(data) - reader.remaining :] if header is None else b""
+    if schema.type != "PROTOBUF":
+        return schema.decode(after_id if header is None else data, native=native, steps=steps)
+    reader = Reader(after_id)
     try:
-        indexes = _read_indexes(reader) if schema.type == "PROTOBUF" else []
+        indexes = _read_indexes(reader)
         payload = reader.take(reader.remaining) if header is None else data
-        return schema.decode(payload, indexes=indexes, native=native)
+        return schema.decode(payload, indexes=indexes, native=native, steps=steps)
     except InvalidRecord:
         # KafkaJS's registry client omits the message indexes, so the Protobuf data directly follows
         # the schema id. If the bytes after the id can start a field, decode them that way.
-        if schema.type == "PROTOBUF" and after_id[:1] >= _LOWEST_TAG:
+        # With fewer steps than usual, the failure does not show that the indexes are missing.
+        if header is None and steps is None and after_id[:1] >= _LOWEST_TAG:
             with contextlib.suppress(InvalidRecord):
                 return schema.decode(after_id, native=native)
         raise
@@ -93,10 +102,11 @@ def without_protobuf_prefix(data: bytes) -> bytes:
 
     No Protobuf message starts with their magic byte. Raises InvalidRecord.
     """
-    reader = Reader(data)
-    if _read_id(reader) is None:
+    schema_id, after_id = _split_id(data)
+    if schema_id is None:
         return data
-    if data[len(data) - reader.remaining :] < _LOWEST_TAG:  # KafkaJS omits the indexes
+    reader = Reader(after_id)
+    if after_id < _LOWEST_TAG:  # KafkaJS omits the indexes
         _read_indexes(reader)
     return reader.take(reader.remaining)
 
@@ -109,16 +119,15 @@ def header_name(key: bool) -> str:
 
 
 def _last_header(headers: Headers, key: bool) -> bytes | None:
-    return dict(headers).get(header_name(key))
+    return dict(headers).get(header_name(key)) if headers else None
 
 
-def _read_id(reader: Reader) -> int | UUID | None:
-    magic = reader.take(1) if reader.remaining else None
-    if magic == b"\x00" and reader.remaining >= 4:
-        return int.from_bytes(reader.take(4), signed=True)
-    if magic == b"\x01" and reader.remaining >= 16:
-        return UUID(bytes=reader.take(16))
-    return None
+def _split_id(data: bytes) -> tuple[int | UUID | None, bytes]:
+    if len(data) >= 5 and data[0] == 0:
+        return int.from_bytes(data[1:5], signed=True), data[5:]
+    if len(data) >= 17 and data[0] == 1:
+        return UUID(bytes=data[1:17]), data[17:]
+    return None, data
 
 
 def _read_indexes(reader: Reader) -> list[int]:

@@ -107,6 +107,9 @@ def test_schema_without_a_descriptor_fails_only_where_one_is_needed(body, proble
     for each in (schema, importer):
         with pytest.raises(InvalidSchema, match=f"no valid Protobuf descriptor: .*{problem}"):
             each.formatted("serialized")
+        if any(name in problem for name in ("'userId'", "'NONE'", "'my-server'")):
+            assert each.encode(each.decode(b"")) == b""  # payloads hold no names
+            continue
         with pytest.raises(InvalidRecord, match=problem):
             each.decode(b"")
         with pytest.raises(InvalidRecord, match=problem):
@@ -313,3 +316,35 @@ def test_message_indexes(message, indexes):
     assert schema.decode(b"\x18\x05", indexes=[1, 0]) == {"n": 5}  # counted without the map entry
     with pytest.raises(InvalidRecord, match=r"no message with the indexes \[2\]"):
         schema.decode(b"", indexes=[2])
+
+
+def test_names_from_databases_are_kept():
+    schema = proto(
+        "package pg-prod.2024_sales; message Value { string user_id = 1; string userId = 2;"
+        "optional string order-id = 3; Address Address = 4; map<string, 2nd-Row> by-name = 5;"
+        "A a = 6; B b = 7; message Address { int32 a.b = 1; }"
+        "enum A { NONE = 0; } enum B { NONE = 0; x-large = 1; } } message 2nd-Row {}"
+    )
+    payload = b"\x0a\x01a\x12\x01b\x1a\x01c\x22\x02\x08\x07\x2a\x05\x0a\x01k\x12\x00"
+    value = {"user_id": "a", "userId": "b", "order-id": "c", "Address": {"a.b": 7}}
+    value["by-name"] = {"k": {}}
+    assert schema.decode(payload) == value | {"a": "NONE", "b": "NONE"}
+    assert schema.decode(b"\x38\x01")["b"] == "x-large"
+    assert schema.encode(value) == payload
+
+
+def test_confluents_decimals_are_numbers_in_strings():
+    kind = "confluent.type.Decimal"
+    schema = proto(
+        'import "confluent/type/decimal.proto";'
+        f"message M {{ {kind} price = 1; repeated {kind} all = 2; map<string, {kind}> by = 3; }}"
+    )
+    payload = b"\x0a\x09\x0a\x03\x01\xe2\x40\x10\x06\x18\x02"
+    assert schema.decode(payload)["price"] == "1234.56"
+    assert schema.decode(payload, native=True)["price"]["scale"] == 2
+    for price in ("1234.56", 1234.56, {"value": "AeJA", "precision": 6, "scale": 2}):
+        assert schema.encode({"price": price}) == payload
+    value = {"all": ["0.00", "-1.28", "128", "5E3", "9" * 50], "by": {"k": "0.000000001"}}
+    assert schema.decode(schema.encode(value)) == value
+    with pytest.raises(InvalidRecord, match="expected a decimal"):
+        schema.encode({"price": "NaN"})

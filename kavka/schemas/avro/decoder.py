@@ -1,6 +1,7 @@
 """Decoding of Avro's binary format, with bounded time and memory."""
 
 import base64
+import re
 import struct
 from collections import Counter
 from collections.abc import Iterator
@@ -8,10 +9,12 @@ from typing import Any, Final
 
 from kavka.schemas.avro.logical import from_stored, logical_type
 from kavka.schemas.avro.model import INTEGER_RANGES, Type
+from kavka.schemas.base import BASE64, Vocabulary
 from kavka.schemas.binary import Reader, json_float, short_float32
 from kavka.schemas.errors import InvalidRecord
 from kavka.schemas.limits import Budget, check_depth
 
+_UUID: Final = re.compile(r"[-\da-f]*", re.IGNORECASE)
 _JSON_TYPES: Final = {
     **dict.fromkeys(("int", "long", "float", "double"), "number"),
     **dict.fromkeys(("string", "bytes", "fixed", "enum"), "string"),
@@ -28,6 +31,21 @@ def decode(root: Type, payload: bytes, native: bool, budget: Budget) -> Any:
     if reader.remaining:
         raise InvalidRecord(f"the data continues after the value ({reader.remaining:,} bytes)")
     return value
+
+
+def vocabulary(root: Type) -> Vocabulary:
+    """Return the texts that :func:`decode` can add to the strings of a payload."""
+    found: Vocabulary = set()
+    waiting, seen = [root], {root}
+    while waiting:
+        avro = waiting.pop()
+        found.update(avro.fields, avro.symbols, (each.label for each in avro.children))
+        if avro.kind in ("bytes", "fixed") and (logical := logical_type(avro)) != "decimal":
+            found.add(_UUID if logical else BASE64)
+        children = {*avro.children, *(each.type for each in avro.fields.values())} - seen
+        seen |= children
+        waiting += children
+    return found
 
 
 class _Decoder:

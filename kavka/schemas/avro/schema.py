@@ -10,7 +10,7 @@ from kavka.schemas.avro import compatibility, decoder, encoder
 from kavka.schemas.avro.model import Type
 from kavka.schemas.avro.parser import Parser
 from kavka.schemas.avro.printer import print_schema
-from kavka.schemas.base import Schema, all_references
+from kavka.schemas.base import Schema, Vocabulary, all_references
 from kavka.schemas.limits import Budget
 
 _STRING_OR_COMMENT: Final = re.compile(
@@ -36,6 +36,10 @@ class AvroSchema(Schema):
     @cached_property
     def normalized_text(self) -> str:
         return print_schema(self._root, self._defined.values(), normalize=True)
+
+    @cached_property
+    def _vocabulary(self) -> Vocabulary:
+        return decoder.vocabulary(self._root)
 
     def _compare(self, writer: Self, budget: Budget) -> Iterable[str]:
         return compatibility.compare(self._root, writer._root, budget)

@@ -19,7 +19,7 @@ from referencing.exceptions import Unresolvable
 
 from kavka.runtime.exact_json import as_written, float_if_exact
 from kavka.schemas import json_text
-from kavka.schemas.base import Schema
+from kavka.schemas.base import Schema, Vocabulary
 from kavka.schemas.errors import InvalidRecord, InvalidSchema, shorten, show
 from kavka.schemas.json_schema import keywords
 from kavka.schemas.json_schema.compatibility import Comparison
@@ -217,6 +217,16 @@ class JsonSchema(Schema):
             return comparison.compare(self._document, writer._document)
         except _MALFORMED as error:
             return [f"one of the schemas is malformed: {error}"]
+
+    @cached_property
+    def is_bounded_by_steps(self) -> bool:
+        # Regular expressions have a time limit instead.
+        references = self.references.values()
+        return '"pattern' not in self.text and all(each.is_bounded_by_steps for each in references)
+
+    @cached_property
+    def _vocabulary(self) -> Vocabulary:
+        return set()
 
     def _decode(self, payload: bytes, indexes: Sequence[int], native: bool, budget: Budget) -> Any:
         return self._validated(payload, native, Patterns(budget))

@@ -12,6 +12,7 @@ from kavka.schemas.protobuf.descriptors import File, with_dependencies
 from kavka.schemas.protobuf.linker import Linker
 from kavka.schemas.protobuf.options import Option, find_extensions, write_options
 from kavka.schemas.protobuf.parser import Parser
+from kavka.schemas.protobuf.renaming import renamed
 from kavka.schemas.protobuf.standard_imports import STANDARD_IMPORTS, standard_import
 from kavka.schemas.protobuf.symbols import Symbol, Symbols
 
@@ -39,6 +40,8 @@ class CompiledFile:
     """The descriptors of the file and its imports. None if the file has no valid descriptor."""
     problem: str
     """The reason why the file has no valid descriptor, or an empty string."""
+    is_readable: bool
+    """Whether the linker found only problems that :func:`renamed_pool` may solve."""
     spells_out_maps: bool = False
     """Whether the text defined map entries as messages, as Confluent's Java clients do."""
 
@@ -129,7 +132,20 @@ def _compile(
             problem = str(error)
     write_options(found, pool)
     exported = reexported | linker.defined
-    return CompiledFile(file, imports, dependencies, exported, linker.visible, pool, problem)
+    is_readable = linker.is_readable and all(each.is_readable for each in imports.values())
+    return CompiledFile(
+        file, imports, dependencies, exported, linker.visible, pool, problem, is_readable
+    )
+
+
+def renamed_pool(compiled: CompiledFile) -> DescriptorPool | None:
+    """Return descriptors for the payloads of a file that has a problem, if other names solve it."""
+    if not compiled.is_readable:
+        return None
+    try:
+        return _build_pool(renamed(compiled.descriptor), compiled.imports, rename=True)
+    except InvalidSchema:
+        return None
 
 
 def _missing_import(path: str) -> str:
@@ -158,9 +174,11 @@ def _copy_features_to_map_entries(defined: Symbols) -> None:
                 part.options.features.CopyFrom(field.options.features)
 
 
-def _build_pool(file: File, imports: Mapping[str, CompiledFile]) -> DescriptorPool:
+def _build_pool(
+    file: File, imports: Mapping[str, CompiledFile], *, rename: bool = False
+) -> DescriptorPool:
     for path, each in imports.items():
-        if each.problem:
+        if each.problem and not rename:
             raise InvalidSchema(shorten(each.problem), f"import {show(path)}")
     # If different references import different versions of the same path, use the version that is
     # the fewest imports away from this file.
@@ -176,7 +194,8 @@ def _build_pool(file: File, imports: Mapping[str, CompiledFile]) -> DescriptorPo
     def add(path: str, descriptor: File, dependencies: list[str]) -> None:
         for dependency in dependencies:
             if compiled := chosen.pop(dependency, None):
-                add(dependency, compiled.descriptor, list(compiled.imports))
+                valid = renamed(compiled.descriptor) if compiled.problem else compiled.descriptor
+                add(dependency, valid, list(compiled.imports))
         if dependencies != list(descriptor.dependency):
             descriptor = with_dependencies(descriptor, dependencies)
         # If a field occurs twice in serialized data, the last value wins. Appending the name

@@ -31,7 +31,7 @@ from kavka.schemas.protobuf.symbols import (
     definitions,
 )
 
-_IDENTIFIER: Final = re.compile(r"[A-Za-z_]\w*", re.ASCII)
+IDENTIFIER: Final = re.compile(r"[A-Za-z_]\w*", re.ASCII)
 _IMPLEMENTATION_NUMBERS: Final = range(19_000, 20_000)
 
 
@@ -54,6 +54,8 @@ class Linker:
         self.resolver = Resolver(self.visible, unimported)
         self.problem: InvalidSchema | None = None
         """The first reason why the file has no valid descriptor."""
+        self.is_readable = True
+        """Whether the file has no problem that other names would not solve."""
         self.unknown_type: InvalidSchema | None = None
         """The first unknown type name that makes Confluent refuse a new schema."""
         self._file = file
@@ -63,11 +65,11 @@ class Linker:
             if len(name) > MAX_NAME_LENGTH:
                 raise InvalidSchema(f"the name {show(name)} is too long", place_of(name))
             own_name = symbol.descriptor.name if symbol.descriptor else name.rpartition(".")[2]
-            if not _IDENTIFIER.fullmatch(own_name):
-                self._report(name, f"the name {show(name)} is invalid")
+            if not IDENTIFIER.fullmatch(own_name):
+                self._report(name, f"the name {show(name)} is invalid", of_name=True)
             other = self.visible.get(name)
             if other and not other.kind == symbol.kind == "package":
-                self._report(name, f"{show(name)} is already defined")
+                self._report(name, f"{show(name)} is already defined", of_name=True)
             if not other or symbol.kind in TYPES or other.kind not in TYPES:
                 self.defined[name] = symbol
             self._definitions.append((name, symbol))
@@ -85,7 +87,8 @@ class Linker:
             elif kind == "enum":
                 self._check_enum(name, element)
 
-    def _report(self, name: str, reason: str) -> None:
+    def _report(self, name: str, reason: str, *, of_name: bool = False) -> None:
+        self.is_readable &= of_name
         self.problem = self.problem or InvalidSchema(reason, self._place_of(name))
 
     def _resolve(
@@ -160,7 +163,7 @@ class Linker:
             other = json_names.setdefault(field.json_name, field.name)
             if other != field.name:
                 reason = f"the JSON name {show(field.json_name)} is already used by {show(other)}"
-                self._report(f"{name}.{field.name}", reason)
+                self._report(f"{name}.{field.name}", reason, of_name=True)
         if message.options.map_entry:
             fields = [(field.name, field.number, field.label) for field in message.field]
             if fields != [("key", 1, Field.LABEL_OPTIONAL), ("value", 2, Field.LABEL_OPTIONAL)]:

@@ -8,7 +8,7 @@ from typing import Any, Self
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError
 
-from kavka.schemas.base import Schema, all_references
+from kavka.schemas.base import Schema, Vocabulary, all_references
 from kavka.schemas.errors import InvalidRecord, InvalidSchema, shorten, show
 from kavka.schemas.limits import Budget
 from kavka.schemas.protobuf import compatibility, values
@@ -16,10 +16,12 @@ from kavka.schemas.protobuf.compiler import (
     CompiledFile,
     compile_descriptor,
     compile_text,
+    renamed_pool,
 )
 from kavka.schemas.protobuf.descriptors import File, walk_messages, with_dependencies
 from kavka.schemas.protobuf.options import clear_kept_options
 from kavka.schemas.protobuf.printer import print_file
+from kavka.schemas.protobuf.renaming import valid_type_name
 from kavka.schemas.protobuf.standard_imports import STANDARD_IMPORTS
 
 
@@ -73,11 +75,21 @@ class ProtobufSchema(Schema):
     def _no_descriptor(self) -> str:
         return f"the schema has no valid Protobuf descriptor: {self._compiled.problem}"
 
+    @cached_property
+    def _payload_pool(self) -> DescriptorPool | None:
+        return self._compiled.pool or renamed_pool(self._compiled)
+
     @property
     def _pool(self) -> DescriptorPool:
-        if self._compiled.pool is None:
+        if self._payload_pool is None:
             raise InvalidRecord(self._no_descriptor)
-        return self._compiled.pool
+        return self._payload_pool
+
+    @cached_property
+    def _vocabulary(self) -> Vocabulary | None:
+        if self._payload_pool is None:
+            return None
+        return values.vocabulary(map(self._message, self._names))
 
     @property
     def message_names(self) -> Sequence[str]:
@@ -96,7 +108,9 @@ class ProtobufSchema(Schema):
         name = self._names.get(path) or self._name_without_map_entries(path)
         if name is None:
             raise InvalidRecord(f"the schema has no message with the indexes {list(path)}")
-        return self._pool.FindMessageTypeByName(name)
+        return self._pool.FindMessageTypeByName(
+            valid_type_name(name) if self._compiled.problem else name
+        )
 
     def _name_without_map_entries(self, path: tuple[int, ...]) -> str | None:
         """Return the name of the message at the indexes ``path``, not counting map entry messages.

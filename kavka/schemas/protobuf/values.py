@@ -1,14 +1,14 @@
 """Conversion between Protobuf payloads and Python or JSON values.
 
-The JSON values follow Protobuf's standard JSON mapping, with three differences: fields keep their
-declared names, 64-bit integers are numbers, and fields that do not track presence (such as plain
-proto3 scalars) are included even if they have their default value.
+The JSON values follow Protobuf's standard JSON mapping, with four differences: fields keep their
+declared names, 64-bit integers are numbers, Confluent's decimals are strings, and fields that do
+not track presence (such as plain proto3 scalars) are included even with their default value.
 """
 
 import base64
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal, InvalidOperation
@@ -19,10 +19,13 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError, EncodeError, Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
+from kavka.schemas.base import BASE64, Vocabulary
 from kavka.schemas.binary import Reader, json_float, short_float32
 from kavka.schemas.errors import InvalidRecord, shorten
 from kavka.schemas.limits import Budget, check_depth
+from kavka.schemas.protobuf import decimals
 from kavka.schemas.protobuf.descriptors import Field, is_map, is_repeated
+from kavka.schemas.protobuf.renaming import declared_name
 
 # Matches every finite number that float() accepts.
 _LIKE_A_NUMBER: Final = re.compile(r"\s*[-+]?[\d.](?:[\d.eE+-]|(?<=\d)_(?=\d))*+\s*")
@@ -33,7 +36,8 @@ _WRAPPERS: Final = frozenset(
 _TIMESTAMP: Final = "google.protobuf.Timestamp"
 _DURATION: Final = "google.protobuf.Duration"
 _ANY: Final = "google.protobuf.Any"
-_JSON_STRINGS: Final = (_TIMESTAMP, _DURATION, "google.protobuf.FieldMask")
+_FIELD_MASK: Final = "google.protobuf.FieldMask"
+_JSON_STRINGS: Final = (_TIMESTAMP, _DURATION, _FIELD_MASK)
 _JSON_CONTAINERS: Final = {
     "google.protobuf.Struct": "fields",
     "google.protobuf.ListValue": "values",
@@ -50,6 +54,7 @@ class Decoder:
         self._pool = pool
         self._native = native
         self._budget = budget
+        self._shows_decimals = not native
 
     def decode(self, descriptor: Any, payload: bytes, depth: int = 1) -> Any:
         self._budget.spend(len(payload) // 1_000)  # each nested Any copies its payload
@@ -107,11 +112,17 @@ class Decoder:
         for unknown in unknown_fields:
             field = descriptor.fields_by_number.get(unknown.field_number)
             if field and not field.enum_type and not is_map(field):
-                raise InvalidRecord("the data has a different type than the field", [field.name])
+                raise InvalidRecord(
+                    "the data has a different type than the field", [declared_name(field.name)]
+                )
+        if self._shows_decimals and decimals.is_decimal(descriptor):
+            self._budget.spend_on_text(text := decimals.as_text(message))
+            return text
         values = {}
         for field in descriptor.fields:
             if not field.has_presence or message.HasField(field.name):
-                values[field.name] = self._field(field, getattr(message, field.name), depth)
+                value = getattr(message, field.name)
+                values[declared_name(field.name)] = self._field(field, value, depth)
         for field, value in message.ListFields() if descriptor.extension_ranges else ():
             if field.is_extension:
                 values[f"[{field.full_name}]"] = self._field(field, value, depth)
@@ -133,7 +144,7 @@ class Decoder:
                 for key in sorted(value, key=lambda key: (isinstance(key, bytes), key))
             }
         except InvalidRecord as error:
-            error.path.insert(0, field.name)
+            error.path.insert(0, declared_name(field.name))
             raise
 
     def _single(self, field: Any, value: Any, depth: int) -> Any:
@@ -145,7 +156,7 @@ class Decoder:
                 return None
             known = field.enum_type.values_by_number.get(value)
             self._budget.spend_on_text(known.name if known else "")
-            return known.name if known else value
+            return declared_name(known.name) if known else value
         if isinstance(value, bytes) and field.type == Field.TYPE_STRING:
             raise InvalidRecord("a string is not valid UTF-8")
         if isinstance(value, float) and not self._native:
@@ -184,9 +195,34 @@ class Decoder:
             descriptor = self._pool.FindMessageTypeByName(message.type_url.rpartition("/")[2])
         except KeyError:
             return {"@type": message.type_url, "value": self._bytes(message.value)}
-        value = self.decode(descriptor, message.value, depth + 1)
+        inner = Decoder(self._pool, self._native, self._budget)
+        inner._shows_decimals = False  # the encoder does not look for them inside an Any
+        value = inner.decode(descriptor, message.value, depth + 1)
         fields = {"value": value} if descriptor.full_name in _SPECIAL else value
         return {"@type": message.type_url, **fields}
+
+
+def vocabulary(messages: Iterable[Any]) -> Vocabulary | None:
+    """Return the texts that a decoder can add to the strings of a payload, if they are known."""
+    found: Vocabulary = set()
+    waiting, seen = list(messages), set()
+    while waiting:
+        message = waiting.pop()
+        if message.full_name in (_ANY, _FIELD_MASK) or message.extension_ranges:
+            return None
+        if message.full_name in seen or decimals.is_decimal(message):
+            continue
+        seen.add(message.full_name)
+        for field in message.fields:
+            found.add(declared_name(field.name))
+            if field.message_type is not None:
+                waiting.append(field.message_type)
+            elif field.enum_type is not None and field.enum_type.full_name not in seen:
+                seen.add(field.enum_type.full_name)
+                found.update(declared_name(each.name) for each in field.enum_type.values)
+            elif field.type == Field.TYPE_BYTES:
+                found.add(BASE64)
+    return found
 
 
 def encode(pool: DescriptorPool, descriptor: Any, value: Any, budget: Budget) -> bytes:
@@ -202,6 +238,7 @@ def encode(pool: DescriptorPool, descriptor: Any, value: Any, budget: Budget) ->
         payload = value.SerializePartialToString()
         Decoder(pool, True, budget).decode(descriptor, payload)
         return payload
+    value = decimals.expanded(descriptor, value)
     if not isinstance(value, Mapping) and descriptor.full_name not in _SPECIAL:
         raise InvalidRecord(f"expected an object with the fields of {descriptor.full_name}")
     message = message_factory.GetMessageClass(descriptor)()
