@@ -1,5 +1,6 @@
 """JSON text for display, in which numbers keep all their digits."""
 
+import os
 import re
 from itertools import accumulate
 from typing import Final
@@ -8,6 +9,7 @@ import msgspec
 
 _DEPTH_MAX: Final = 32  # indentation multiplies the size of deeply nested JSON
 _BRACKET: Final = re.compile(r""""(?:[^"\\]|\\.)*+"?|([][{}])""")
+_CONSTANT: Final = re.compile(r""""(?:[^"\\]|\\.)*+"?|(NaN|-?Infinity)""")
 
 _ENCODER: Final = msgspec.json.Encoder(enc_hook=lambda number: msgspec.Raw(str(number)))
 
@@ -22,7 +24,11 @@ def indented(json: str) -> str:
     brackets = filter(None, _BRACKET.findall(json))
     if max(accumulate(1 if each in "[{" else -1 for each in brackets), default=0) > _DEPTH_MAX:
         return json
+    # The formatter does not know NaN and the infinities, so they pass as marked strings.
+    mark = os.urandom(16).hex()
+    valid = _CONSTANT.sub(lambda found: f'"{mark}{found[1]}{mark}"' if found[1] else found[0], json)
     try:
-        return msgspec.json.format(json.strip("\ufeff \t\r\n"), indent=2)
+        text = msgspec.json.format(valid.strip("\ufeff \t\r\n"), indent=2)
     except msgspec.DecodeError:
         return json
+    return text.replace(f'"{mark}', "").replace(f'{mark}"', "")

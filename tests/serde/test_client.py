@@ -84,6 +84,7 @@ def test_lookups_of_unknown_ids_are_limited():
 def test_a_server_gives_up_on_a_schema_whose_records_are_slow(monkeypatch):
     clock = SimpleNamespace(thread_time=count(step=2).__next__, monotonic=lambda: 0)
     monkeypatch.setattr(codec, "time", clock)
+    monkeypatch.setattr(codec, "_INLINE_BYTES", 0)
     registry = FakeRegistry(*INT, cache.SchemaCache())
     slow = "Records with schema 1 take too long to decode"
     assert registry.decode(1, 1, 1, 1, 2) == [1, 1, 1, slow, 1]

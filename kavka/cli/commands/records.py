@@ -216,6 +216,7 @@ class _Conditions(NamedTuple):
     key: str | None
     contains: str | None
     where: str
+    ignore_case: bool
 
 
 @records.command()
@@ -254,6 +255,9 @@ class _Conditions(NamedTuple):
     metavar="CONDITION",
     help="Match records that meet this filter, such as 'amount > 50 and (state = paid or "
     "$key = 7)'. Names are fields of a JSON value, or $key, $value and $headers.NAME.",
+)
+@click.option(
+    "--ignore-case", "-i", is_flag=True, help="Ignore case in --key, --contains and --where."
 )
 @KEY_DESERIALIZER
 @VALUE_DESERIALIZER
@@ -313,6 +317,7 @@ def find(
         key=_argument_bytes(conditions.key),
         contains=_argument_bytes(conditions.contains),
         where=record_filter,
+        ignore_case=conditions.ignore_case,
         decoder=chosen_decoder(key_deserializer, value_deserializer, connection, registry_url),
         newest_first=newest,
         committed=committed,
@@ -333,7 +338,7 @@ async def _find(cluster: "ClusterClient", query: "Query", as_json: bool) -> int:
     objects = []
     errors: dict[int, str] = {}
     first: Page | None = None
-    searched = searched_bytes = count = 0
+    searched = searched_bytes = count = unreadable = 0
     async for page in _pages(cluster, query):
         progress.end()
         for record in page.records:
@@ -346,6 +351,7 @@ async def _find(cluster: "ClusterClient", query: "Query", as_json: bool) -> int:
         errors |= page.errors
         searched += page.searched
         searched_bytes += page.searched_bytes
+        unreadable += page.unreadable
         count += len(page.records)
         percent = 100 * page.offsets_done // max(page.offsets_total, 1)
         late = "; checking the rest for out-of-order timestamps" if page.only_late else ""
@@ -360,6 +366,9 @@ async def _find(cluster: "ClusterClient", query: "Query", as_json: bool) -> int:
         click.echo(f"Partition {partition} could not be searched: {error}", err=True)
     if first is not None and not count:
         click.echo(sanitize(_empty_result_message(query, first, searched)), err=True)
+    if unreadable:
+        reason = "they are not JSON or could not be decoded"
+        click.echo(f"Records that could not be checked, because {reason}: {unreadable}", err=True)
     return 1 if errors else 0
 
 
@@ -385,7 +394,7 @@ def _line(record: "FoundRecord", decoded: "Mapping[str, Decoded | None]") -> str
     parts = [f"{record.partition}:{record.offset}", time]
     for name, data in (("decoded_key", record.key), ("decoded_value", record.value)):
         part = decoded.get(name)
-        text = _short(data if part is None else part.text.encode())
+        text = _short(data if part is None else part.readable_text.encode())
         parts.append(f"{text} [{sanitize(part.error)}]" if part and part.error else text)
     parts += [f"{_short(name_bytes(name))}={_short(value)}" for name, value in record.headers]
     if record.transaction not in (None, "committed"):

@@ -20,17 +20,21 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 import msgspec
 
+from kavka.client import json_dialects
 from kavka.client.json_layout import compact
 from kavka.client.registry.errors import NoRegistry, NotFound, RegistryFailure
 from kavka.protocol.errors import ErrorCode, KafkaError, MalformedFrame
 from kavka.protocol.topics import GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC
-from kavka.runtime.exact_json import as_written
 from kavka.runtime.texts import tr
 
 if TYPE_CHECKING:
     from kavka.client.consumer.found import FoundRecord
     from kavka.client.registry.codec import SchemaCodec
     from kavka.protocol.records.record import Header
+    from kavka.schemas import Schema
+
+Part = Literal["key", "value"]
+PARTS: Final[tuple[Part, Part]] = ("key", "value")
 
 AUTO: Final = "auto"
 SCHEMA: Final = "schema"
@@ -52,7 +56,6 @@ Users can also give these format names as aliases of the ``schema`` deserializer
 # Control characters that indicate binary data. Tab, CR and LF do not, and neither does ESC, which
 # occurs in coloured log lines.
 _BINARY: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1a\x1c-\x1f]")
-_JSON: Final = msgspec.json.Decoder(float_hook=as_written)
 _INLINE_BYTES: Final = 8 << 10  # decoding more in Python would hold up the event loop
 _INTERNAL_BYTES_MAX: Final = 16 << 20
 
@@ -61,7 +64,7 @@ class Source(NamedTuple):
     """The origin of the data that a deserializer receives."""
 
     topic: str
-    part: Literal["key", "value"]
+    part: Part
     headers: "Sequence[Header]"
     key: bytes | None = None  # the record's key, if the data is its value
 
@@ -75,6 +78,11 @@ class Decoded(NamedTuple):
     is_json: bool = False  # whether ``text`` is a JSON document
     error: str | None = None  # why the deserializer failed; the format is then BYTES
     schema_id: int | str | None = None  # the id or GUID of the data's schema
+
+    @property
+    def readable_text(self) -> str:
+        """The text for people, in which JSON has no needless escapes."""
+        return json_dialects.readable(self.text) if self.is_json else self.text
 
     def as_fields(self) -> dict[str, str | int]:
         """Return this decoded key or value as a dict for JSON output."""
@@ -106,13 +114,9 @@ async def _auto(data: bytes, source: Source) -> Decoded:
     except UnicodeDecodeError:
         return _as_bytes(data)
     try:
-        return Decoded("json", text, _parse_json(text), is_json=True)
+        return Decoded("json", text, json_dialects.parse(text), is_json=True)
     except (msgspec.DecodeError, ValueError, RecursionError):
         return _as_bytes(data) if _BINARY.search(data) else Decoded("string", text, text)
-
-
-def _parse_json(text: str) -> object:
-    return _JSON.decode(text.removeprefix("\ufeff"))
 
 
 async def _string(data: bytes, source: Source) -> Decoded:
@@ -128,7 +132,7 @@ async def _string(data: bytes, source: Source) -> Decoded:
 async def _json(data: bytes, source: Source) -> Decoded:
     text = (await _string(data, source)).text
     try:
-        return Decoded("json", text, _parse_json(text), is_json=True)
+        return Decoded("json", text, json_dialects.parse(text), is_json=True)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise DeserializationError(tr("Invalid JSON: %(error)s", error=error)) from None
 
@@ -251,12 +255,11 @@ def _with_registry(schemas: "SchemaCodec", *, is_guess: bool) -> Deserializer:
     With ``is_guess``, this is the ``auto`` deserializer, which falls back to JSON or text for data
     without a schema. Otherwise it is the ``schema`` deserializer, which rejects such data.
     """
-    from kavka.schemas import schema_id_of
 
     async def deserialize(data: bytes, source: Source) -> Decoded:
         topic, part, headers = source.topic, source.part, source.headers
-        schema_id = schema_id_of(data, headers, key=part == "key")
-        if schema_id is None or (isinstance(schema_id, int) and schema_id <= 0):
+        schema_id = schemas.id_of(data, headers, part)
+        if schema_id is None:
             if is_guess:
                 return await _auto(data, source)
             raise DeserializationError(tr("The data has no schema id"))
@@ -329,14 +332,19 @@ class RecordDecoder:
         default: Deserializer = _auto,
         *,
         names: tuple[str, str] = ("", ""),
-        has_registry: bool = False,
+        schemas: "SchemaCodec | None" = None,
     ) -> None:
         """Create a decoder. ``default`` is used in place of ``key`` or ``value`` if it is None.
 
         ``names`` are those of the two deserializers. A search is faster if it knows them.
         """
         self.names = names
-        self.has_registry = has_registry
+        self.has_registry = schemas is not None
+        self._schemas = {
+            part: schemas
+            for part, name in zip(PARTS, names, strict=True)
+            if schemas is not None and uses_registry(name)
+        }
         self._key = key or default
         self._value = value or default
         parts = (("decoded_key", key, self.key), ("decoded_value", value, self.value))
@@ -356,6 +364,22 @@ class RecordDecoder:
         """Decode a record's value."""
         source = Source(record.topic, "value", record.headers, record.key)
         return await decode(self._value, record.value, source)
+
+    def is_verbatim(self, part: Part) -> bool:
+        """Return whether a part's text, if it has one and has no schema, is the data itself."""
+        return self.names[part == "value"] in (AUTO, "string", "json")
+
+    def schema_id(self, record: "FoundRecord", part: Part) -> int | uuid.UUID | None:
+        """Return the id of the schema that a key or value would be decoded with, if any."""
+        schemas = self._schemas.get(part)
+        return schemas.id_of(getattr(record, part), record.headers, part) if schemas else None
+
+    async def schema(self, schema_id: int | uuid.UUID, topic: str, part: Part) -> "Schema | None":
+        """Return the schema for a result of :meth:`schema_id`, or None if it is unavailable."""
+        try:
+            return await self._schemas[part].schema(schema_id, topic, part)
+        except RegistryFailure:
+            return None
 
     async def chosen(self, record: "FoundRecord") -> dict[str, Decoded | None]:
         """Decode a record's key and value, each only if a deserializer was given for it.
@@ -412,5 +436,5 @@ def decoder_for(
         deserializer_named(value, schemas) if value else None,
         deserializer_named(AUTO, schemas),
         names=((key or AUTO).lower(), (value or AUTO).lower()),
-        has_registry=schemas is not None,
+        schemas=schemas,
     )

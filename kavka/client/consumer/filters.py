@@ -26,6 +26,9 @@ _ORDERINGS: Final[Mapping[str, Callable[[Any, Any], bool]]] = {
     ">=": operator.ge,
 }
 
+Verdict = bool | None
+"""Whether a record matches. None if that depends on data that could not be decoded."""
+
 
 class Subject(NamedTuple):
     """A record with its deserialized key and value."""
@@ -50,6 +53,16 @@ class Subject(NamedTuple):
                 return None
         return list(_at(root, path))
 
+    def is_unreadable(self, path: Sequence[str]) -> bool:
+        """Return whether a path leads into data that failed to decode, or that is not JSON."""
+        name = path[0] if path else "$value"
+        if name in ("$partition", "$offset", "$timestamp", "$headers"):
+            return False
+        part = self.key if name == "$key" else self.value
+        if part is None or part.is_json:
+            return False
+        return part.error is not None or len(path) > 1 or name not in ("$key", "$value")
+
     def _built_in(self, path: Sequence[str]) -> list[object] | None:
         name, rest = path[0], path[1:]
         if name in ("$key", "$value"):
@@ -73,6 +86,16 @@ class Condition(msgspec.Struct, frozen=True):
     text: str
     number: Decimal | None  # the same operand, if it is numeric
     quoted: bool
+    caseless: re.Pattern[str] | None = None  # the operand, if case is ignored
+
+    def ignoring_case(self) -> "Condition":
+        """Return a copy in which =, !=, ~ and !~ ignore case."""
+        pattern = re.compile(re.escape(self.text), re.IGNORECASE)
+        return msgspec.structs.replace(self, caseless=pattern)
+
+    def verdict(self, subject: Subject) -> Verdict:
+        """Return what :meth:`holds` returns, or None if the field cannot be read."""
+        return None if subject.is_unreadable(self.path) else self.holds(subject)
 
     def holds(self, subject: Subject) -> bool:
         """Return whether a record satisfies the condition."""
@@ -96,7 +119,8 @@ class Condition(msgspec.Struct, frozen=True):
 
     def _fits(self, found: object) -> bool:
         if self.operator in ("~", "!~"):
-            return self.text in _text(found)
+            text = _text(found)
+            return bool(self.caseless.search(text)) if self.caseless else self.text in text
         if self.operator in ("=", "!="):
             return self._equals(found)
         compare, number = _ORDERINGS[self.operator], as_number(found)
@@ -115,10 +139,13 @@ class Condition(msgspec.Struct, frozen=True):
         if isinstance(found, str) and (
             self.quoted or _PADDED.match(found) or _PADDED.match(self.text)
         ):
-            return found == self.text
+            return self._is_operand(found)
         if self.number is not None:
             return as_number(found) == self.number
-        return _text(found) == self.text
+        return self._is_operand(_text(found))
+
+    def _is_operand(self, text: str) -> bool:
+        return bool(self.caseless.fullmatch(text)) if self.caseless else text == self.text
 
     def conditions(self) -> "Iterator[Condition]":
         """Yield the conditions that the filter consists of."""
@@ -136,6 +163,18 @@ class Combination(msgspec.Struct, frozen=True):
 
     operator: Literal["and", "or", "not"]
     operands: "tuple[Filter, ...]"
+
+    def ignoring_case(self) -> "Combination":
+        """Return a copy in which =, !=, ~ and !~ ignore case."""
+        return Combination(self.operator, tuple(each.ignoring_case() for each in self.operands))
+
+    def verdict(self, subject: Subject) -> Verdict:
+        """Return what :meth:`holds` returns, or None if an unreadable field could change it."""
+        verdicts = [each.verdict(subject) for each in self.operands]
+        decisive = self.operator != "and"
+        if decisive in verdicts:
+            return self.operator == "or"
+        return None if None in verdicts else self.operator != "or"
 
     def holds(self, subject: Subject) -> bool:
         """Return whether a record satisfies the filter."""
@@ -163,7 +202,7 @@ def as_number(value: object) -> Decimal | None:
     Decimal is used because a float would round long numeric ids.
     """
     if isinstance(value, Decimal):
-        return value
+        return None if value.is_nan() else value
     if isinstance(value, int):
         return None if isinstance(value, bool) else Decimal(value)
     if isinstance(value, float):

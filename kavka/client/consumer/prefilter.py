@@ -2,7 +2,8 @@
 
 The prefilter never decides that a record matches. It passes every record that could, and the
 :class:`~kavka.client.consumer.matching.Matcher` decides. So each rule here must be a
-necessary condition for a match, and whatever is in doubt passes.
+necessary condition for a match, and whatever is in doubt passes. That includes values that a filter
+cannot parse, because the matcher counts them.
 """
 
 import re
@@ -15,24 +16,15 @@ import msgspec
 
 from kavka.client.consumer.deserializers import AUTO, RecordDecoder
 from kavka.client.consumer.filters import Condition, Filter
+from kavka.client.consumer.search_text import Needles, SearchText
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.records.batch import BatchHeader, parse_records
 from kavka.protocol.records.record import Record, long_varint
 from kavka.runtime.exact_json import as_written
 
-_VERBATIM: Final = (AUTO, "string", "json")
-"""The deserializers whose text, if there is any, is the data itself, unless it has a schema."""
-
 _SCHEMA_HEADER: Final = b"_schema_id"  # the end of both header names that carry a schema id
 _ID_BYTES: Final = 17  # the longest schema id at the start of a key or value
-_UNICODE_ESCAPE: Final = b"\\u"
-# Text that JSON can spell differently only with \u: no character with a short escape, no
-# punctuation that can have white space around it, and nothing that could be part of a number.
-_LITERAL: Final = re.compile(r'(?![-+.\deE]*$)[^"\\/{}\[\],:\x00-\x1f]+')
 _FIELD_NAME: Final = re.compile(r'(?!\$)[^"\\\x00-\x1f\ud800-\udfff]+')  # what msgspec can select
-
-_Needles = tuple[bytes, ...]
-"""Byte strings, one of which occurs in every matching record. Empty if none are known."""
 
 _FieldTest = Callable[[Any], bool]
 
@@ -41,7 +33,7 @@ class Prefilter:
     """A selector of the records in a batch that may match a search."""
 
     def __init__(
-        self, needles: _Needles, value_test: Callable[[bytes], bool] | None, has_schemas: bool
+        self, needles: Needles, value_test: Callable[[bytes], bool] | None, has_schemas: bool
     ) -> None:
         self._needles = needles
         self._value_test = value_test
@@ -58,7 +50,7 @@ class Prefilter:
         """
         if self._schema_id_of is not None and _SCHEMA_HEADER in data:
             return None
-        needles = [each for each in self._needles if each in data]
+        needles = tuple(each for each in self._needles if each.search(data))
         try:
             if self._needles and not needles and self._schema_id_of is None:
                 return [] if _end_of_records(data, header.records_count) == len(data) else None
@@ -71,13 +63,13 @@ class Prefilter:
         except (IndexError, KafkaError):
             return None
 
-    def _spans(self, data: bytes, count: int, needles: list[bytes]) -> list[bytes] | None:
+    def _spans(self, data: bytes, count: int, needles: Needles) -> list[bytes] | None:
         """Return the encoded records that may match, or None if the batch is malformed.
 
         This loop runs for every record of a search, so it reads short varints inline.
         """
         spans = []
-        value_test, schema_id_of, find = self._value_test, self._schema_id_of, data.find
+        value_test, schema_id_of = self._value_test, self._schema_id_of
         needs_needle = bool(self._needles)
         end = 0
         for _ in range(count):
@@ -124,7 +116,7 @@ class Prefilter:
                 continue
             if needs_needle:
                 for needle in needles:
-                    if find(needle, start, end) >= 0:
+                    if needle.search(data, start, end):
                         break
                 else:
                     continue
@@ -152,58 +144,35 @@ def _is_verbatim(decoder: RecordDecoder, topic: str) -> tuple[bool, bool]:
     """Return whether the keys, and whether the values, are matched as they are stored."""
     if topic.startswith("__"):  # internal topics have formats of their own
         return False, False
-    return decoder.names[0] in _VERBATIM, decoder.names[1] in _VERBATIM
+    return decoder.is_verbatim("key"), decoder.is_verbatim("value")
 
 
 def prefilter_for(
     topic: str,
     decoder: RecordDecoder,
     *,
-    key: bytes | None,
-    contains: bytes | None,
+    key: SearchText | None,
+    contains: SearchText | None,
     where: Filter | None,
 ) -> Prefilter | None:
     """Return the prefilter for a search's criteria, or None if they rule out nothing by bytes."""
     plain_keys, plain_values = _is_verbatim(decoder, topic)
-    choices: list[_Needles] = []
+    choices: list[Needles] = []
     value_test = None
     if key and plain_keys:
-        choices.append((key,))
+        choices.append(key.needles)
     if contains and plain_keys and plain_values:
-        choices.append((contains,))
-    if where is not None and plain_values:
-        choices.append(_needles(where))
+        choices.append(contains.needles)
+    if where is not None and plain_values and decoder.names[1] != "string":
         value_test = _value_test(where)
-    needles = _rarest(choices)
+    needles = max(filter(None, choices), key=lambda each: len(each[0].pattern), default=())
     if not needles and value_test is None:
         return None
     return Prefilter(needles, value_test, decoder.has_registry and AUTO in decoder.names)
 
 
-def _rarest(choices: list[_Needles]) -> _Needles:
-    return max(choices, key=lambda needles: max(map(len, needles), default=0), default=())
-
-
 def _is_on_field(condition: Condition) -> bool:
     return bool(condition.path) and _FIELD_NAME.fullmatch(condition.path[0]) is not None
-
-
-def _needles(where: Filter) -> _Needles:
-    if isinstance(where, Condition):
-        is_literal = (
-            where.operator in ("=", "~")
-            and _is_on_field(where)
-            and where.number is None
-            and where.text.lower() not in ("null", "true", "false")  # these ignore case
-            and _LITERAL.fullmatch(where.text)
-        )
-        return (where.text.encode(errors="surrogatepass"), _UNICODE_ESCAPE) if is_literal else ()
-    choices = [_needles(each) for each in where.operands]
-    if where.operator == "and":
-        return _rarest(choices)
-    if where.operator == "or" and all(choices):
-        return tuple({needle for each in choices for needle in each})
-    return ()
 
 
 def _value_test(where: Filter) -> Callable[[bytes], bool] | None:
@@ -225,9 +194,10 @@ def _value_test(where: Filter) -> Callable[[bytes], bool] | None:
 
     def may_match(value: bytes) -> bool:
         try:
-            return test(decode(value))
+            # The parser does not check the UTF-8 of the fields that it skips.
+            return test(decode(value if value.isascii() else value.decode()))
         except (msgspec.DecodeError, ValueError, ArithmeticError, RecursionError):
-            return True  # it may be an array, or start with a byte order mark
+            return True  # it may be an array, or JSON that only the matcher can read
 
     return may_match
 

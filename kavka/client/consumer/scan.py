@@ -33,6 +33,7 @@ class Scan(ABC):
         self.position = low  # offset of the next fetch
         self.batches: deque[Batch] = deque()
         self.found: deque[FoundRecord] = deque()
+        self.unreadable: list[int] = []  # offsets of the records that could not be judged
 
     @property
     def can_fetch(self) -> bool:

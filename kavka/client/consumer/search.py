@@ -12,7 +12,7 @@ records, which are in the time range but were appended after newer records.
 """
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -85,6 +85,7 @@ class Query(msgspec.Struct, frozen=True, kw_only=True):
     key: bytes | None = None
     contains: bytes | None = None  # substring of the key, the value or a header
     where: Filter | None = None
+    ignore_case: bool = False
     decoder: RecordDecoder = decoder_for(None, None)
     committed: bool = False  # read_committed isolation
     limit: int = 100
@@ -105,6 +106,7 @@ class Page(msgspec.Struct, frozen=True):
     why: EmptyReason | None = None  # this and the following are set only on an empty first page
     explanation: str | None = None
     span: TimeSpan | None = None
+    unreadable: int = 0  # records up to the cursor that might match if they could be decoded
 
 
 async def find_records(cluster: ClusterClient, query: Query, budget: Budget | None = None) -> Page:
@@ -122,6 +124,7 @@ async def find_records(cluster: ClusterClient, query: Query, budget: Budget | No
         offsets_done=search.offsets_total - search.remaining,
         offsets_total=search.offsets_total,
         only_late=search.only_late,
+        unreadable=search.unreadable,
     )
     is_complete = page.cursor is None or (page.only_late and not search.in_time_range)
     if not records and is_complete and query.cursor is None and not page.errors:
@@ -162,6 +165,28 @@ async def get_record(
             offset=offset,
         ),
     )
+
+
+async def records_at(
+    cluster: ClusterClient, tp: TopicPartition, offsets: Iterable[int]
+) -> AsyncIterator[FoundRecord]:
+    """Yield the records that still exist at ``offsets``, reading each batch once."""
+    wanted = set(offsets)
+    position = 0
+    for offset in sorted(wanted):
+        if offset < position:
+            continue
+        found = await fetch_with_outcomes(cluster, {tp: offset}, partition_bytes=1)
+        if (
+            isinstance(error := found[tp], KafkaError)
+            and error.code == ErrorCode.OFFSET_OUT_OF_RANGE
+        ):
+            continue
+        fetched = unwrap(found, tp)
+        for record in (await read_batches(tp, fetched.batches)).records:
+            if record.offset in wanted:
+                yield record
+        position = fetched.position
 
 
 # -- offset ranges --------------------------------------------------------------------------
@@ -292,7 +317,9 @@ class _Search:
         self._first, self._second = _scans(query, bounds)
         self._budget = budget
         self._deadline = asyncio.get_running_loop().time() + budget.seconds
-        self.matcher = Matcher(query.decoder, query.key, query.contains, query.where)
+        self.matcher = Matcher(
+            query.decoder, query.key, query.contains, query.where, query.ignore_case
+        )
         self._prefilter = self.matcher.prefilter(query.topic)
         self._fetch_bytes = _FIRST_BYTES
         self._fetching: asyncio.Task[None] | None = None
@@ -311,6 +338,15 @@ class _Search:
     def remaining(self) -> int:
         """The number of offsets that the cursor has yet to pass."""
         return sum(scan.remaining for scan in self._first + self._second)
+
+    @property
+    def unreadable(self) -> int:
+        """The number of unreadable records, without those that the next page reads again."""
+        return sum(
+            (offset < scan.next) == isinstance(scan, ForwardScan)
+            for scan in self._first + self._second
+            for offset in scan.unreadable
+        )
 
     @property
     def cursor(self) -> str | None:
@@ -387,7 +423,8 @@ class _Search:
         return True
 
     def _may_decode(self) -> bool:
-        return not self._is_overdue() and self._decoded - self._matched < self._budget.records
+        in_vain = self._decoded - self._matched - self.matcher.undecoded
+        return not self._is_overdue() and in_vain < self._budget.records
 
     def _is_overdue(self) -> bool:
         return asyncio.get_running_loop().time() > self._deadline
@@ -425,7 +462,7 @@ class _Search:
                 each for each in records if in_time_range(each.timestamp, query.since, query.until)
             ]
         self.in_time_range += len(records)
-        matches = await self.matcher.select(records)
+        matches = await self.matcher.select(records, scan.unreadable)
         self._matched += len(matches)
         scan.found += matches
 

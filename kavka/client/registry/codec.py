@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Hashable, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from uuid import UUID
 
@@ -12,6 +13,7 @@ from kavka.client.registry.cache import FAILURE_SECONDS, SchemaCache
 from kavka.client.registry.client import Registered, RegistryClient
 from kavka.client.registry.errors import RegistryFailure, Rejected, Unavailable
 from kavka.runtime.texts import tr
+from kavka.runtime.time_slicing import give_way
 from kavka.schemas import (
     InvalidRecord,
     InvalidSchema,
@@ -21,6 +23,7 @@ from kavka.schemas import (
     json_text,
     limits,
     parse_schema,
+    schema_id_of,
     serialize,
 )
 from kavka.schemas.wire import header_name
@@ -44,6 +47,11 @@ _SECONDS_PER_RECORD: Final = 0.005
 _SECONDS_PER_BYTE: Final = 0.000_05
 _EXCESS_SECONDS_MAX: Final = 5.0
 
+# Switching to a thread costs more than decoding an ordinary record.
+_INLINE_BYTES: Final = 16 << 10
+_INLINE_STEPS: Final = 1_000
+_INLINE_SECONDS: Final = 0.002  # of decoding, after which other tasks may run
+
 
 class SchemaData(NamedTuple):
     """A decoded key or value."""
@@ -65,7 +73,7 @@ class SchemaCodec:
         """Create the codec.
 
         The web console passes a ``cache`` that all its codecs share. If ``cache`` is given, records
-        are decoded in worker threads.
+        that take long are decoded in worker threads.
 
         ``owner`` identifies the user for whom ``client`` acts. Cache entries are kept separately
         for each owner, because not every user may read every schema.
@@ -76,6 +84,13 @@ class SchemaCodec:
         self._owner = owner
         self._failure_times: deque[float] = deque(maxlen=FAILED_LOOKUPS_MAX)
         self._excess_seconds: dict[int | UUID, float] = {}
+        self._inline_seconds = 0.0
+
+    @staticmethod
+    def id_of(data: bytes | None, headers: "Sequence[Header]", part: str) -> int | UUID | None:
+        """Return the schema id of a key or value, or None if it has no valid one."""
+        found = schema_id_of(data, headers, key=part == "key")
+        return None if isinstance(found, int) and found <= 0 else found
 
     async def decode(
         self, schema_id: int | UUID, topic: str, part: str, data: bytes, headers: "Sequence[Header]"
@@ -84,12 +99,12 @@ class SchemaCodec:
 
         ``part`` is ``"key"`` or ``"value"``, and says which of the two ``data`` is.
         """
-        schema = await self._cached(schema_id, default_subject(topic, part))
+        schema = await self.schema(schema_id, topic, part)
         if self._excess_seconds.get(schema_id, 0) > _EXCESS_SECONDS_MAX:
             raise Rejected(tr("Records with schema %(id)s take too long to decode", id=schema_id))
 
-        def decode() -> SchemaData:
-            value = deserialize(schema, data, headers, key=part == "key")
+        def decode(steps: int | None = None) -> SchemaData:
+            value = deserialize(schema, data, headers, key=part == "key", steps=steps)
             return SchemaData(schema.type, value, compact(value))
 
         def decode_and_measure() -> SchemaData:
@@ -97,11 +112,18 @@ class SchemaCodec:
             try:
                 return decode()
             finally:
-                excess = self._excess_seconds.pop(schema_id, 0) + time.thread_time() - start
-                excess -= _SECONDS_PER_RECORD + len(data) * _SECONDS_PER_BYTE
-                if excess > 0:
-                    self._excess_seconds[schema_id] = excess
+                self._charge(schema_id, data, time.thread_time() - start)
 
+        if self._in_threads and len(data) <= _INLINE_BYTES and schema.is_bounded_by_steps:
+            if self._inline_seconds > _INLINE_SECONDS:
+                await give_way(self._inline_seconds)
+                self._inline_seconds = 0.0
+            began = time.perf_counter()
+            with suppress(InvalidRecord, UnicodeError):  # the thread decides, with all steps
+                result = decode(_INLINE_STEPS)
+                self._inline_seconds += time.perf_counter() - began
+                self._charge(schema_id, data, 0)
+                return result
         try:
             return await asyncio.to_thread(decode_and_measure) if self._in_threads else decode()
         except (InvalidRecord, UnicodeError) as error:
@@ -109,7 +131,15 @@ class SchemaCodec:
                 tr("The data does not match schema %(id)s: %(reason)s", id=schema_id, reason=error)
             ) from None
 
-    async def _cached(self, schema_id: int | UUID, subject: str) -> Schema:
+    def _charge(self, schema_id: int | UUID, data: bytes, seconds: float) -> None:
+        excess = self._excess_seconds.pop(schema_id, 0) + seconds
+        excess -= _SECONDS_PER_RECORD + len(data) * _SECONDS_PER_BYTE
+        if excess > 0:
+            self._excess_seconds[schema_id] = excess
+
+    async def schema(self, schema_id: int | UUID, topic: str, part: str) -> Schema:
+        """Return the schema that a topic's key or value names."""
+        subject = default_subject(topic, part)
         key, outage_key = (self._owner, schema_id, subject), (self._owner,)
         result = self._cache.get(key) or self._cache.get(outage_key)
         if result is None:

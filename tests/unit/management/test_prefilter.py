@@ -11,6 +11,7 @@ from kavka.client.consumer.deserializers import NAMES, decoder_for
 from kavka.client.consumer.filter_parser import parse
 from kavka.client.consumer.found import found_record
 from kavka.client.consumer.matching import Matcher
+from kavka.client.registry.codec import SchemaCodec
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k01_fetch import PartitionData
 from kavka.protocol.records.batch import HEADER_SIZE, assemble_batch, build_batch
@@ -27,6 +28,7 @@ OPERANDS = [
     "1e16",
     "7.0",
     "ai",
+    "ZOË",
     '"a":7',
     "7,",
     "decoded",
@@ -39,6 +41,11 @@ SCHEMA_ID = b"\0\0\0\0\1"
 
 class Schemas:
     """A registry whose schemas produce text that does not occur in the stored bytes."""
+
+    id_of = staticmethod(SchemaCodec.id_of)
+
+    async def schema(self, *_: object) -> None:
+        return None
 
     async def decode(self, *_: object) -> tuple[str, object, str]:
         return "AVRO", {"a": "decoded"}, '{"a":"decoded"}'
@@ -76,6 +83,8 @@ def data(chance: random.Random) -> bytes | None:
         document[:-1],
         document[:-1] + b',"z":"\xff"}',
         document[:-1] + b',"z":1e9999999999999999999}',
+        document[:-1] + b',"z":NaN}',
+        document[:-1] + rb',"z":"\ud83d"}',
         document + b" " * chance.choice([100, 9_000]),
         chance.choice(WORDS).encode(),
     ]
@@ -133,9 +142,12 @@ def test_the_prefilter_finds_what_the_plain_scan_finds(seed: int) -> None:
                 "key": texts[0] if "k" in given else None,
                 "contains": texts[1] if "c" in given else None,
                 "where": parse(where(chance)) if "w" in given else None,
+                "ignore_case": chance.random() < 0.3,
             }
-            expected = await Matcher(decoder, **criteria).select(everything)
-            matches, scanned, decoded = await scan(batches, Matcher(decoder, **criteria))
+            plain, fast = Matcher(decoder, **criteria), Matcher(decoder, **criteria)
+            expected = await plain.select(everything)
+            matches, scanned, decoded = await scan(batches, fast)
+            assert fast.unreadable == plain.unreadable, (names, criteria)
             assert (matches, scanned) == (expected, len(records)), (names, criteria)
             matched += len(matches)
             ruled_out += scanned - decoded
