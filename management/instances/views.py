@@ -11,11 +11,13 @@ from msgspec.structs import replace
 from kavka.management.instances.files import INSTANCE_ENV
 from kavka.management.instances.home import Folder, Home
 from kavka.management.instances.instance import BYTES, Instance
+from kavka.management.instances.scheduling import now_ms
 from kavka.management.instances.states import State
 from kavka.management.instances.supervisor_status import is_supervised
 from kavka.runtime.texts import tr
 
 _UNSUPERVISED: Final = (State.FROZEN, State.CREATEFAILED)
+_STARTUP_MS: Final = 30_000  # for the supervisor that a new operation starts, on a busy host
 
 
 def own_folder() -> Folder | None:
@@ -34,6 +36,12 @@ def effective_instance(folder: Folder) -> Instance:
     if found.state in _UNSUPERVISED or is_supervised(folder):
         return found
     found = folder.read()  # the supervisor may have just finished normally
+    work = found.work
+    is_starting = (
+        work is not None and not work.label and 0 <= now_ms() - work.began_ms < _STARTUP_MS
+    )
+    if is_starting or found.state in _UNSUPERVISED:
+        return found
     reason = tr(
         "The instance has no supervisor. Start one with: kavka instance run %(id)s --detach",
         id=found.id,

@@ -9,6 +9,7 @@ from kavka.management.instances import operations, views
 from kavka.management.instances.errors import InvalidInstanceState
 from kavka.management.instances.home import JOURNAL, Folder, Home
 from kavka.management.instances.instance import Instance, Node, PendingOperation
+from kavka.management.instances.scheduling import now_ms
 from kavka.management.instances.states import TRANSITIONS, Operation, State
 
 # Expected transitions: each row is an operation, and a mark allows it in that column's state.
@@ -131,3 +132,12 @@ def test_the_journal_is_kept_after_an_instance_is_deleted(folder: Folder) -> Non
     lines = (folder.home.path / JOURNAL).read_text().splitlines()
     actual = [line.partition(" ")[2] for line in lines]
     assert actual == ["me orders edit description", "me orders delete"]
+
+
+@pytest.mark.parametrize("operation", [Operation.CREATE, Operation.UNFREEZE, Operation.DELETE])
+def test_a_supervisor_gets_time_to_start(folder: Folder, operation: Operation) -> None:
+    state = TRANSITIONS[operation].during
+    for age_ms, expected in ((0, state), (60_000, State.ERROR)):
+        work = PendingOperation(operation=operation, person="me", began_ms=now_ms() - age_ms)
+        folder.write(replace(instance(state), work=work))
+        assert views.effective_instance(folder).state is expected
