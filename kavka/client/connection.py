@@ -125,14 +125,14 @@ class _Peer(NamedTuple):
     connection: BrokerConnection
     versions: dict[int, tuple[int, int]]
 
-    def version(self, request: type[Message]) -> int | None:
+    def version(self, request: type[Message], at_most: int = NEWEST) -> int | None:
         """Return the highest version of ``request`` that both sides support, or None."""
         key = request.API_KEY
         assert key is not None
         if key in PRIVATE:
             return request.MAX_VERSION  # ApiVersions does not list private APIs
         lowest, highest = self.versions.get(key, (0, -1))
-        version = min(highest, request.MAX_VERSION, _NEWEST_BY_NAME.get(key, NEWEST))
+        version = min(highest, at_most, request.MAX_VERSION, _NEWEST_BY_NAME.get(key, NEWEST))
         return version if version >= max(lowest, request.MIN_VERSION) else None
 
 
@@ -247,16 +247,17 @@ class ClusterClient:
         node: int | None = None,
         *,
         min_version: int = 0,
+        max_version: int = NEWEST,
         timeout: float | None = None,
     ) -> R:
         """Send a request to broker ``node``, or to any broker, and return the response.
 
-        Does not retry. ``min_version`` is the lowest version that can express the request. Raises
-        BrokerUnavailable, and KafkaError UNSUPPORTED_VERSION if the broker supports no suitable
-        version.
+        Does not retry. The versions from ``min_version`` to ``max_version`` can express the
+        request. Raises BrokerUnavailable, and KafkaError UNSUPPORTED_VERSION if the broker supports
+        none of them.
         """
         peer = await self._peer(node)
-        version = peer.version(type(request))
+        version = peer.version(type(request), max_version)
         if version is None or version < min_version:
             api_name = type(request).__name__.removesuffix("Request")
             raise KafkaError(

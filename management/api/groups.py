@@ -7,6 +7,7 @@ import msgspec
 from kavka.client.admin import dry_runs
 from kavka.client.admin.configs import ConfigResource
 from kavka.client.admin.groups import (
+    DEAD,
     Group,
     GroupLag,
     PartitionLag,
@@ -117,12 +118,14 @@ class GroupLagInfo(msgspec.Struct):
     """Offsets and lag of a group in each partition that it consumes or has consumed.
 
     If ``partial`` is true, ``total`` is a lower bound: some partitions are unavailable, or hold
-    records but have no committed offset.
+    records but have no committed offset. A group that does not exist has no known lag, so its
+    result is partial too, and ``exists`` is false.
     """
 
     total: int
     partitions: list[PartitionLag]
     partial: bool = False
+    exists: bool = True
 
 
 @get("/groups/{group}/lag")
@@ -130,7 +133,8 @@ async def lag_of(call: Call, group: str) -> GroupLagInfo:
     """Get a group's lag per partition, like kafka-consumer-groups.sh or kafka-share-groups.sh."""
     result: GroupLag = unwrap(await lag(call.cluster, [group]), group)
     is_partial = result.is_partial or bool(await uncommitted_partitions(call.cluster, result))
-    return GroupLagInfo(result.total, result.partitions, is_partial)
+    exists = result.group.state != DEAD
+    return GroupLagInfo(result.total, result.partitions, is_partial or not exists, exists)
 
 
 class Rebalance(msgspec.Struct):

@@ -116,7 +116,8 @@ class SearchResult(msgspec.Struct):
     With ``only_late``, the remaining records can match only if their timestamps are out of order.
 
     ``searched`` and ``searched_bytes`` count the records and bytes that this request read.
-    ``offsets_done`` of ``offsets_total`` is the progress of the whole search.
+    ``offsets_done`` of ``offsets_total`` is the progress of the whole search. ``unreadable`` counts
+    the records up to the cursor that might have matched, but are not JSON or failed to decode.
 
     If no records were found, ``why`` and ``explanation`` give the reason. ``oldest`` and ``newest``
     then give the range of the timestamps or, in a log of more than 2,000 records, the timestamps
@@ -135,6 +136,7 @@ class SearchResult(msgspec.Struct):
     explanation: str | None
     oldest: int | None
     newest: int | None
+    unreadable: int = 0
 
 
 class DeserializerQuery(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
@@ -168,13 +170,15 @@ class TailQuery(DeserializerQuery, kw_only=True):
 
     ``key`` matches the whole key, and ``contains`` a substring of the key, value or headers.
     ``where`` is a filter, such as ``amount > 50 and (state = paid or $key = 7)``. All three also
-    apply to the deserialized data. ``committed`` omits aborted and open transactions.
+    apply to the deserialized data, and follow ``ignore_case``. ``committed`` omits aborted and open
+    transactions.
     """
 
     partitions: list[Annotated[int, msgspec.Meta(ge=0)]] | None = None
     key: str | None = None
     contains: str | None = None
     where: Annotated[str, msgspec.Meta(max_length=WHERE_CHARACTERS_MAX)] = ""
+    ignore_case: bool = False
     committed: bool = False
 
     def filter(self) -> Filter | None:
@@ -191,7 +195,7 @@ class SearchQuery(TailQuery, kw_only=True, rename={"since": "from", "until": "to
     ``from`` and ``to`` are Unix timestamps in ms. ``offset`` is the first offset to read in each
     partition. ``key`` matches the whole key, and ``contains`` a substring of the key, value or
     headers. ``where`` is a filter, such as ``amount > 50 and (state = paid or $key = 7)``. Its
-    operators are =, !=, <, <=, >, >=, ~ (contains) and !~.
+    operators are =, !=, <, <=, >, >=, ~ (contains) and !~. ``ignore_case`` applies to all three.
     """
 
     offset: Annotated[int, msgspec.Meta(ge=0, le=INT64_MAX)] | None = None
@@ -221,6 +225,7 @@ async def search(call: Call, topic: str, query: SearchQuery) -> SearchResult:
         explanation=page.explanation,
         oldest=None if page.span is None else page.span.oldest,
         newest=None if page.span is None else page.span.newest,
+        unreadable=page.unreadable,
     )
 
 
@@ -240,6 +245,7 @@ async def search_page(call: Call, topic: str, query: SearchQuery) -> Page:
         key=_encoded(query.key),
         contains=_encoded(query.contains),
         where=query.filter(),
+        ignore_case=query.ignore_case,
         decoder=query.decoder(call),
         committed=query.committed,
         limit=query.limit,
@@ -403,21 +409,29 @@ def _bytes(text: str | None, encoding: Encoding, field: str) -> bytes | None:
 
 @get("/topics/{topic}/records:follow")
 async def follow(call: Call, topic: str, query: TailQuery) -> Response:
-    """Stream new records as server-sent events."""
+    """Stream new records as server-sent events.
+
+    The comment ``: unreadable=N`` counts further records that the criteria could not be checked on.
+    """
     decoder = query.decoder(call)
 
     async def as_events(records: list[FoundRecord]) -> list[object]:
         return [await _record_info(each, decoder, values=True) for each in records]
 
-    return await live_tail(call, topic, query, as_events)
+    return await live_tail(call, topic, query, as_events, b": unreadable=%d\n\n")
 
 
 EventEncoder = Callable[[list[FoundRecord]], Awaitable[list[object]]]
 """A function that converts new records to the JSON data of server-sent events."""
 
 
-async def live_tail(call: Call, topic: str, query: TailQuery, encode: EventEncoder) -> Response:
-    """Return a stream of server-sent events about the new records that match ``query``."""
+async def live_tail(
+    call: Call, topic: str, query: TailQuery, encode: EventEncoder, unreadable: bytes
+) -> Response:
+    """Return a stream of server-sent events about the new records that match ``query``.
+
+    ``unreadable`` is the format of the event that reports a number of unreadable records.
+    """
     global _tails
     if _tails >= TAILS_MAX:
         raise Problem(
@@ -427,21 +441,28 @@ async def live_tail(call: Call, topic: str, query: TailQuery, encode: EventEncod
             retry_after="30",
         )
     matcher = Matcher(
-        query.decoder(call), _encoded(query.key), _encoded(query.contains), query.filter()
+        query.decoder(call),
+        _encoded(query.key),
+        _encoded(query.contains),
+        query.filter(),
+        query.ignore_case,
     )
     tps = await select_partitions(call.cluster, topic, query.partitions)
     reader = TailReader(call.cluster, committed=query.committed, outcomes=True)
     await reader.assign(dict.fromkeys(tps, LATEST))
     _tails += 1
-    return GuardedStream(_events(topic, reader, matcher, encode), media_type="text/event-stream")
+    return GuardedStream(
+        _events(topic, reader, matcher, encode, unreadable), media_type="text/event-stream"
+    )
 
 
 async def _events(
-    topic: str, reader: TailReader, matcher: Matcher, encode: EventEncoder
+    topic: str, reader: TailReader, matcher: Matcher, encode: EventEncoder, unreadable: bytes
 ) -> AsyncIterator[bytes]:
     global _tails
     try:
         prefilter = matcher.prefilter(topic)
+        reported = 0
         while True:
             records: list[FoundRecord] = []
             size = 0
@@ -454,6 +475,9 @@ async def _events(
                         yield b"".join(map(_event, await encode(records)))
                         records, size = [], 0
             events = b"".join(map(_event, await encode(records))) if records else b""
+            if matcher.unreadable > reported:
+                events += unreadable % (matcher.unreadable - reported)
+                reported = matcher.unreadable
             yield events or b": \n\n"  # a keep-alive comment detects disconnected clients
     except (KafkaError, BrokerUnavailable) as error:
         yield b"event: error\n" + _event(str(error))

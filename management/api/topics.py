@@ -9,7 +9,7 @@ import msgspec
 from kavka.client.admin import dry_runs
 from kavka.client.admin.capacity import rejecting_brokers
 from kavka.client.admin.configs import ConfigResource, alter_configs, describe_configs
-from kavka.client.admin.purge import purge_topic
+from kavka.client.admin.purge import offsets_to_free_space, purge_topic
 from kavka.client.admin.topic_lists import replicates_synchronously
 from kavka.client.admin.topics import (
     NewTopic,
@@ -351,10 +351,15 @@ class PurgedPartition(msgspec.Struct):
 
 
 class PurgeResult(msgspec.Struct):
-    """Result of a purge. ``done`` is false after a dry run, and if any partition failed."""
+    """Result of a purge. ``done`` is false after a dry run, and if any partition failed.
+
+    Disk space is freed in whole segments. If a purge would delete records but no segment, its dry
+    run has ``frees_no_bytes_before``: by partition, the lowest ``before_offset`` that frees space.
+    """
 
     partitions: list[PurgedPartition]
     done: bool
+    frees_no_bytes_before: dict[int, int] | msgspec.UnsetType = msgspec.UNSET
 
 
 @post("/topics/{topic}/records:purge")
@@ -385,7 +390,10 @@ async def purge(call: Call, topic: str, query: PurgeQuery, *, dry_run: bool = Fa
         else PurgedPartition(index, each.stop, len(each))
         for index, each in results.items()
     ]
-    return PurgeResult(partitions, done=not errors and not dry_run)
+    result = PurgeResult(partitions, done=not errors and not dry_run)
+    if dry_run and (offsets := await offsets_to_free_space(call.cluster, topic, results)):
+        result.frees_no_bytes_before = offsets
+    return result
 
 
 class PartitionCount(msgspec.Struct, forbid_unknown_fields=True):

@@ -38,6 +38,7 @@ from kavka.management.api.alarms import (
 )
 from kavka.management.http.routes import Call, get, post
 from kavka.management.problems import Problem
+from kavka.management.web.forms import ungrouped
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
 from kavka.runtime.texts import plain, tr
 
@@ -161,7 +162,7 @@ async def change_rule(call: Call) -> Response:
 def _parse_rule(fields: dict[str, str]) -> NewRule:
     values: dict[str, Any] = {each: fields[each].strip() for each in _TEXTS if each in fields}
     for each in _NUMBERS:
-        text = fields.get(each, "").strip()
+        text = ungrouped(fields.get(each, "").strip())
         try:
             values[each] = float(text) if each == "threshold" else int(text)
         except ValueError:

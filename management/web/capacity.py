@@ -13,6 +13,7 @@ from kavka.management.api.tasks import change_setting
 from kavka.management.http.routes import Call, get, post
 from kavka.management.problems import Problem
 from kavka.management.tasks.setting import NewSetting
+from kavka.management.web.forms import converted
 from kavka.management.web.page import form_error, page, redirect
 from kavka.runtime.texts import tr
 
@@ -35,7 +36,7 @@ async def show(call: Call) -> Response:
     }
     if inputs:
         try:
-            size = await sizing(call, msgspec.convert(inputs, StorageRequirement, strict=False))
+            size = await sizing(call, converted(inputs, StorageRequirement))
         except (Problem, msgspec.ValidationError) as failure:
             error = form_error(failure)
     return await _render(call, error, inputs, size)

@@ -178,7 +178,15 @@ async def _reset(call: Call, group: str, fields: dict[str, str], *, confirmed: b
     plan = await reset(call, group, OffsetReset(target, topics), dry_run=not confirmed)
     if confirmed:
         return redirect(f"/consumers/{segment(group)}", "reset")
-    return page(call, "consumer_reset", name=group, plan=plan, source=target.group, given=fields)
+    return page(
+        call,
+        "consumer_reset",
+        name=group,
+        plan=plan,
+        source=target.group,
+        target=target,
+        given=fields,
+    )
 
 
 async def _delete_offsets(call: Call, group: str, topic: str) -> Response:

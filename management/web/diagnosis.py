@@ -1,10 +1,10 @@
 """Diagnostic pages for consumer lag, broker load and connection failures."""
 
-import msgspec
 from starlette.responses import Response
 
 from kavka.management.api import diagnosis as api
 from kavka.management.http.routes import Call, get
+from kavka.management.web.forms import converted
 from kavka.management.web.page import form_error, page
 from kavka.runtime.texts import tr
 
@@ -41,7 +41,7 @@ async def diagnose_access(call: Call) -> Response:
     answers, error = None, ""
     if inputs["source"] and inputs["port"]:
         try:
-            query = msgspec.convert(inputs, api.AccessQuery, strict=False)
+            query = converted(inputs, api.AccessQuery)
             answers = (await api.of_access(call, query)).answers
         except Exception as failure:
             error = form_error(failure)

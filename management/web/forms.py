@@ -3,7 +3,10 @@
 import re
 from collections.abc import Mapping
 from fractions import Fraction
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, TypeVar
+
+import msgspec
+from msgspec import inspect
 
 from kavka.management.problems import Problem
 from kavka.runtime.texts import tr
@@ -11,7 +14,10 @@ from kavka.runtime.texts import tr
 INT32_MAX: Final = 2**31 - 1
 INT64_MAX: Final = 2**63 - 1
 _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,30}")
+_GROUPED: Final = re.compile(r"\s*[+-]?[1-9][0-9]{0,2}(,[0-9]{3})+(\.[0-9]+)?\s*")
 _SHOWN_MAX: Final = 40
+
+_Request = TypeVar("_Request", bound=msgspec.Struct)
 
 Units: TypeAlias = Mapping[str, int]
 """A mapping from unit symbols to their sizes, in ascending order. The first unit has size 1."""
@@ -22,8 +28,27 @@ SIZES: Final[Units] = {"B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "
 _NUMBER: Final = re.compile(r"-?[0-9]{1,20}(\.[0-9]{1,20})?")
 
 
+def ungrouped(text: str) -> str:
+    """Remove the commas from a number such as 1,200. Other text, such as 1,5, is unchanged."""
+    return text.replace(",", "") if _GROUPED.fullmatch(text) else text
+
+
+def converted(inputs: Mapping[str, object], kind: type[_Request]) -> _Request:
+    """Convert form fields to a request of the API. Raises msgspec.ValidationError."""
+    values = dict(inputs)
+    struct = inspect.type_info(kind)
+    assert isinstance(struct, inspect.StructType)
+    for field in struct.fields:
+        types = field.type.types if isinstance(field.type, inspect.UnionType) else (field.type,)
+        is_number = any(isinstance(each, inspect.IntType | inspect.FloatType) for each in types)
+        if is_number and isinstance(text := values.get(field.encode_name), str):
+            values[field.encode_name] = ungrouped(text)
+    return msgspec.convert(values, kind, strict=False)
+
+
 def integer(text: str, field: str, minimum: int = 0, maximum: int = INT32_MAX) -> int:
     """Return the integer in a form field. Raises Problem if it is invalid or out of range."""
+    text = ungrouped(text)
     if _INTEGER.fullmatch(text.strip()) and minimum <= int(text) <= maximum:
         return int(text)
     message = tr(
@@ -44,6 +69,7 @@ def split_amount(amount: int, units: Units) -> tuple[str, str]:
 
 def parse_number(text: str, field: str) -> Fraction:
     """Parse a decimal number exactly. Raises Problem."""
+    text = ungrouped(text)
     if not _NUMBER.fullmatch(text):
         message = tr("%(value)s is not a number such as 12 or 1.5", value=repr(text))
         raise Problem(400, "INVALID_REQUEST", message, field)

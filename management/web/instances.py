@@ -28,6 +28,7 @@ from kavka.management.instances.instance import validation_message
 from kavka.management.instances.operations import InstanceSpec, InstanceUpdate
 from kavka.management.instances.states import State
 from kavka.management.problems import Problem
+from kavka.management.web.forms import converted
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
 from kavka.runtime.texts import plain, tr
 
@@ -143,7 +144,7 @@ def _parse_creation(fields: dict[str, str]) -> InstanceSpec:
     request["zones"] = _split(fields, "zones")
     if user := fields.get("user", "").strip():
         request["login"] = {"user": user, "password": fields.get("password", "")}
-    return msgspec.convert(request, InstanceSpec, strict=False)
+    return converted(request, InstanceSpec)
 
 
 @get("/instances/{instance}")
@@ -185,7 +186,7 @@ async def change(call: Call, instance: str) -> Response:
                     "public_addresses": _split(fields, "public"),
                     "cross_vpc_addresses": _split(fields, "cross"),
                 }
-                request = msgspec.convert(inputs, ScalingRequest, strict=False)
+                request = converted(inputs, ScalingRequest)
                 await extend(call, instance, request)
             case "restart" | "roll" | "freeze" | "unfreeze" | "cancel" as action:
                 later = "in_window" in fields

@@ -25,7 +25,7 @@ from kavka.management.api.leaders import (
 from kavka.management.api.models import Result
 from kavka.management.http.routes import Call, get, post
 from kavka.management.problems import Problem
-from kavka.management.web.forms import integer
+from kavka.management.web.forms import integer, ungrouped
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
 from kavka.runtime.texts import tr
 
@@ -149,7 +149,7 @@ def _throttle(text: str) -> int | None:
     if not text.strip():
         return None
     try:
-        rate = int(float(text) * _MIB)
+        rate = int(float(ungrouped(text)) * _MIB)
     except (ValueError, OverflowError):
         rate = 0
     if rate < 1:

@@ -16,7 +16,7 @@ from kavka.management.api import listeners as api
 from kavka.management.http.permissions import has_role
 from kavka.management.http.routes import Call, get, post
 from kavka.management.problems import Problem
-from kavka.management.web.forms import integer
+from kavka.management.web.forms import converted, integer
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.texts import tr
@@ -32,7 +32,7 @@ async def listeners(call: Call) -> Response:
     if source:
         try:
             request = {"source": source} | ({"port": port} if port else {})
-            query = msgspec.convert(request, api.SourceQuery, strict=False)
+            query = converted(request, api.SourceQuery)
             verdicts = (await api.test_source(call, query)).verdicts
         except (Problem, KafkaError, msgspec.ValidationError) as failure:
             error = form_error(failure)
@@ -98,7 +98,7 @@ async def change(call: Call) -> Response:
                     "plain": "plain" in fields,
                     "mbits": fields.get("mbits", "").strip() or "0",
                 }
-                request = msgspec.convert(inputs, PublicAccess, strict=False)
+                request = converted(inputs, PublicAccess)
             case "close":
                 effect = tr(
                     "Public connections will be closed. Other connections are not affected."
@@ -146,7 +146,7 @@ async def _render(
     if "user" in call.query and "check_names" not in call.query:
         client["check_names"] = "false"
     try:
-        query = msgspec.convert(client, api.ClientQuery, strict=False)
+        query = converted(client, api.ClientQuery)
         files = await api.clients(call, name, query)
     except msgspec.ValidationError as failure:
         error, query = form_error(failure), api.ClientQuery()

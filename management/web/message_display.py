@@ -17,11 +17,13 @@ from kavka.client.consumer.deserializers import (
 )
 from kavka.client.consumer.filters import Subject
 from kavka.client.consumer.found import FoundRecord, name_bytes
+from kavka.client.json_dialects import readable
 from kavka.client.json_layout import indented
 from kavka.management.web.message_columns import Column, cell_text, suggested_columns
 
 _PREVIEW_CHARACTERS: Final = 300
 _DISPLAY_CHARACTERS: Final = 256 * 1024  # the full data is available as a download
+_ESCAPE_CHARACTERS: Final = 12  # the longest spelling of one character in JSON
 _DUMP_BYTES: Final = 4 * 1024
 _HEX_FORMATS: Final = (BYTES, "hex")
 
@@ -98,12 +100,15 @@ def _cell(text: str) -> str:
 def _preview(decoded: Decoded | None) -> Preview | None:
     if decoded is None:
         return None
-    text, is_hex = decoded.text[:_PREVIEW_CHARACTERS], decoded.format in _HEX_FORMATS
+    start = decoded.text[: (_PREVIEW_CHARACTERS + 1) * _ESCAPE_CHARACTERS]
+    if decoded.is_json:
+        start = readable(start)
+    text, is_hex = start[:_PREVIEW_CHARACTERS], decoded.format in _HEX_FORMATS
     if is_hex:
         text = bytes.fromhex(text).hex(" ")
     elif decoded.is_json:
         text = re.sub(r"\s*[\r\n]\s*", " ", text)  # in JSON, line breaks are only layout
-    ellipsis = "…" if len(decoded.text) > _PREVIEW_CHARACTERS else ""
+    ellipsis = "…" if len(start) > _PREVIEW_CHARACTERS else ""
     return Preview(text.translate(_ESCAPES) + ellipsis, is_hex, decoded.error)
 
 
@@ -127,9 +132,10 @@ def _part(data: bytes | None, decoded: Decoded | None, *, inline: bool = False) 
     if is_hex:
         body = data[:_DUMP_BYTES].hex(" ") if inline else _dump(data)
     elif decoded.is_json and is_complete and not inline:
-        body = highlighted(indented(text))
+        body = highlighted(indented(readable(text)))
     else:
-        body = text[:_DISPLAY_CHARACTERS].translate(_ESCAPES_BUT_LAYOUT)
+        start = text[:_DISPLAY_CHARACTERS]
+        body = (readable(start) if decoded.is_json else start).translate(_ESCAPES_BUT_LAYOUT)
     # The text to copy is stored in an HTML attribute. An attribute cannot hold NUL, and preserves
     # CR only if it is written as a character reference.
     can_copy = is_complete and "\0" not in text

@@ -10,7 +10,7 @@ from starlette.responses import RedirectResponse, Response
 from kavka.client.admin.topics import list_topics
 from kavka.client.consumer.deserializers import INTERNAL_FORMATS, NAMES, SCHEMA
 from kavka.client.consumer.found import FoundRecord
-from kavka.client.consumer.search import Page, get_record, select_partitions
+from kavka.client.consumer.search import Page, get_record, records_at, select_partitions
 from kavka.client.producer import ProducerRecord
 from kavka.client.registry.errors import Unavailable
 from kavka.management.api.records import (
@@ -26,6 +26,7 @@ from kavka.management.http.routes import Call, get, post
 from kavka.management.http.signature import segment
 from kavka.management.problems import Problem
 from kavka.management.web import message_download, message_form
+from kavka.management.web.forms import integer
 from kavka.management.web.message_columns import Column, most_useful, parse_columns
 from kavka.management.web.message_display import detail_of, row_of
 from kavka.management.web.page import form_error, page, redirect
@@ -53,7 +54,7 @@ async def choose(call: Call) -> Response:
 class SearchForm(DeserializerQuery, kw_only=True, rename={"since": "from", "until": "to"}):
     """Raw fields of the search and live tail forms. Any of them may be empty.
 
-    ``matches``, ``searched`` and ``searched_bytes`` are the totals of the pages before ``cursor``.
+    ``matches`` and the fields after it are the totals of the pages before ``cursor``.
     """
 
     partition: str = ""
@@ -63,6 +64,7 @@ class SearchForm(DeserializerQuery, kw_only=True, rename={"since": "from", "unti
     key: str = ""
     contains: str = ""
     where: str = ""
+    ignore_case: bool = False
     committed: bool = False
     order: str = "newest"
     columns: str = ""
@@ -70,6 +72,15 @@ class SearchForm(DeserializerQuery, kw_only=True, rename={"since": "from", "unti
     matches: _Count = 0
     searched: _Count = 0
     searched_bytes: _Count = 0
+    unreadable: _Count = 0
+
+    @property
+    def has_more_options(self) -> bool:
+        """Whether a field that is usually folded away affects the results."""
+        bounds = (self.key, self.partition, self.offset, self.since, self.until, self.committed)
+        return any(
+            (*bounds, self.key_deserializer, self.value_deserializer, self.order != "newest")
+        )
 
     @property
     def has_criteria(self) -> bool:
@@ -97,6 +108,7 @@ class SearchForm(DeserializerQuery, kw_only=True, rename={"since": "from", "unti
             key=self.key or None,
             contains=self.contains or None,
             where=self.where,
+            ignore_case=self.ignore_case,
             committed=self.committed,
             key_deserializer=self.key_deserializer,
             value_deserializer=self.value_deserializer,
@@ -112,6 +124,7 @@ class Progress(NamedTuple):
     matches: int
     searched: int
     searched_bytes: int
+    unreadable: int
     percent: int  # rounded down, so that only a complete search shows 100
     goes_on: bool  # whether the page's script fetches the next page without being asked
 
@@ -123,6 +136,7 @@ def _progress(form: SearchForm, found: Page) -> Progress:
         matches=matches,
         searched=form.searched + found.searched,
         searched_bytes=form.searched_bytes + found.searched_bytes,
+        unreadable=form.unreadable + found.unreadable,
         percent=100 * found.offsets_done // max(found.offsets_total, 1) if found.cursor else 100,
         goes_on=found.cursor is not None and not is_full,
     )
@@ -204,6 +218,38 @@ async def messages(call: Call, topic: str, query: SearchForm) -> Response:
         suggestions=most_useful([each.suggestions for each in rows], columns),
         where=where,
         error=error,
+    )
+
+
+class TableForm(SearchForm, kw_only=True):
+    """A search, and the matches that its page shows, each as ``partition:offset``."""
+
+    at: str
+
+
+@get("/topics/{topic}/messages:table")
+async def table(call: Call, topic: str, query: TableForm) -> Response:
+    """Render messages that a search has found with other columns, without searching again."""
+    columns, decoder = parse_columns(query.columns), _for_topic(query, topic).decoder(call)
+    offsets: dict[int, list[int]] = {}
+    for position in query.at.split(",", _ROWS_MAX - 1):  # a longer list ends in an invalid offset
+        partition, _, offset = position.partition(":")
+        number = integer(offset, "at", 0, INT64_MAX - 1)
+        offsets.setdefault(integer(partition, "at"), []).append(number)
+    rows = [
+        await row_of(record, decoder, columns)
+        for tp in await select_partitions(call.cluster, topic, offsets)
+        async for record in records_at(call.cluster, tp, offsets[tp.partition])
+    ]
+    suggestions = most_useful([each.suggestions for each in rows], columns)
+    return page(
+        call,
+        "message_table",
+        topic=topic,
+        query=query,
+        rows=rows,
+        columns=columns,
+        suggestions=suggestions,
     )
 
 
@@ -307,7 +353,7 @@ async def stream(call: Call, topic: str, query: SearchForm) -> Response:
         html = page(call, "message_rows", topic=topic, query=query, rows=rows, columns=columns).body
         return [{"count": len(records), "rows": bytes(html).decode()}]
 
-    return await live_tail(call, topic, search, as_events)
+    return await live_tail(call, topic, search, as_events, b"event: unreadable\ndata: %d\n\n")
 
 
 @get("/topics/{topic}/messages:new")

@@ -1,11 +1,11 @@
 """The page of API tokens. An admin sees those of all users."""
 
-import msgspec
 from starlette.responses import Response
 
 from kavka.management.api.tokens import NewToken, create, list_all, list_tokens, revoke
 from kavka.management.http.permissions import has_role
 from kavka.management.http.routes import Call, get, post
+from kavka.management.web.forms import converted
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
 from kavka.runtime.texts import tr
 
@@ -38,7 +38,7 @@ async def submit(call: Call) -> Response:
             await revoke(call, fields.get("token", ""))
             return redirect(_PATH, "deleted")
         inputs = {name: fields.get(name, "").strip() for name in ("label", "days")}
-        created = await create(call, msgspec.convert(inputs, NewToken, strict=False))
+        created = await create(call, converted(inputs, NewToken))
     except Exception as failure:
         return await _render(call, form_error(failure))
     return await _render(call, secret=created.token)

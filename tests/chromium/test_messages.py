@@ -40,6 +40,7 @@ def test_a_row_opens_the_side_panel(broker: BrokerProcess, page: Page) -> None:
     write(broker, "panel", [ProducerRecord(value.encode(), b"\0\0\0*", (("trace", b"a1"),))])
     finished_transaction(broker, "panel", b"rolled back", commit=False)
     page.goto("/topics/panel/messages")
+    page.get_by_text("More options").click()
     page.get_by_label("Key as").select_option("int")
     page.get_by_role("cell", name="42", exact=True).click()
     panel = page.get_by_role("dialog")

@@ -106,3 +106,37 @@ def test_timestamps_show_their_seconds_at_every_width(
         box, time = cell.bounding_box(), cell.locator("time").bounding_box()
         assert time["x"] + time["width"] <= min(box["x"] + box["width"], width), width
         assert not is_too_wide(page)
+
+
+def test_changing_the_columns_keeps_the_results(page: Page) -> None:
+    page.goto(f"{MESSAGES}?contains=r-0999&ignore_case=true")
+    expect(page.get_by_text("This page is full")).to_be_visible()
+    values = page.locator("td.value").all_inner_texts()
+    searches = re.compile(r"/messages\?")
+    page.route(searches, lambda route: route.abort())
+    page.get_by_role("link", name="Add the column reference").click()
+    expect(page.locator("td.field")).to_have_count(500)
+    page.get_by_text("More options").click()
+    page.get_by_role("textbox", name="Columns").fill("reference, id")
+    page.keyboard.press("Enter")
+    expect(page.locator("td.field")).to_have_count(1_000)
+    assert page.locator("td.value").all_inner_texts() == values
+    page.unroute(searches)
+    page.get_by_role("link", name="Continue").click()
+    page.get_by_role("link", name="Remove the column id").click()  # while the search runs
+    expect(page.locator("#progress")).to_contain_text("Matches: 1,000")
+    expect(page.locator("th.field")).to_have_text(["reference"])
+    expect(page.locator("td.field")).to_have_count(500)
+
+
+def test_a_purge_names_its_time_zone(broker: BrokerProcess, browser: Browser) -> None:
+    with browser.new_context(base_url=broker.console, timezone_id="Asia/Tokyo") as context:
+        page = context.new_page()
+        page.goto("/topics/orders")
+        page.get_by_role("button", name="Purge").click()
+        page.locator("[name=how]").select_option("time")
+        page.get_by_label("Time (Asia/Tokyo)").fill("2020-03-01T12:00:01")
+        page.get_by_role("button", name="Preview").click()
+        expect(page.locator('time[datetime="2020-03-01T03:00:01.000Z"]')).to_contain_text(
+            "12:00:01 (Asia/Tokyo)"
+        )

@@ -235,3 +235,24 @@ def test_binary_formats_are_searched_as_json(broker: BrokerProcess, browser: Bro
             assert cells_of(html, "field") == ["4711"]
         options = ("--topic", "binary", "--value-deserializer", name, "--contains", "4711")
         assert '{"f1":4711}' in kavka(broker, "records find", *options).stdout
+
+
+def test_a_search_reads_escapes_and_counts_unreadable_records(broker, browser) -> None:
+    values = [json.dumps({"name": "Müller"}).encode(), b"no JSON"] * 5
+    write(broker, "escaped", *[[ProducerRecord(value=each) for each in values]] * 2)
+    criteria = urlencode({"where": "name = MÜLLER", "ignore_case": "true"})
+    for order in ("true", "false"):
+        url = f"/api/v1/topics/escaped/records?{criteria}&limit=3&newest_first={order}"
+        pages = [browser.get(url).json]
+        while cursor := pages[-1]["cursor"]:
+            pages.append(browser.get(f"{url}&cursor={cursor}").json)
+        assert sum(len(each["records"]) for each in pages) == 10
+        assert sum(each["unreadable"] for each in pages) == 10
+    page = "/topics/escaped/messages"
+    html = browser.get(f"{page}?{criteria}").text
+    assert html.count("Müller") == 10 and re.search(r"be decoded:\s*<b>10</b>", html)
+    assert "Müller" in browser.get(f"{page}/0/0").text
+    table = browser.get(f"{page}:table?columns=name&at=0:2,0:8,1:0,1:99").text
+    assert re.findall(r'data-at="(.*?)"', table) == ["0:2", "0:8", "1:0"]
+    assert table.count(">Müller</td>") == 3
+    assert browser.get(f"{page}:table?at=0").status == 400

@@ -1,12 +1,16 @@
 """The pages and API of topics, groups, brokers, users, ACLs and quotas."""
 
 import json
+import re
 from contextlib import closing
 from html import unescape
 
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 
+from kavka.management.instances.operations import InstanceSpec
+from kavka.management.web.formats import UNKNOWN
+from kavka.management.web.forms import converted
 from kavka.protocol.records.batch import Record, build_batch
 from tests import secured
 from tests.broker_process import BrokerProcess, wait_for
@@ -213,3 +217,35 @@ def test_a_quota_is_added_changed_and_removed(browser, typed, stored) -> None:
     assert 'name="sure"' in submit(browser, page, do="delete", entity=json.dumps(entity)).text
     submit(browser, page, do="delete", entity=json.dumps(entity), sure="yes")
     assert limits() == []
+
+
+def test_a_purge_that_frees_no_space_says_so_first(broker, browser) -> None:
+    fill(broker, "segmented", 0, segment_bytes="1048576")
+    records = [Record(offset, -1, None, b"v" * 400, ()) for offset in range(1_500)]
+    with WireClient(broker.port) as client:
+        for _ in range(2):
+            client.produce("segmented", build_batch(records, base_offset=0))
+    page = "/topics/segmented"
+
+    def preview(offset: str, **fields: str) -> str:
+        return submit(browser, page, f"{page}/purge", how="offset", offset=offset, **fields).text
+
+    assert "frees no disk space" in preview("1,499")
+    assert "segment ends at 1,500" in preview("1,499")
+    for offset in ("1,500", "3,000"):
+        assert f"<dd>{offset}</dd>" in preview(offset) and "frees no" not in preview(offset)
+    assert "is not an integer" in preview("1,5")
+    preview("1,600", sure="yes")
+    assert "segment ends at 3,000" in preview("2,000")
+
+
+def test_only_number_fields_lose_their_commas() -> None:
+    spec = converted({"name": "shop", "storage": "1,200", "description": "1,200"}, InstanceSpec)
+    assert (spec.storage, spec.description) == (1200, "1,200")
+
+
+def test_a_group_that_does_not_exist_has_no_known_lag(browser) -> None:
+    lag = browser.get(f"{API}/groups/mistyped/lag").json
+    assert lag["partial"] and not lag["exists"]
+    text = re.sub(r"<.*?>", " ", browser.get("/consumers/mistyped").text)
+    assert re.search(r"Total lag\s+(\S+)", text)[1] == UNKNOWN

@@ -61,7 +61,7 @@ def delete(
         raise click.UsageError(
             "Specify --offset-json-file, or --topic with either --before-offset or --before-time"
         )
-    from kavka.client.admin.purge import purge_topic
+    from kavka.client.admin.purge import offsets_to_free_space, purge_topic
 
     time_ms = parse_time(before_time)
     results = connection.run(
@@ -76,6 +76,8 @@ def delete(
     )
     if not execute:
         click.echo("WARN: Nothing is deleted, because the --execute option is missing.", err=True)
+        if connection.run(lambda cluster: offsets_to_free_space(cluster, topic, results)):
+            click.echo("WARN: This would free no disk space: it covers no whole segment.", err=True)
     for index, result in results.items():
         if isinstance(result, range):
             outcome = f"low_watermark: {result.stop}\t{'deleted' if execute else 'to delete'}: "

@@ -13,9 +13,16 @@ from kavka.client.admin.offsets import (
 )
 from kavka.client.admin.topics import describe_topics
 from kavka.client.connection import ClusterClient
-from kavka.client.errors import unwrap
+from kavka.client.errors import error_for_code, unwrap
 from kavka.client.internal_topics import Action, require_allowed
+from kavka.client.routing import send_to_leaders
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages.k02_list_offsets import (
+    ListOffsetsPartition,
+    ListOffsetsRequest,
+    ListOffsetsResponse,
+    ListOffsetsTopic,
+)
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr
 
@@ -68,6 +75,44 @@ async def purge_topic(
         else range(available[tp], max(available[tp], end))
         for tp in tps
     }
+
+
+async def offsets_to_free_space(
+    cluster: ClusterClient, topic: str, plan: Mapping[int, range | KafkaError]
+) -> dict[int, int]:
+    """Return how far each partition must be purged to free disk space, if ``plan`` frees none.
+
+    That is the end of the leader's oldest segment. The result is empty if ``plan`` frees
+    space, or if that is unknown: only ListOffsets v0 lists segments, and Kafka 4 lacks it.
+    """
+    purged = {index: each for index, each in plan.items() if isinstance(each, range) and each}
+
+    async def send(
+        node: int, tps: list[TopicPartition]
+    ) -> dict[TopicPartition, list[int] | KafkaError]:
+        partitions = [
+            ListOffsetsPartition(
+                partition_index=tp.partition, timestamp=LATEST, max_num_offsets=2**31 - 1
+            )
+            for tp in tps
+        ]
+        request = ListOffsetsRequest(
+            replica_id=-1, topics=[ListOffsetsTopic(name=topic, partitions=partitions)]
+        )
+        response = await cluster.send(request, ListOffsetsResponse, node, max_version=0)
+        return {
+            TopicPartition(topic, each.partition_index): error_for_code(each.error_code)
+            if each.error_code
+            else [end for end in each.old_style_offsets if end > purged[each.partition_index].start]
+            for listed in response.topics
+            for each in listed.partitions
+        }
+
+    found = await send_to_leaders(cluster, [TopicPartition(topic, each) for each in purged], send)
+    ends = {
+        tp.partition: min(each) for tp, each in found.items() if isinstance(each, list) and each
+    }
+    return ends if all(each.stop < ends.get(index, 0) for index, each in purged.items()) else {}
 
 
 def _check_limit(partitions: int, before_offset: int | None, before_time: int | None) -> None:

@@ -16,17 +16,50 @@ kavka.onContent((root) => {
   queueMicrotask(() => shown?.closest("tr").setAttribute("aria-current", "true"));
 });
 
-// On a phone the further options would push the messages off the screen.
-{
-  const options = document.querySelector(".more-fields");
-  const fields = [...(options?.querySelectorAll("input, select") ?? [])];
-  const isUsed = fields.some((each) => {
-    if (each.name === "columns") return false; // the table shows them
-    if (each.type === "checkbox") return each.checked;
-    return each.options ? each.selectedIndex > 0 : each.value;
-  });
-  const phone = matchMedia("(max-width: 40rem)");
-  if (options && phone.matches && !isUsed) options.open = false;
+const columnsOf = (link) => new URL(link.href).searchParams.get("columns") ?? "";
+
+function withColumns(address, columns) {
+  const url = new URL(address);
+  url.searchParams.set("columns", columns);
+  return url;
+}
+
+/** Point the column links of a fetched page at the page that is shown. */
+function adoptColumnLinks() {
+  for (const link of document.querySelectorAll(".column-picker a")) {
+    link.href = withColumns(location.href, columnsOf(link));
+  }
+}
+
+/** Show the table's messages with other columns. Return false if they cannot be fetched. */
+async function showColumns(columns) {
+  const ROWS_PER_REQUEST = 200; // proxies limit the length of a URL
+  const matches = document.getElementById("matches");
+  const positions = [...matches.querySelectorAll("[data-at]")].map((row) => row.dataset.at);
+  const url = withColumns(location.href, columns);
+  url.pathname += ":table";
+  url.searchParams.delete("cursor");
+  const rows = new Map();
+  let first = null;
+  for (let start = 0; start < positions.length; start += ROWS_PER_REQUEST) {
+    url.searchParams.set("at", positions.slice(start, start + ROWS_PER_REQUEST));
+    const page = await kavka.fetchPage(url);
+    if (!page) return false;
+    first ??= page;
+    for (const row of page.querySelectorAll("[data-at]")) rows.set(row.dataset.at, row);
+  }
+  if (!rows.size) return false;
+  first.querySelector("tbody").replaceChildren(...positions.flatMap((at) => rows.get(at) ?? []));
+  const hadFocus = matches.contains(document.activeElement);
+  kavka.setContent(matches.querySelector(".table").parentElement, first.body.childNodes);
+  history.replaceState(history.state, "", withColumns(location.href, columns));
+  adoptColumnLinks();
+  if (hadFocus) matches.querySelector("a").focus({ preventScroll: true });
+  document.querySelector(".message-filter [name=columns]").value = columns;
+  for (const link of document.querySelectorAll(":is(#pager, #downloads, .message-tools .segments) a")) {
+    link.href = withColumns(link.href, columns);
+  }
+  return true;
 }
 
 /** Follow the search's cursor by fetching the pages that the Continue link leads to. */
@@ -52,12 +85,7 @@ function startSearch(status) {
     // Only the first page knows why nothing matches.
     if (byId("matches").matches("[data-explained]") && !fresh.querySelector("tbody")) return;
     kavka.setContent(byId("matches"), fresh.childNodes);
-    // These links have the cursor of the fetched page, but must reload the page that is shown.
-    for (const link of document.querySelectorAll(".column-picker a")) {
-      const query = new URLSearchParams(location.search);
-      query.set("columns", new URL(link.href).searchParams.get("columns"));
-      link.search = query;
-    }
+    adoptColumnLinks();
   }
 
   function addPage(page) {
@@ -65,7 +93,7 @@ function startSearch(status) {
     const known = new Set([...byId("partition-errors").children].map((each) => each.textContent));
     const errors = [...page.getElementById("partition-errors").children];
     byId("partition-errors").append(...errors.filter((each) => !known.has(each.textContent)));
-    for (const id of ["progress", "downloads", "pager"]) {
+    for (const id of ["progress", "unreadable", "downloads", "pager"]) {
       const fresh = page.getElementById(id);
       // Replacing a link between the press and the release of the mouse button loses the click.
       if (fresh.innerHTML !== byId(id).innerHTML) byId(id).replaceChildren(...fresh.childNodes);
@@ -99,7 +127,36 @@ function startSearch(status) {
     }
   }
 
+  // The search pauses meanwhile, or it would add rows with the former columns.
+  async function changeColumns(columns) {
+    if (byId("matches").ariaBusy) return;
+    byId("matches").ariaBusy = "true";
+    const wasRunning = running !== null;
+    running?.abort();
+    const isShown = await showColumns(columns);
+    byId("matches").ariaBusy = null;
+    if (!isShown) location.assign(withColumns(location.href, columns)); // which shows the reason
+    else if (wasRunning) run();
+  }
+
+  kavka.on("click", ".column-picker a", (link, event) => {
+    if (event.ctrlKey || event.metaKey || event.shiftKey) return;
+    event.preventDefault();
+    changeColumns(columnsOf(link));
+  });
+
+  const form = document.querySelector(".message-filter");
+  const criteria = () => JSON.stringify([...new FormData(form)].filter(([name]) => name !== "columns"));
+  const searched = criteria();
+  form.addEventListener("submit", (event) => {
+    const columns = form.elements.columns.value;
+    if (criteria() !== searched || columns === columnsOf(location)) return;
+    event.preventDefault();
+    changeColumns(columns);
+  });
+
   status.querySelector("[data-stop]").addEventListener("click", () => {
+    if (byId("matches").ariaBusy) return;
     if (running) running.abort();
     else run();
   });
@@ -117,6 +174,7 @@ function startTail(tail) {
   const source = new EventSource(tail.dataset.url);
   let waiting = []; // events that are not shown yet, newest first
   let received = 0;
+  let unreadable = 0;
   let paused = false;
   let connection = null; // "open" or "lost" after the first attempt
 
@@ -132,6 +190,8 @@ function startTail(tail) {
 
   function render() {
     tail.querySelector("[data-received]").textContent = received.toLocaleString();
+    document.querySelector("#unreadable").hidden = !unreadable;
+    document.querySelector("#unreadable b").textContent = unreadable.toLocaleString();
     if (paused || !waiting.length) return;
     const template = document.createElement("template");
     template.innerHTML = waiting.map((each) => each.rows).join("");
@@ -149,6 +209,8 @@ function startTail(tail) {
     let newer = 0;
     waiting = [event, ...waiting].filter(({ count }) => (newer += count) - count < rowsMax);
   });
+
+  source.addEventListener("unreadable", ({ data }) => { unreadable += Number(data); });
 
   source.addEventListener("open", () => {
     if (connection === "lost") tail.querySelector("[data-gap]").hidden = false;
@@ -174,7 +236,7 @@ function startTail(tail) {
 
   tail.querySelector("[data-clear]").addEventListener("click", () => {
     waiting = [];
-    received = 0;
+    received = unreadable = 0;
     table.replaceChildren();
   });
 

@@ -16,6 +16,7 @@ const kavka = (() => {
     new Intl.DateTimeFormat(locale, { ...options, timeZone: utc ? "UTC" : undefined });
 
   const fullTime = timeFormat({ dateStyle: "medium", timeStyle: "medium", hourCycle: "h23" });
+  const zone = fullTime.resolvedOptions().timeZone.replaceAll("_", " ");
   const formatTime = (date) => fullTime.format(new Date(date)) + (utc ? " UTC" : "");
 
   /** Call `enhancer` with the page now, and later with each element that gets new content. */
@@ -89,14 +90,15 @@ const kavka = (() => {
     twins()[position]?.focus({ preventScroll: true });
   }
 
-  return { utc, url, timeFormat, formatTime, on, onContent, setContent, parse, fetchPage, reload };
+  return { utc, zone, url, timeFormat, formatTime, on, onContent, setContent, parse, fetchPage, reload };
 })();
 
-// Times are in the browser's time zone, or in UTC if the user prefers it.
+// Times are in the browser's time zone, or in UTC if the user prefers it. Confirmations name it.
 kavka.onContent((root) => {
   for (const time of root.querySelectorAll("time[datetime]")) {
     time.title = time.dateTime;
     time.textContent = kavka.formatTime(time.dateTime);
+    if (!kavka.utc && time.closest(".prompt, .zoned")) time.append(` (${kavka.zone})`);
   }
 });
 
@@ -106,7 +108,7 @@ kavka.onContent((root) => {
   const toInputValue = (date) => date.toISOString().slice(0, 19);
   for (const input of root.querySelectorAll("input[type=datetime-local]")) {
     const label = input.labels[0]?.querySelector("span");
-    if (label) label.textContent = label.textContent.replace(/\s*[(（]UTC[)）]/, "");
+    if (label) label.textContent = label.textContent.replace("UTC", kavka.zone);
     if (input.defaultValue) {
       const at = new Date(`${input.defaultValue}Z`);
       input.defaultValue = toInputValue(new Date(at - at.getTimezoneOffset() * 60_000));
