@@ -14,6 +14,7 @@ import msgspec
 
 from kavka.client.consumer.deserializers import Decoded
 from kavka.client.consumer.found import FoundRecord
+from kavka.client.consumer.search_text import folded
 from kavka.client.json_layout import compact
 
 _NUMBER: Final = re.compile(r"[-+]?(?:\d+(?:_\d+)*(?:\.\d*)?|\.\d+)(?:[eE][-+]?\d{1,4})?", re.ASCII)
@@ -86,12 +87,11 @@ class Condition(msgspec.Struct, frozen=True):
     text: str
     number: Decimal | None  # the same operand, if it is numeric
     quoted: bool
-    caseless: re.Pattern[str] | None = None  # the operand, if case is ignored
+    caseless: str = ""  # the folded operand, if case is ignored
 
     def ignoring_case(self) -> "Condition":
         """Return a copy in which =, !=, ~ and !~ ignore case."""
-        pattern = re.compile(re.escape(self.text), re.IGNORECASE)
-        return msgspec.structs.replace(self, caseless=pattern)
+        return msgspec.structs.replace(self, caseless=folded(self.text))
 
     def verdict(self, subject: Subject) -> Verdict:
         """Return what :meth:`holds` returns, or None if the field cannot be read."""
@@ -120,7 +120,7 @@ class Condition(msgspec.Struct, frozen=True):
     def _fits(self, found: object) -> bool:
         if self.operator in ("~", "!~"):
             text = _text(found)
-            return bool(self.caseless.search(text)) if self.caseless else self.text in text
+            return self.caseless in folded(text) if self.caseless else self.text in text
         if self.operator in ("=", "!="):
             return self._equals(found)
         compare, number = _ORDERINGS[self.operator], as_number(found)
@@ -145,7 +145,7 @@ class Condition(msgspec.Struct, frozen=True):
         return self._is_operand(_text(found))
 
     def _is_operand(self, text: str) -> bool:
-        return bool(self.caseless.fullmatch(text)) if self.caseless else text == self.text
+        return self.caseless == folded(text) if self.caseless else text == self.text
 
     def conditions(self) -> "Iterator[Condition]":
         """Yield the conditions that the filter consists of."""

@@ -29,23 +29,28 @@ class SearchText:
         self._data = data
         self._text = data.decode(errors="surrogateescape")
         self._ignore_case = ignore_case
-        self._pattern = re.compile(re.escape(self._text), re.IGNORECASE if ignore_case else 0)
+        self._wanted = folded(self._text) if ignore_case else self._text
         self.needles = needles_of(self._text, ignore_case)
 
     def occurs_in(self, data: bytes) -> bool:
         """Return whether the text is a part of ``data``."""
         if self._data in data:
             return True
-        return self._may_differ(data) and any(map(self._pattern.search, _readings(data)))
+        return self._may_differ(data) and any(self._wanted in each for each in self._readings(data))
 
     def equals(self, data: bytes) -> bool:
         """Return whether the text is the whole of ``data``."""
         if self._data == data:
             return True
-        return self._may_differ(data) and any(map(self._pattern.fullmatch, _readings(data)))
+        return self._may_differ(data) and self._wanted in self._readings(data)
 
     def _may_differ(self, data: bytes) -> bool:
         return (self._ignore_case or b"\\" in data) and may_contain(data, self.needles)
+
+    def _readings(self, data: bytes) -> Iterator[str]:
+        text = data.decode(errors="surrogateescape")
+        for read in (str, unescaped, readable) if "\\" in text else (str,):
+            yield folded(read(text)) if self._ignore_case else read(text)
 
     def needles_for(self, schema: "Schema") -> Needles:
         """Return the needles for undecoded data of ``schema``.
@@ -79,8 +84,7 @@ def needles_of(text: str, ignore_case: bool) -> Needles:
 
 
 def _spellings(character: str, ignore_case: bool) -> list[str]:
-    cases = re.findall(re.escape(character), _cased(), re.IGNORECASE) if ignore_case else []
-    cases = cases or [character]
+    cases = _cases().get(folded(character), character) if ignore_case else character
     escapes = [
         r"\\".join(f"u(?i:{unit})" for unit in each.encode("utf-16-be").hex(" ", 2).split())
         for each in cases
@@ -89,14 +93,25 @@ def _spellings(character: str, ignore_case: bool) -> list[str]:
     return [*map(re.escape, cases), rf"\\(?:{'|'.join(escapes)})"]
 
 
+def folded(text: str) -> str:
+    """Return a text without differences in case. Unlike ``casefold``, this keeps its length."""
+    return text.upper() if text.isascii() else text.translate(_folds())
+
+
 @cache
-def _cased() -> str:
-    return "".join(each for each in map(chr, range(_CASED_END)) if each.lower() != each.upper())
+def _folds() -> dict[int, str]:
+    folds = {}
+    for character in map(chr, range(_CASED_END)):
+        if character.lower() != character.upper():
+            lower = character.lower()[0]
+            folds[ord(character)] = lower.upper() if len(lower.upper()) == 1 else lower
+    return folds
 
 
-def _readings(data: bytes) -> Iterator[str]:
-    text = data.decode(errors="surrogateescape")
-    yield text
-    if "\\" in text:
-        yield unescaped(text)
-        yield readable(text)
+@cache
+def _cases() -> dict[str, str]:
+    """Return the characters that fold to each character."""
+    cases: dict[str, str] = {}
+    for code, fold in _folds().items():
+        cases[fold] = cases.get(fold, "") + chr(code)
+    return cases
