@@ -24,6 +24,21 @@ log = get_logger("kavka.fetch")
 INLINE_DECRYPTION_BYTES_MAX: Final = 1 << 14  # half a millisecond if the batches are tiny
 
 
+async def warm_up(broker: FetchServices, reads: Iterable[PartitionRead]) -> None:
+    """Load the records into the page cache, in their own disks' threads. Raises OSError.
+
+    All disks share the threads that convert and decrypt, so those must not wait for one that hangs.
+    """
+    for read in reads:
+        records = read.records
+        if isinstance(records, FetchSlice) and not records.is_cached():
+            try:
+                await broker.logs.directories.disk_of(records.file.path).reads.run(records.warm_up)
+            except OSError:
+                if not isinstance(records, EncryptedSlice):  # decrypt_reads reports its error
+                    raise
+
+
 async def convert_reads(
     broker: FetchServices, reads: list[PartitionRead], options: FetchOptions
 ) -> list[PartitionRead]:
@@ -39,6 +54,7 @@ async def convert_reads(
         while current.size:
             assert isinstance(current.records, FetchSlice)
             offset = current.entry.fetch_offset
+            await warm_up(broker, [current])
             try:
                 data, next_offset = await broker.conversions.run(
                     partial(_convert, current.records, options.magic, offset)

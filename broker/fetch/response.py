@@ -2,10 +2,9 @@
 
 from collections.abc import Iterable
 from functools import partial
-from itertools import filterfalse
 from typing import TYPE_CHECKING, Final, cast
 
-from kavka.broker.fetch.conversion import convert_reads, decrypt_reads, is_slow_to_decrypt
+from kavka.broker.fetch.conversion import convert_reads, decrypt_reads, is_slow_to_decrypt, warm_up
 from kavka.broker.fetch.encoding import encode_response, group_by_topic
 from kavka.broker.fetch.model import FetchOptions, FetchResult, FetchServices, PartitionRead
 from kavka.broker.fetch.reader import read_partitions
@@ -86,9 +85,7 @@ def respond_later(
             if options.magic < 2:
                 result.reads = await convert_reads(broker, result.reads, options)
             else:
-                for records in filterfalse(FetchSlice.is_cached, result.slices):
-                    disk = broker.logs.directories.disk_of(records.file.path)
-                    await disk.reads.run(records.warm_up)
+                await warm_up(broker, result.reads)
                 if result.encrypted_size:
                     await broker.loop.run_in_executor(None, decrypt_reads, result.reads)
         except Exception as error:
