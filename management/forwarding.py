@@ -190,7 +190,7 @@ class BrokerPool:
         """Return whether ZooKeeper is failing to respond to the console's own broker."""
         if self._config.embedded:
             return False
-        report = await self.send(DescribeHealthRequest(), DescribeHealthResponse)
+        report = await self.send(DescribeHealthRequest(skip_disks=True), DescribeHealthResponse)
         return report.zookeeper in (ZooKeeperState.SLOW, ZooKeeperState.DISCONNECTED)
 
     async def _ping(self, broker: int) -> None:

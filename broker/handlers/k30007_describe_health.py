@@ -39,9 +39,13 @@ async def handle(
 ) -> DescribeHealthResponse:
     if not would_allow(broker, request, Operation.CLUSTER_ACTION, Resource.CLUSTER, CLUSTER_NAME):
         require_cluster(broker, request, Operation.DESCRIBE)
-    zookeeper, slow = await asyncio.gather(
-        _zookeeper_state(broker), broker.logs.directories.slow_paths()
-    )
+    slow: list[str] = []
+    if body.skip_disks:
+        zookeeper = await _zookeeper_state(broker)
+    else:
+        zookeeper, slow = await asyncio.gather(
+            _zookeeper_state(broker), broker.logs.directories.slow_paths()
+        )
     failures = [each.offline for each in broker.logs.directories if each.offline is not None]
     response = DescribeHealthResponse(
         failed_directories=len(failures),

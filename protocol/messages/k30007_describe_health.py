@@ -20,7 +20,7 @@ class ZooKeeperState(IntEnum):
 
 
 class DescribeHealthRequest(Message, key=30_007, versions=(0, 0), flexible=0):
-    pass
+    skip_disks: bool = boolean(tag=0)  # do not probe them, and leave slow_directories empty
 
 
 class ShortIsr(Struct):

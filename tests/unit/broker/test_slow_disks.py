@@ -1,15 +1,20 @@
 """A broker with real threads, and a disk that is slow or hangs."""
 
 import asyncio
+import base64
 import sys
 import threading
 import time
+from contextlib import ExitStack
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from kavka.broker.server import Server
 from kavka.config.broker import BrokerConfig
+from kavka.management.forwarding import BrokerPool
+from kavka.protocol.messages.k01_fetch import FetchResponse
 from kavka.protocol.messages.k19_create_topics import (
     CreatableTopic,
     CreateTopicsRequest,
@@ -18,13 +23,14 @@ from kavka.protocol.messages.k19_create_topics import (
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.storage.fs import Buffer, File, FileSystem
 from kavka.storage.log.flush import FlushJob
-from tests.wire import WireClient
+from tests.broker_process import wait_for
+from tests.wire import WireClient, fetch_request
 
 PATIENCE = 20.0
 
 
 class SlowDisk(FileSystem):
-    """A file system whose syncs hang below the path ``hung``, and whose writes take ``delay``."""
+    """A file system whose syncs and reads hang below ``hung``, and whose writes take ``delay``."""
 
     def __init__(self) -> None:
         self.hung: str | None = None
@@ -32,21 +38,31 @@ class SlowDisk(FileSystem):
         self.is_waiting = threading.Event()
         self.released = threading.Event()
 
-    def fdatasync(self, file: File) -> None:
-        if self.hung is not None and file.path.startswith(self.hung):
+    def is_cached(self, file: File, offset: int = 0) -> bool:
+        return self.hung is None or not file.path.startswith(self.hung)
+
+    def _access(self, file: File, *_: int) -> None:
+        if not self.is_cached(file):
             self.is_waiting.set()
             self.released.wait()
+
+    fdatasync = warm_up = _access
+
+    def pread(self, file: File, size: int, offset: int) -> bytes:
+        if threading.current_thread() is not threading.main_thread():  # headers stay cached
+            self._access(file)
+        return super().pread(file, size, offset)
 
     def pwrite(self, file: File, data: Buffer, offset: int) -> None:
         time.sleep(self.delay)
         super().pwrite(file, data, offset)
 
 
-def with_broker(root: Path, scenario) -> None:
+def with_broker(root: Path, scenario, more: dict[str, str] | None = None) -> None:
     async def run() -> None:
         fs = SlowDisk()
         settings = {"log.dirs": f"{root}/a,{root}/b", "listeners": "PLAINTEXT://127.0.0.1:0"}
-        server = Server(BrokerConfig(settings), fs=fs)
+        server = Server(BrokerConfig(settings | (more or {})), fs=fs)
         await server.start()
         try:
             await scenario(server, fs)
@@ -145,5 +161,49 @@ def test_a_long_flush_counts_as_a_stall_only_much_later_than_a_probe(tmp_path: P
             disk.check(15)
             assert disk.is_stalled == (second > 60)
             await disk.sync_removals()  # queued behind the probe
+
+    with_broker(tmp_path, scenario)
+
+
+@pytest.mark.parametrize(("version", "encrypted"), [(3, "false"), (4, "true")])
+def test_a_hung_disk_does_not_stop_conversion_or_decryption_on_another(
+    tmp_path: Path, version: int, encrypted: str
+) -> None:
+    value = b"x" * 600_000
+
+    def consume(server: Server, fs: SlowDisk) -> None:
+        with ExitStack() as stack:
+            client, *stuck = (
+                stack.enter_context(WireClient(server.bound[0].port, timeout=PATIENCE))
+                for _ in range(40)
+            )
+            for topic in ("hung", "healthy"):
+                client.create_topics(topic)
+                client.produce(topic, build_batch([Record(0, 1, None, value)], base_offset=0))
+            fs.hung = server.broker.logs.directory_of(("hung", 0)).path
+            expected = server.broker.apis[1].count + len(stuck)
+            for each in stuck:
+                each.send(fetch_request("hung", 0), version)
+            wait_for("the fetches", lambda: server.broker.apis[1].count == expected)
+            response = client.call(fetch_request("healthy", 0), FetchResponse, version)
+            assert value in bytes(response.responses[0].partitions[0].records)
+            assert fs.is_waiting.wait(PATIENCE)
+
+    key = tmp_path / "key"
+    key.write_bytes(base64.b64encode(bytes(range(32))))
+    key.chmod(0o600)
+    settings = {"log.encryption.enable": encrypted, "log.encryption.key.location": str(key)}
+    with_broker(tmp_path, lambda *both: asyncio.to_thread(consume, *both), settings)
+
+
+def test_the_zookeeper_check_of_console_pages_does_not_probe_disks(tmp_path: Path) -> None:
+    async def scenario(server: Server, fs: SlowDisk) -> None:
+        with WireClient(server.bound[0].port) as client:
+            pool = SimpleNamespace(
+                _config=SimpleNamespace(embedded=False),
+                send=lambda *arguments: asyncio.to_thread(client.call, *arguments, 0),
+            )
+            assert not await BrokerPool.lacks_zookeeper(pool)
+        assert not (tmp_path / "a" / ".kavka_probe").exists()
 
     with_broker(tmp_path, scenario)
