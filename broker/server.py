@@ -7,8 +7,10 @@ logs are recovered and the listeners are bound.
 import asyncio
 import contextlib
 import gc
+import os
 import signal
 import sys
+import threading
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Final
 
@@ -220,6 +222,10 @@ def _limit_shutdown(error: FatalError) -> None:
 
     with contextlib.suppress(RuntimeError):  # the system has no thread to spare
         faulthandler.dump_traceback_later(_FATAL_SHUTDOWN_SECONDS, exit=True)
+        # faulthandler prints the stacks first, and never exits if standard error is blocked.
+        timer = threading.Timer(_FATAL_SHUTDOWN_SECONDS + 1, os._exit, (1,))
+        timer.daemon = True
+        timer.start()
 
 
 async def _serve(config: "BrokerConfig", while_serving: WhileServing | None) -> int:

@@ -238,7 +238,7 @@ def test_a_start_fails_instead_of_waiting_for_a_failed_task(
 
 
 FAILING_PROCESS = """
-import asyncio, sys
+import asyncio, os, sys, threading
 from kavka.broker import server
 from kavka.config import load
 from kavka.runtime.supervision import start_essential
@@ -247,7 +247,10 @@ async def bug():
     raise RuntimeError("a bug")
 
 server.LoopWatchdog = lambda *_: start_essential(bug())  # runs when the broker has started
-if sys.argv[2] == "hanging":
+if sys.argv[2] == "blocked":
+    os.dup2(os.pipe()[1], 2)
+    threading.Thread(target=os.write, args=(2, bytes(4 << 20)), daemon=True).start()
+if sys.argv[2] != "clean":
     server._FATAL_SHUTDOWN_SECONDS = 0.2
     server.Server.stop = lambda _: asyncio.Event().wait()
 settings = {"listeners": "PLAINTEXT://127.0.0.1:0", "management.listener": ""}
@@ -262,3 +265,9 @@ def test_the_process_exits_with_the_cause(tmp_path: Path, shutdown: str) -> None
     assert ended.returncode == 1
     assert "Shutting down: The essential task bug failed: RuntimeError('a bug')" in ended.stderr
     assert (tmp_path / ".kafka_cleanshutdown").exists() == (shutdown == "clean")
+
+
+def test_a_full_pipe_does_not_prevent_the_forced_exit(tmp_path: Path) -> None:
+    command = [sys.executable, "-P", "-c", FAILING_PROCESS, str(tmp_path), "blocked"]
+    ended = subprocess.run(command, capture_output=True, timeout=60, check=False)
+    assert (ended.returncode, ended.stderr) == (1, b"")
