@@ -22,7 +22,7 @@ class NameServer:
         monkeypatch.setattr(socket, "getaddrinfo", self._getaddrinfo)
 
     def _getaddrinfo(self, host, *arguments, **options):
-        if host != self.host:
+        if host != self.host or options.get("flags") == socket.AI_NUMERICHOST:
             return self._real(host, *arguments, **options)
         self.lookups += 1
         time.sleep(self.delay)

@@ -10,8 +10,6 @@ accepting regardless of the broker-wide limits. When its connections take the br
 ``max.connections``, the least recently used client connections are closed.
 """
 
-import contextlib
-import socket
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
@@ -252,15 +250,12 @@ class Admission:
 def limits_of(config: "BrokerConfig", listeners: Iterable[str]) -> AdmissionLimits:
     """Return the limits that ``config`` sets for the named listeners. Raises ConfigError.
 
-    Host names in ``max.connections.per.ip.overrides`` are resolved here, once.
+    The ``overrides`` are left to :mod:`.host_limits`, because they may need DNS.
     """
     names = list(listeners)
     # A standalone broker has no inter-broker traffic, so all its listeners are for clients.
     inter_broker = None if config.embedded else config.inter_broker_listener
     protected = inter_broker if inter_broker in names and len(names) > 1 else None
-    overrides: dict[str, int] = {}
-    for host, limit in config.max_connections_overrides.items():
-        overrides.update(dict.fromkeys(_resolve(host), limit))
 
     def by_listener(key: str) -> dict[str, int]:
         return {
@@ -275,7 +270,6 @@ def limits_of(config: "BrokerConfig", listeners: Iterable[str]) -> AdmissionLimi
         maximum=min(maximum, WINDOWS_CONNECTIONS_MAX) if platform.WINDOWS else maximum,
         per_ip=config.get_int(PER_IP),
         loopback_exempt=is_loopback_exempt(config),
-        overrides=overrides,
         by_listener=by_listener(MAX_CONNECTIONS),
         protected=protected,
         rate=config.get_int(CREATION_RATE),
@@ -311,10 +305,3 @@ def _source_rules(
         name: sources.rules_of(config, name, of_brokers=name == inter_broker) for name in listeners
     }
     return {name: each for name, each in rules.items() if each is not None}
-
-
-def _resolve(host: str) -> list[str]:
-    with contextlib.suppress(OSError):
-        return [str(entry[4][0]) for entry in socket.getaddrinfo(host, None)]
-    log.warning("Could not resolve a host in max.connections.per.ip.overrides host=%s", host)
-    return []

@@ -6,10 +6,17 @@ import socket
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from kavka.broker.network.admission import Admission, RateWindow, is_loopback_exempt, limits_of
+from kavka.broker.network.admission import (
+    Admission,
+    AdmissionLimits,
+    RateWindow,
+    is_loopback_exempt,
+    limits_of,
+)
 from kavka.broker.network.buffers import BufferPool
 from kavka.broker.network.connection import Connection, Service
 from kavka.broker.network.context import ConnectionLimits
+from kavka.broker.network.host_limits import HostLimits
 from kavka.broker.network.listeners import (
     AuthenticatorFactory,
     Listener,
@@ -160,7 +167,9 @@ class SocketServer:
         window = RateWindow(
             config.get_int("quota.window.num"), config.get_int("quota.window.size.seconds")
         )
-        self.admission = Admission(limits_of(config, _names(config)), clock, window)
+        self._host_limits = HostLimits(lambda: self.admission.set_limits(self._limits()))
+        self._host_limits.update(config.max_connections_overrides, may_block=True)
+        self.admission: Admission = Admission(self._limits(), clock, window)
         self.admission.on_excess = self._close_least_recently_used
         budget = config.get_int("queued.max.request.bytes")
         idle_ms = config.get_int("connections.max.idle.ms")
@@ -225,6 +234,7 @@ class SocketServer:
     def close(self) -> None:
         """Close listeners and connections."""
         self.stop_listening()
+        self._host_limits.cancel_lookups()
         self.manager.close()
 
     def _listener(self, endpoint: "Endpoint") -> Listener:
@@ -372,7 +382,13 @@ class SocketServer:
             )
 
     def _on_admission_settings(self, names: frozenset[str]) -> None:
-        self.admission.set_limits(limits_of(self._config, _names(self._config)))
+        by_host = self._config.max_connections_overrides
+        self._host_limits.update(by_host, may_block=not self._listening)
+        self.admission.set_limits(self._limits())
+
+    def _limits(self) -> AdmissionLimits:
+        limits = limits_of(self._config, _names(self._config))
+        return limits._replace(overrides=self._host_limits.by_address)
 
     def _on_dynamic_settings(self) -> None:
         # Setting max.connections.per.ip to its default changes no value, but ends the exemption.

@@ -1,7 +1,12 @@
-"""The listeners to which broker-wide connection limits apply."""
+"""The listeners and hosts to which connection limits apply."""
+
+import asyncio
 
 from kavka.broker.network.admission import AdmissionLimits, limits_of
+from kavka.broker.server import Server
 from kavka.config.broker import BrokerConfig
+from tests.broker_process import wait_for
+from tests.name_server import NameServer
 
 CLUSTER = {"zookeeper.connect": "zk:2181"}
 TWO = {"listeners": "PLAINTEXT://127.0.0.1:1001,SSL://127.0.0.1:1002"}
@@ -36,3 +41,30 @@ def test_a_listener_that_brokers_share_with_all_clients_has_the_limits_of_client
     assert found.protected is None
     assert found.sources["PLAINTEXT"].rejecting_rule("127.0.0.1") == "source.allow"
     assert found.sources["PLAINTEXT"].of_brokers
+
+
+def test_a_change_of_limits_does_not_wait_for_dns(tmp_path, monkeypatch) -> None:
+    dns, setting = NameServer(monkeypatch), "max.connections.per.ip.overrides"
+    settings = {"log.dirs": str(tmp_path), "listeners": "PLAINTEXT://127.0.0.1:0"}
+    config = BrokerConfig({**settings, setting: f"{dns.host}:1"})
+
+    async def run() -> None:
+        server = Server(config)
+        await server.start()
+        admission = server.broker.network.admission
+        try:
+            assert admission.limits.overrides == {"127.0.0.1": 1}
+            dns.responds.clear()
+            dns.answer = ["127.0.0.2"]
+            config.set_dynamic_broker({setting: f"{dns.host}:2,0:0:0:0:0:0:0:1:3"})
+            assert admission.limits.overrides == {"127.0.0.1": 2, "::1": 3}
+            config.set_dynamic_broker({setting: f"{dns.host}:4"})
+            dns.responds.set()
+            await asyncio.to_thread(
+                wait_for, "the new address", lambda: admission.limits.overrides == {"127.0.0.2": 4}
+            )
+        finally:
+            await server.stop()
+
+    monkeypatch.setattr("kavka.runtime.resolver._REUSE_SECONDS", 0)
+    asyncio.run(run())
