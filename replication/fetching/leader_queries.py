@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from kavka.protocol import codec
+from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k01_fetch import (
     FetchPartition,
     FetchRequest,
@@ -113,9 +114,11 @@ def batch_request(node_id: int, state: PartitionFetchState, offset: int) -> Fetc
 
 
 def read_base_offset(body: memoryview) -> int | None:
-    """Return the offset of a Fetch response's first batch, if any. Raises MalformedFrame."""
+    """Return where the leader's records resume, or None if unknown. Raises MalformedFrame."""
     for topic in codec.decode(FetchResponse, body, FETCH_VERSION).responses:
         for data in topic.partitions:
+            if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+                return data.log_start_offset
             if data.records is not None and len(data.records) >= HEADER_SIZE:
                 return read_header(data.records).base_offset
     return None

@@ -173,7 +173,6 @@ class LogReconciler:
             state.stage = FetchStage.COMPARE
             self._partitions.on_error(state, result.error_code)
             return
-        state.succeeded()
         partition_log = state.partition.log
         decision = truncation(
             EpochEndOffset(result.leader_epoch, result.end_offset),
@@ -190,6 +189,7 @@ class LogReconciler:
             self._send(request, FETCH_VERSION, partial(self._take_batch, state, decision))
             return
         state.stage = FetchStage.COMPARE
+        state.succeeded()
         self._truncate(state, decision.offset, done=decision.done)
 
     def _take_batch(
@@ -202,9 +202,14 @@ class LogReconciler:
         """
         found = read_base_offset(body)
         yield
-        if self._partitions.is_at(state, FetchStage.COMPARING):
-            state.stage = FetchStage.COMPARE
-            is_gap = found is not None and found >= state.partition.log.high_watermark
+        if not self._partitions.is_at(state, FetchStage.COMPARING):
+            return
+        state.stage = FetchStage.COMPARE
+        if found is None:  # an error, or a throttle
+            self._partitions.pause(state, "no batch to compare in the Fetch response")
+        else:
+            state.succeeded()
+            is_gap = found >= state.partition.log.high_watermark
             self._truncate(state, decision.offset, done=decision.done, is_superseded=is_gap)
 
     def _truncate(

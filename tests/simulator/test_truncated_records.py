@@ -9,6 +9,7 @@ from kavka.protocol.messages.k30007_describe_health import (
     DescribeHealthResponse,
 )
 from kavka.replication import znodes
+from kavka.replication.fetching import reconciliation
 from kavka.storage.directories.log_directories import DataLoss, LogDirectories
 from kavka.storage.log.epochs import EpochEndOffset
 from kavka.storage.log.log import Log
@@ -116,7 +117,14 @@ def test_the_records_outlast_a_reassignment_but_not_their_topic(erased, is_down:
 
 
 @pytest.mark.parametrize("is_compacted", [True, False])
-def test_an_epoch_that_compaction_has_removed_raises_no_alarm(is_compacted: bool) -> None:
+def test_an_epoch_that_compaction_has_removed_raises_no_alarm(is_compacted, monkeypatch) -> None:
+    def rejected_once(*arguments):  # as by a leader that has just changed its epoch
+        monkeypatch.undo()
+        request = reconciliation.batch_request(*arguments)
+        request.topics[0].partitions[0].current_leader_epoch += 1
+        return request
+
+    monkeypatch.setattr(reconciliation, "batch_request", rejected_once)
     cluster = Cluster()
     cluster.produce(b"shared")
     cluster.wait(cluster.replicas_match)
