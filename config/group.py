@@ -35,7 +35,7 @@ _BY_DURATION: Final = (
     r"by_duration:(?i:\+?P(?=.)(?:([0-9]{1,14})D)?"
     r"(?:T(?=.)(?:([0-9]{1,15})H)?(?:([0-9]{1,17})M)?(?:([0-9]{1,18})(?:[.,]([0-9]{0,9}))?S)?)?)"
 )
-_OFFSET_RESETS: Final = Pattern(
+OFFSET_RESETS: Final = Pattern(
     f"earliest|latest|{_BY_DURATION}",
     "earliest, latest or by_duration:PnDTnHnMn.nS",
     "Invalid value `{value}` for configuration {name}. The value must be either 'earliest', "
@@ -85,7 +85,7 @@ GROUP_OPTIONS: Final[Mapping[str, Option]] = table(
             name="share.auto.offset.reset",
             kind=ConfigType.STRING,
             default="latest",
-            valid=_OFFSET_RESETS,
+            valid=OFFSET_RESETS,
             doc="Where a share group starts in a partition that it has not consumed before.",
         ),
         _option(

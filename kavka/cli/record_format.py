@@ -3,13 +3,15 @@
 Supports the formatter and reader properties of Kafka's console consumer and producer.
 """
 
+import math
 import re
-from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, Final, Protocol
 
 import click
 
 from kavka.cli.output import json_line, sanitize, sanitize_bytes
+from kavka.config.option import render
 
 if TYPE_CHECKING:
     from kavka.client.consumer.deserializers import Decoded, RecordDecoder
@@ -17,8 +19,9 @@ if TYPE_CHECKING:
     from kavka.client.producer import ProducerRecord
 
 _JAVA_TYPES: Final = {
-    "String": None,  # None prints the bytes unchanged
+    "String": None,  # None marks the classes that accept any bytes
     "ByteArray": None,
+    "ByteBuffer": None,
     "Bytes": None,
     "Long": "long",
     "Integer": "int",
@@ -43,6 +46,13 @@ class UnreadableRecord(click.ClickException):
     """Error raised if a deserializer that was set with a formatter property rejects a record."""
 
 
+class RecordFormatter(Protocol):
+    """A converter from records to output. Kafka's ``MessageFormatter``."""
+
+    async def line(self, record: "FoundRecord", delivery_count: int = 0) -> bytes:
+        """Return the output for a record. Raises UnreadableRecord."""
+
+
 class Formatter:
     """Formatter that prints records as text lines, like Kafka's ``DefaultMessageFormatter``.
 
@@ -64,6 +74,7 @@ class Formatter:
         self._partition = enabled("partition")
         self._offset = enabled("offset")
         self._delivery = enabled("delivery")
+        self._epoch = enabled("epoch")
         self._headers = enabled("headers")
         self._key = enabled("key", str("decoded_key" in decoder.fields))
         self._value = enabled("value", "true")
@@ -79,8 +90,14 @@ class Formatter:
             for part in ("key", "value", "headers")
             if (name := _java_type(properties, f"{part}.deserializer")) is not None
         }
-        details = (self._timestamp, self._partition, self._offset, self._delivery, self._headers)
-        self.is_plain = self._value and not (any(details) or decoder.fields or self._strict)
+        self._converters = {
+            part: converter
+            for part in ("key", "value", "headers")
+            if (converter := _text_converter(properties, part)) is not None
+        }
+        details = (self._timestamp, self._partition, self._offset, self._delivery, self._epoch)
+        decodes = decoder.fields or self._strict or self._converters
+        self.is_plain = self._value and not (any(details) or self._headers or decodes)
         """Whether a line is just the value as it is stored, with or without the key."""
 
     def plain_lines(self, records: "Iterable[FoundRecord]") -> list[bytes]:
@@ -112,6 +129,8 @@ class Formatter:
             parts.append(b"Offset:%d" % record.offset)
         if self._delivery:
             parts.append(f"Delivery:{delivery_count or 'NOT_PRESENT'}".encode())
+        if self._epoch:
+            parts.append(b"Epoch:NOT_PRESENT")  # Kafka's tool does not pass the epoch on either
         if self._headers:
             headers = [
                 name.encode("utf-8", "surrogateescape")
@@ -124,13 +143,11 @@ class Formatter:
             parts.append(await self._text(record, "key", record.key))
         if self._value:
             parts.append(await self._text(record, "value", record.value))
-        return self._between.join(parts) + self._end
+        return self._between.join(parts) + self._end if parts else b""
 
     async def _text(self, record: "FoundRecord", part: str, data: bytes | None) -> bytes:
         if data is None:
             return self._null
-        if not self._decoder.fields and not self._strict:
-            return data
         if f"decoded_{part}" in self._decoder.fields:
             decoded = await (self._decoder.key if part == "key" else self._decoder.value)(record)
             if decoded is not None and decoded.error is not None:
@@ -145,9 +162,35 @@ class Formatter:
             if decoded is not None and decoded.error is not None:
                 failure = _failure(record, part, decoded.error)
                 raise UnreadableRecord(f"{failure}. Check the {part}.deserializer property")
+            if decoded is not None and isinstance(decoded.value, float):
+                return _java_number(decoded.value).encode()
         else:
-            return data
+            return self._converters[part](data) if part in self._converters else data
         return self._null if decoded is None else decoded.text.encode()
+
+
+def _java_number(value: float) -> str:
+    if math.isfinite(value):
+        return str(render(value))
+    return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
+
+
+def _text_converter(properties: Mapping[str, str], part: str) -> Callable[[bytes], bytes] | None:
+    """Return the conversion of a ``StringDeserializer`` or ``BytesDeserializer`` property."""
+    name = f"{part}.deserializer"
+    java_class = properties.get(name, "").strip().rpartition(".")[2]
+    if java_class == "BytesDeserializer":
+        return lambda data: re.sub(rb"[^ -\[\]-~]", lambda found: b"\\x%02X" % found[0][0], data)
+    if java_class != "StringDeserializer":
+        return None
+    # The formatter passes on the properties under the deserializer's prefix.
+    keys = (f"{name}.{name}.encoding", f"{name}.deserializer.encoding")
+    encoding = next((properties[key] for key in keys if key in properties), "utf-8")
+    try:
+        "".encode(encoding)
+    except LookupError:
+        raise click.UsageError(f"Unsupported encoding {encoding} for {name}") from None
+    return lambda data: data.decode(encoding, "replace").encode()
 
 
 def _failure(record: "FoundRecord", part: str, reason: str) -> str:
@@ -204,7 +247,7 @@ def implied_deserializer(
 
 
 def _java_type(properties: Mapping[str, str], name: str) -> str | None:
-    """Return the deserializer that a property selects, or None to print the bytes unchanged."""
+    """Return the deserializer that a property selects, or None if any bytes are valid."""
     text = properties.get(name)
     if text is None or (name != "headers.deserializer" and _SCHEMA_CLASS.fullmatch(text.strip())):
         return None
@@ -255,6 +298,12 @@ class LineReader:
             raise click.UsageError(
                 "headers.delimiter, headers.separator and headers.key.separator may not be equal"
             )
+        # Kafka's separator is a regular expression, but a lone "|" or "." is meant literally.
+        is_pattern = re.search(rb"\\.|\[.+\]", self._between)
+        try:
+            self._splitter = re.compile(self._between if is_pattern else re.escape(self._between))
+        except re.error as error:
+            raise click.UsageError(f"Invalid headers.separator: {error}") from None
 
     def message(self, line: bytes, number: int) -> "ProducerRecord":
         """Parse a line into a message. Raises ClickException if the line is malformed."""
@@ -266,7 +315,10 @@ class LineReader:
         key, value = self._cut(self.has_keys, rest, self._after_key, "key separator", number)
         found = []
         if headers is not None and headers != self._null:
-            found = [self._header(each, number) for each in headers.split(self._between)]
+            pairs = self._splitter.split(headers)[:: self._splitter.groups + 1]
+            while len(pairs) > 1 and not pairs[-1]:
+                pairs.pop()
+            found = [self._header(each, number) for each in pairs]
         return self._record(self._value(value), self._value(key), tuple(found))
 
     def _cut(

@@ -7,7 +7,9 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from kavka.cli.connection import ConnectionOptions
+from kavka.cli.options import parse_pairs
 from kavka.cli.registry_options import registry_client
+from kavka.cli.script_mode import is_script
 
 if TYPE_CHECKING:
     from kavka.client.consumer.deserializers import RecordDecoder
@@ -26,12 +28,25 @@ VALUE_DESERIALIZER: Final = click.option(
 )
 
 
+def parse_properties(texts: tuple[str, ...], option: str) -> dict[str, str]:
+    """Parse ``NAME=VALUE`` arguments. Kafka's scripts take a name alone as an empty value."""
+    if is_script():
+        texts = tuple(text if "=" in text else f"{text}=" for text in texts)
+    return parse_pairs(texts, option)
+
+
+def with_defaults(connection: ConnectionOptions, defaults: Mapping[str, str]) -> ConnectionOptions:
+    """Return the connection options with defaults for client properties. Raises ConfigError."""
+    return connection._replace(properties={**defaults, **connection.settings().values})
+
+
 def chosen_decoder(
     key: str | None,
     value: str | None,
     connection: ConnectionOptions,
     registry_url: str | None,
     properties: Mapping[str, str] | None = None,
+    confluent_json: bool = False,
 ) -> "RecordDecoder":
     """Return the decoder for ``--key-deserializer`` and ``--value-deserializer``.
 
@@ -46,6 +61,9 @@ def chosen_decoder(
         from kavka.client.registry.codec import SchemaCodec
 
         schemas = SchemaCodec(registry_client(connection, registry_url, properties))
+        if confluent_json:
+            keep = (properties or {}).get("preserve.json.field.name", "").strip().lower() == "true"
+            schemas.dialect = lambda schema: schema.with_standard_json(declared_names=keep)
     try:
         return decoder_for(key, value, schemas)
     except KafkaError as error:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, TextIO
 import click
 
 from kavka.cli.output import sanitize_bytes
-from kavka.cli.record_format import Formatter, JsonFormatter, UnreadableRecord
+from kavka.cli.record_format import Formatter, RecordFormatter, UnreadableRecord
 
 if TYPE_CHECKING:
     from kavka.client.consumer.found import FoundRecord
@@ -20,15 +20,22 @@ if TYPE_CHECKING:
 class RecordPrinter:
     """Writer that prints formatted records to standard output, up to a maximum count.
 
-    A record that cannot be deserialized ends the output, unless ``skip_errors`` is set.
+    A record that cannot be deserialized ends the output, unless ``skip_errors`` is set. With
+    ``count_skipped``, a skipped record counts towards the maximum, as in Kafka.
     """
 
     def __init__(
-        self, formatter: Formatter | JsonFormatter, limit: int | None, skip_errors: bool = False
+        self,
+        formatter: RecordFormatter,
+        limit: int | None,
+        skip_errors: bool = False,
+        count_skipped: bool = False,
     ) -> None:
         self._formatter = formatter
         self._limit = limit
         self._skip_errors = skip_errors
+        self._count_skipped = count_skipped
+        self.skipped: set[int] = set()  # the offsets that the last write skipped
         self._on_terminal = sys.stdout.isatty()
         self.writes_to_file = _is_file(sys.stdout)
         self.count = 0
@@ -67,6 +74,7 @@ class RecordPrinter:
         self, records: "Sequence[FoundRecord]", deliveries: Sequence[int]
     ) -> tuple[list[bytes], int]:
         lines: list[bytes] = []
+        self.skipped.clear()
         remaining, handled = self.remaining, 0
         for record, delivery_count in zip(records, deliveries or repeat(0), strict=False):
             if len(lines) == remaining:
@@ -78,6 +86,9 @@ class RecordPrinter:
                     self.error = error
                     break
                 click.echo(f"WARN: Skipped {error.message}", err=True)
+                self.skipped.add(record.offset)
+                if self._count_skipped:
+                    lines.append(b"")
             handled += 1
         return lines, handled
 

@@ -3,7 +3,7 @@
 Schemas are selected with the same line reader properties as in Confluent's console producers.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -12,6 +12,7 @@ import click
 from kavka.config.text_files import TextError, read_text
 
 if TYPE_CHECKING:
+    from kavka.client.producer import ProducerRecord
     from kavka.client.registry.client import Definition, Reference, RegistryClient
     from kavka.client.registry.codec import Encoder
 
@@ -22,6 +23,10 @@ READERS: Final = {
 }
 """The schema type of each of Confluent's ``--line-reader`` classes."""
 
+RecordEncoder = Callable[["ProducerRecord"], "ProducerRecord"]
+"""A function that serializes a record's key or value. It raises Rejected."""
+
+_KEY_SIZES: Final = {"LongSerializer": 8, "IntegerSerializer": 4, "ShortSerializer": 2}
 _FILE_BYTES_MAX: Final = 8 << 20
 _TYPE_BY_SUFFIX: Final = {".avsc": "AVRO", ".proto": "PROTOBUF"}
 
@@ -55,26 +60,65 @@ class SchemaChoice(NamedTuple):
     subject: str
     definition: "Definition | None"
     schema_id: int | None
+    uses_latest: bool
     registers: bool
     normalize: bool
     message: str | None
     in_header: bool
+    standard_json: bool  # whether the input has the JSON form of Confluent's line readers
+    name_prefix: str | None  # if set, the subject is this prefix and the schema's record name
 
     async def encoder(self, registry: "RegistryClient") -> "Encoder":
         """Return an encoder for the schema, after looking the schema up or registering it.
 
         Raises RegistryFailure.
         """
-        from kavka.client.registry.codec import encoder_for
+        from kavka.client.registry.codec import encoder_for, record_name
 
+        subject = self.subject
+        if self.name_prefix is not None and self.definition is not None:
+            name = self.message or await record_name(registry, self.definition)
+            if not name:
+                raise click.UsageError("The subject name strategy requires a schema with a name")
+            subject = self.name_prefix + name
         if self.schema_id is not None:
-            found = await registry.schema(self.schema_id, self.subject)
-        elif self.definition is None:
-            found = await registry.version(self.subject)
+            found = await registry.schema(
+                self.schema_id, subject if self.name_prefix is None else ""
+            )
+        elif self.definition is None or self.uses_latest:
+            found = await registry.version(subject)
         else:
             find = registry.register if self.registers else registry.look_up
-            found = await find(self.subject, self.definition, normalize=self.normalize)
-        return await encoder_for(registry, self.part, found, self.message, in_header=self.in_header)
+            found = await find(subject, self.definition, normalize=self.normalize)
+        encoder = await encoder_for(
+            registry, self.part, found, self.message, in_header=self.in_header
+        )
+        if self.standard_json:
+            return encoder._replace(schema=encoder.schema.with_standard_json())
+        return encoder
+
+
+def key_serializer(properties: Mapping[str, str]) -> RecordEncoder | None:
+    """Return the encoder for keys without a schema that ``key.serializer`` selects, if any."""
+    from kavka.client.registry.errors import Rejected
+
+    name = properties.get("key.serializer", "").strip().rpartition(".")[2]
+    if not name or name.startswith("Kafka"):  # such as KafkaAvroSerializer
+        return None
+    if name != "StringSerializer" and name not in _KEY_SIZES:
+        raise click.UsageError(
+            f"Unsupported key.serializer. Choose from: StringSerializer, {', '.join(_KEY_SIZES)}"
+        )
+
+    def encode(record: "ProducerRecord") -> "ProducerRecord":
+        if record.key is None or name not in _KEY_SIZES:
+            return record
+        try:
+            return record._replace(key=int(record.key).to_bytes(_KEY_SIZES[name], signed=True))
+        except (ValueError, OverflowError):
+            raise Rejected(f"Key: not a number in the range of {name}") from None
+
+    return encode
 
 
 def choose_schema(
@@ -101,10 +145,28 @@ def choose_schema(
     id_text = properties.get(f"{part}.schema.id")
     if id_text is not None and not (id_text.strip().isdecimal() and len(id_text) <= 10):
         raise click.UsageError(f"{part}.schema.id must be a number")
+    strategy = f"{part}.subject.name.strategy"
+    prefixes = {
+        "TopicNameStrategy": None,
+        "RecordNameStrategy": "",
+        "TopicRecordNameStrategy": f"{topic}-",
+    }
+    chosen = properties.get(strategy, "TopicNameStrategy").strip().rpartition(".")[2]
+    if chosen not in prefixes:
+        raise click.UsageError(f"Unsupported {strategy}. Choose from: {', '.join(prefixes)}")
+    prefix = None if subject else prefixes[chosen]
+    if prefix is not None and not sources:
+        raise click.UsageError(f"{strategy} requires {part}.schema")
+    uses_latest = enabled("use.latest.version")
     return SchemaChoice(
+        standard_json=reader in READERS,
+        name_prefix=prefix,
+        uses_latest=uses_latest,
         part=part,
         subject=subject or default_subject(topic, part),
-        definition=None if enabled("use.latest.version") else _definition(part, properties, reader),
+        definition=None
+        if uses_latest and prefix is None
+        else _definition(part, properties, reader),
         schema_id=None if id_text is None else int(id_text),
         registers=enabled("auto.register.schemas", properties.get("auto.register", "true")),
         normalize=enabled("normalize.schemas"),

@@ -351,13 +351,14 @@ class ClusterClient:
             if endpoint not in self._suspect and task.done() and not _is_unusable(task):
                 return task.result()
         addresses = {(each.host, each.port): each for each in [*self._known, *self._servers]}
-        reasons = []
+        reasons, cause = [], None
         for endpoint in sorted(addresses, key=self._suspect.__contains__):
             try:
                 return await self._peer_at(addresses[endpoint])
             except BrokerUnavailable as error:
                 reasons.append(describe_connection_error(addresses[endpoint], error))
-        raise NoBrokersAvailable("; ".join(reasons))
+                cause = error
+        raise NoBrokersAvailable("; ".join(reasons)) from cause
 
     async def _peer_at(self, address: BrokerAddress) -> _Peer:
         endpoint = address.host, address.port

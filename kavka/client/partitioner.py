@@ -30,8 +30,18 @@ class Partitioner:
     """Partitioner for one topic. Records without a key stick to one partition per batch."""
 
     def __init__(self, partitions: Sequence[int]) -> None:
-        self._partitions = partitions
+        self._partitions = self._available = partitions
         self._without_key = random.choice(partitions)
+        self._turn = -1
+
+    def update(self, partitions: Sequence[int], available: Sequence[int]) -> None:
+        """Adopt new metadata. ``available`` are the partitions that have a leader."""
+        self._partitions, self._available = partitions, available or partitions
+
+    def next_in_turn(self) -> int:
+        """Return each available partition in turn, like Kafka's ``RoundRobinPartitioner``."""
+        self._turn += 1
+        return self._available[self._turn % len(self._available)]
 
     def partition_of(self, key: bytes | None) -> int:
         """Return the partition for a record with this key."""
@@ -41,4 +51,4 @@ class Partitioner:
 
     def next_batch(self) -> None:
         """Start a new batch, choosing a new sticky partition at random."""
-        self._without_key = random.choice(self._partitions)
+        self._without_key = random.choice(self._available)

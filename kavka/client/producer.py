@@ -15,7 +15,7 @@ from kavka.client.connection import ClusterClient, ResponseLost
 from kavka.client.errors import error_for_code, raise_on_error
 from kavka.client.internal_topics import Action, require_allowed
 from kavka.client.partitioner import Partitioner
-from kavka.client.routing import PRODUCE_RETRIES, send_to_leaders
+from kavka.client.routing import PRODUCE_RETRIES, RetryPolicy, send_to_leaders
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k00_produce import (
     PartitionProduceData,
@@ -46,6 +46,7 @@ from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr
 
 ACKS_ALL: Final = -1
+TOO_LARGE_ERRORS: Final = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE)
 _PRODUCE_TIMEOUT_MS: Final = 20_000
 _CREATION_SECONDS: Final = 10.0
 _PAUSE: Final = 0.1
@@ -121,7 +122,9 @@ class Producer:
         codec: int = 0,
         acks: int = ACKS_ALL,
         level: int | None = None,
+        idempotent: bool = True,
     ) -> None:
+        self._idempotent = idempotent and acks == ACKS_ALL
         self._cluster = cluster
         self._codec = codec
         self._level = level
@@ -138,31 +141,52 @@ class Producer:
         Raises KafkaError, and writes nothing, if one of the topics is internal.
         """
         await require_allowed(self._cluster, (tp.topic for tp in messages), Action.PRODUCE)
+        results = await self.send(await self.prepare(messages), PRODUCE_RETRIES)
+        self.complete(messages, results)
+        return results
+
+    async def prepare(
+        self, messages: Mapping[TopicPartition, Sequence[ProducerRecord]]
+    ) -> dict[TopicPartition, bytes]:
+        """Encode the next batch of each partition."""
         if not self._id_requested:
-            self._id_requested = True
             self._id = await self._new_id()
+            self._id_requested = True
 
         def encode() -> dict[TopicPartition, bytes]:
             return {tp: self._batch(tp, records) for tp, records in messages.items()}
 
         # Only compression releases the GIL for long enough to be worth a thread.
-        batches = await asyncio.to_thread(encode) if self._codec else encode()
+        return await asyncio.to_thread(encode) if self._codec else encode()
+
+    async def send(
+        self, batches: Mapping[TopicPartition, bytes], retry_policy: RetryPolicy
+    ) -> dict[TopicPartition, int | KafkaError]:
+        """Send prepared batches. They can be sent again until :meth:`complete` is called."""
 
         async def send(
             node: int, tps: list[TopicPartition]
         ) -> Mapping[TopicPartition, int | KafkaError]:
             return await self._send(node, {tp: batches[tp] for tp in tps})
 
-        results = await send_to_leaders(self._cluster, messages, send, PRODUCE_RETRIES)
+        return await send_to_leaders(self._cluster, batches, send, retry_policy)
+
+    def complete(
+        self,
+        messages: Mapping[TopicPartition, Sequence[ProducerRecord]],
+        results: Mapping[TopicPartition, int | KafkaError],
+    ) -> None:
+        """Advance the sequence numbers by the final results of the prepared batches."""
         for tp, result in results.items():
             if isinstance(result, KafkaError):
+                if result.code in TOO_LARGE_ERRORS:
+                    continue
                 # The broker's sequence state is now unknown, so get a new producer id.
                 self._id_requested = False
                 self._sequences.clear()
                 break
             count = len(messages[tp])
             self._sequences[tp] = advance_sequence(self._sequences[tp], count)
-        return results
 
     def _batch(self, tp: TopicPartition, messages: Sequence[ProducerRecord]) -> bytes:
         producer_id, epoch = self._id
@@ -183,7 +207,7 @@ class Producer:
             raise_on_error(response.error_code)
             return response
 
-        if self._acks != ACKS_ALL:
+        if not self._idempotent:
             return NO_PRODUCER_ID, NO_PRODUCER_EPOCH
         try:
             response = await self._cluster.with_retries(attempt)

@@ -3,6 +3,7 @@
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
+from copy import copy
 from functools import cached_property
 from typing import Any, ClassVar, Final, Literal, Self, get_args
 
@@ -34,6 +35,9 @@ class Schema(ABC):
 
     name: str | None
     """The full name of the Avro type or of the first Protobuf message, or a JSON schema's title."""
+
+    _standard_json = False
+    _declared_names = True
 
     def __init__(self, references: Mapping[str, "Schema"]) -> None:
         self.references: Final = dict(references)
@@ -77,6 +81,17 @@ class Schema(ABC):
         if name is not None:
             raise InvalidRecord("only Protobuf schemas have named messages")
         return ()
+
+    def with_standard_json(self, *, declared_names: bool = False) -> Self:
+        """Return a copy whose JSON values follow the specification of Avro or Protobuf.
+
+        Confluent's console tools use that form. In Avro, bytes are one character each, logical
+        types are not converted, and a union names its branch. In Protobuf, 64-bit integers are
+        strings, and names are in lowerCamelCase unless ``declared_names`` is set.
+        """
+        schema = copy(self)
+        schema._standard_json, schema._declared_names = True, declared_names
+        return schema
 
     def reasons_cannot_read(self, writer: "Schema") -> list[str]:
         """Return the reasons why this schema cannot read all data written with schema ``writer``.

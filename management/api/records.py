@@ -33,6 +33,7 @@ from kavka.client.consumer.search import (
     get_record,
     select_partitions,
 )
+from kavka.client.consumer.subscription import Subscription
 from kavka.client.consumer.tail import TailReader, take_records
 from kavka.client.producer import ProducerRecord, produce_one
 from kavka.management.http.routes import Call, get, post
@@ -448,7 +449,8 @@ async def live_tail(
         query.ignore_case,
     )
     tps = await select_partitions(call.cluster, topic, query.partitions)
-    reader = TailReader(call.cluster, committed=query.committed, outcomes=True)
+    subscription = Subscription(topic, query.partitions)
+    reader = TailReader(call.cluster, subscription, committed=query.committed, outcomes=True)
     await reader.assign(dict.fromkeys(tps, LATEST))
     _tails += 1
     return GuardedStream(

@@ -75,12 +75,17 @@ def version_of(data: bytes) -> int:
     return int.from_bytes(data[:2], "big", signed=True)
 
 
-def fields_of(cls: type[Message], data: bytes, version: int) -> dict[str, Any]:
-    """Return the fields of a key or value that has the layout ``cls``."""
+def fields_of(
+    cls: type[Message], data: bytes, version: int, *, embedded: bool = True
+) -> dict[str, Any]:
+    """Return the fields of a key or value that has the layout ``cls``.
+
+    With ``embedded``, the subscriptions and assignments of a group's members are decoded too.
+    """
     if not cls.MIN_VERSION <= version <= cls.MAX_VERSION:
         raise MalformedFrame(f"Version {version} is unknown.")
     shown = _as_json(codec.decode(cls, data, version, 2), version)
-    if cls is GroupMetadataValue and shown["protocolType"] == _CONSUMER:
+    if embedded and cls is GroupMetadataValue and shown["protocolType"] == _CONSUMER:
         for member in shown["members"]:
             _open(member, "subscription", ConsumerProtocolSubscription)
             _open(member, "assignment", ConsumerProtocolAssignment)

@@ -4,9 +4,13 @@ import io
 import subprocess
 import sys
 from contextlib import redirect_stderr, redirect_stdout
-from typing import Protocol
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Protocol
 
 from kavka.cli.main import execute
+
+if TYPE_CHECKING:
+    from kavka.testing.base import BrokerFixture
 
 
 class HasAddress(Protocol):
@@ -31,6 +35,15 @@ def kavka(
     )
     return subprocess.CompletedProcess(
         line, done.returncode, _text(done.stdout), _text(done.stderr)
+    )
+
+
+def on_fixture(
+    fixture: "BrokerFixture", command: str, *arguments: str, stdin: str | None = None
+) -> subprocess.CompletedProcess[str]:
+    """Run a command against a broker or cluster of ``kavka.testing``."""
+    return kavka(
+        SimpleNamespace(bootstrap=fixture.bootstrap_servers), command, *arguments, stdin=stdin
     )
 
 

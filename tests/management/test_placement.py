@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kavka.client.admin.placement import ReplicaPlacer
-from kavka.client.consumer.membership import assign_ranges
+from kavka.client.consumer.assignors import assign_ranges
 
 BROKERS = st.dictionaries(st.integers(1, 9), st.none(), min_size=1, max_size=6)
 

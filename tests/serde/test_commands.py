@@ -55,7 +55,7 @@ def test_consume_takes_confluents_options(broker, samples, registry):
     for each in ("print.key=true", "key.deserializer=StringDeserializer", "print.schema.ids=true"):
         options += ("--property", each)
     key, value, id = kavka(broker, "consume", *options).stdout.split("\t")
-    assert (key, json.loads(value)) == ("k", samples["avro"].as_json)
+    assert (key, json.loads(value)["city"]) == ("k", {"string": "Köln <b>"})
     assert int(id) == registry.get_latest_version("avro-value").schema_id
 
 

@@ -1,249 +1,36 @@
 """The ``kavka consume`` command, a replacement for kafka-console-consumer.sh."""
 
-import asyncio
 import re
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
 from kavka.cli.connection import ConnectionOptions, connection_options
-from kavka.cli.options import JSON, grouped_options, parse_pairs, reject_options
-from kavka.cli.output import ProgressLine
+from kavka.cli.options import JSON, grouped_options, reject_options
 from kavka.cli.record_format import (
     SCHEMA_FORMATTERS,
     Formatter,
     JsonFormatter,
+    RecordFormatter,
     implied_deserializer,
 )
-from kavka.cli.record_options import KEY_DESERIALIZER, VALUE_DESERIALIZER, chosen_decoder
+from kavka.cli.record_options import (
+    KEY_DESERIALIZER,
+    VALUE_DESERIALIZER,
+    chosen_decoder,
+    parse_properties,
+    with_defaults,
+)
 from kavka.cli.record_printer import RecordPrinter
 from kavka.cli.registry_options import REGISTRY_URL
+from kavka.cli.script_mode import is_script
 
 if TYPE_CHECKING:
-    from kavka.client.connection import ClusterClient
-    from kavka.client.consumer.batches import Fetched
-    from kavka.client.consumer.membership import Membership
-    from kavka.protocol.topics import TopicPartition
-
-
-_COMMIT_SECONDS: Final = 5.0
-_METADATA_REFRESH_SECONDS: Final = 30.0
-
-
-class ConsumeOptions(NamedTuple):
-    """The options that select what to consume."""
-
-    topic: str | None
-    include: str | None
-    partition: int | None
-    start: int  # an offset, EARLIEST or LATEST
-    group: str | None
-    committed: bool
-    idle_timeout: float | None  # idle timeout in seconds
-    outcomes: bool  # whether the output shows the outcome of each record's transaction
-
-
-class ConsoleConsumer:
-    """The state of one ``kavka consume`` run."""
-
-    def __init__(
-        self, cluster: "ClusterClient", options: ConsumeOptions, printer: RecordPrinter
-    ) -> None:
-        from kavka.client.consumer.tail import TailReader
-
-        self._cluster = cluster
-        self._options = options
-        self._printer = printer
-        self._reader: TailReader = TailReader(
-            cluster,
-            committed=options.committed,
-            reset=min(options.start, -1),
-            outcomes=options.outcomes,
-        )
-        self._consumed: dict[TopicPartition, int] = {}  # the offset up to which output is complete
-        self._committed: dict[TopicPartition, int] = {}
-        self._loop = asyncio.get_running_loop()
-        self._progress = ProgressLine()
-
-    async def run(self) -> None:
-        from kavka.cli.signals import run_until_stopped, stop_event
-
-        with stop_event() as stopped:
-            work = self._without_group() if self._options.group is None else self._in_group(stopped)
-            try:
-                await run_until_stopped(work, stopped)
-            finally:
-                self._reader.close()
-                self._progress.end()
-
-    async def _topics(self) -> list[str]:
-        """Return the existing topics that ``--topic`` or ``--include`` selects.
-
-        Raises KafkaError if the topic given with ``--topic`` does not exist.
-        """
-        from kavka.client.admin.topics import describe_topics, list_topics
-        from kavka.client.errors import unwrap
-
-        if self._options.topic is not None:
-            return [
-                unwrap(
-                    await describe_topics(self._cluster, [self._options.topic]), self._options.topic
-                ).name
-            ]
-        assert self._options.include is not None
-        try:
-            pattern = re.compile(self._options.include)
-        except re.error as error:
-            raise click.UsageError(f"--include {self._options.include}: {error}") from None
-        topics = await list_topics(self._cluster)
-        return [
-            topic.name for topic in topics if pattern.fullmatch(topic.name) and not topic.internal
-        ]
-
-    # -- without a group --------------------------------------------------------------------
-
-    async def _without_group(self) -> bool:
-        await self._assign(first=True)
-        last_refresh = self._loop.time()
-        last_record_time = last_refresh
-        while not self._printer.done and not self._is_timed_out(last_record_time):
-            if await self._print_some():
-                last_record_time = self._loop.time()
-            if self._loop.time() - last_refresh > _METADATA_REFRESH_SECONDS:
-                last_refresh = self._loop.time()
-                await self._assign(first=False)
-        return False
-
-    async def _assign(self, first: bool) -> None:
-        """Start reading the selected partitions that are not being read yet.
-
-        On the ``first`` call, reading starts at the position given on the command line. Partitions
-        that a later call finds are read from the earliest offset.
-        """
-        from kavka.client.admin.offset_resets import partitions_of
-        from kavka.client.admin.offsets import EARLIEST
-
-        options = self._options
-        chosen = None if options.partition is None else [options.partition]
-        tps = await partitions_of(self._cluster, dict.fromkeys(await self._topics(), chosen))
-        start = options.start if first else EARLIEST
-        await self._reader.assign({tp: start for tp in tps if tp not in self._reader.positions})
-
-    def _is_timed_out(self, last_record_time: float) -> bool:
-        timeout = self._options.idle_timeout
-        return timeout is not None and self._loop.time() - last_record_time > timeout
-
-    async def _print_some(self) -> bool:
-        if not self._reader.positions:
-            await asyncio.sleep(0.5)  # no partitions are assigned yet
-            return False
-        batches = await self._reader.poll()
-        # Positions also advance over transaction markers, aborted records and compacted offsets.
-        self._consumed |= {tp: at for tp, at in self._reader.positions.items() if tp not in batches}
-        for tp, fetched in batches.items():
-            while fetched.batches and not self._printer.done:
-                printing = asyncio.ensure_future(self._print(tp, fetched))
-                try:
-                    await asyncio.shield(printing)
-                except asyncio.CancelledError:
-                    await printing  # finish the write, so that its offsets are committed
-                    raise
-        if batches and self._printer.writes_to_file:
-            self._progress.update(f"{self._printer.count} messages consumed")
-        return bool(batches)
-
-    async def _print(self, tp: "TopicPartition", fetched: "Fetched") -> None:
-        from kavka.client.consumer.tail import take_records
-
-        records = await take_records(tp, fetched)
-        count = await self._printer.write(records)
-        if count == len(records):
-            self._consumed[tp] = fetched.position
-        elif count:
-            self._consumed[tp] = records[count].offset
-
-    # -- in a group -------------------------------------------------------------------------
-
-    async def _in_group(self, stopped: asyncio.Event) -> bool:
-        from kavka.client.consumer.membership import Membership
-
-        assert self._options.group is not None
-        member = Membership(self._cluster, self._options.group, await self._topics())
-        self._last_record_time = self._loop.time()
-        try:
-            while await self._one_generation(member):
-                member.topics = await self._topics()
-        finally:
-            # Commit even on cancellation, so that the next run does not print the same records
-            # again.
-            await asyncio.shield(self._commit_and_leave(member))
-        return False
-
-    async def _one_generation(self, member: "Membership") -> bool:
-        """Join the group, and consume until the group rebalances or the command has finished.
-
-        Return True after a rebalance, in which case the caller must join again.
-        """
-        from kavka.client.admin.groups import committed_offsets
-        from kavka.client.errors import unwrap
-
-        assert self._options.group is not None
-        tps = await member.join()
-        committed = unwrap(
-            await committed_offsets(self._cluster, [self._options.group]), self._options.group
-        )
-        self._reader.unassign(list(self._reader.positions))
-        self._consumed.clear()
-        self._committed = {tp: each.offset for tp, each in committed.items()}
-        await self._reader.assign(
-            {tp: committed[tp].offset if tp in committed else None for tp in tps}
-        )
-        changed = asyncio.Event()
-        heartbeat = asyncio.ensure_future(member.run_heartbeats(changed.set))
-        last_commit = self._loop.time()
-        try:
-            while not changed.is_set():
-                if self._printer.done or self._is_timed_out(self._last_record_time):
-                    return False
-                if heartbeat.done():
-                    heartbeat.result()
-                if await self._print_some():
-                    self._last_record_time = self._loop.time()
-                if self._loop.time() - last_commit > _COMMIT_SECONDS:
-                    last_commit = self._loop.time()
-                    await self._commit(member)
-            await self._commit(member)
-            return True
-        finally:
-            heartbeat.cancel()
-
-    async def _commit(self, member: "Membership") -> None:
-        from kavka.client.consumer.membership import REJOIN_ERRORS
-        from kavka.protocol.errors import KafkaError
-
-        offsets = {tp: at for tp, at in self._consumed.items() if self._committed.get(tp) != at}
-        if not offsets:
-            return
-        try:
-            await member.commit(offsets)
-            self._committed |= offsets
-        except KafkaError as error:
-            if error.code not in REJOIN_ERRORS:
-                raise
-            self._consumed.clear()  # the partitions may now belong to another member
-
-    async def _commit_and_leave(self, member: "Membership") -> None:
-        from kavka.protocol.errors import KafkaError
-        from kavka.wire_client import BrokerUnavailable
-
-        with suppress(KafkaError, BrokerUnavailable):
-            await self._commit(member)
-            await member.leave()
-
+    from kavka.cli.console_consumer import ConsumeOptions
 
 _FORMATTER: Final = "org.apache.kafka.tools.consumer.DefaultMessageFormatter"
+_TEXT_FORMATTERS: Final = ("DefaultMessageFormatter", "LoggingMessageFormatter")
 
 
 class _Selection(NamedTuple):
@@ -270,6 +57,7 @@ class _Sharing(NamedTuple):
     share: bool
     release: bool
     reject: bool
+    reject_message_on_error: bool
 
 
 class _Output(NamedTuple):
@@ -310,11 +98,11 @@ class _Output(NamedTuple):
     help="Start from the earliest offset, unless the group has a committed offset.",
 )
 @click.option(
-    "--max-messages", type=click.IntRange(min=0), metavar="N", help="Exit after N messages."
+    "--max-messages", type=click.IntRange(min=-1), metavar="N", help="Exit after N messages."
 )
 @click.option(
     "--timeout-ms",
-    type=click.IntRange(min=0),
+    type=int,
     metavar="MS",
     help="Exit if no message arrives for this many milliseconds.",
 )
@@ -336,6 +124,11 @@ class _Output(NamedTuple):
     "--reject",
     is_flag=True,
     help="With --share, reject the messages so that they are not redelivered.",
+)
+@click.option(
+    "--reject-message-on-error",
+    is_flag=True,
+    help="With --share, reject a message that a Java deserializer class cannot read.",
 )
 @click.option(
     "--isolation-level",
@@ -378,7 +171,13 @@ class _Output(NamedTuple):
 )
 @click.option("--whitelist", hidden=True)  # the name of --include before Kafka 3.0
 @click.option("--consumer.config", "--consumer-config", "old_config", hidden=True)
-@click.option("--formatter", default=_FORMATTER, hidden=True)
+@click.option(
+    "--formatter",
+    default=_FORMATTER,
+    metavar="CLASS",
+    help="One of Kafka's or Confluent's formatter classes, such as OffsetsMessageFormatter.",
+)
+@click.option("--enable-systest-events", is_flag=True, hidden=True)
 @JSON
 @connection_options
 @grouped_options(selection=_Selection, sharing=_Sharing, output=_Output)
@@ -392,6 +191,7 @@ def consume(
     skip_message_on_error: bool,
     client_properties: tuple[str, ...],
     old_config: str | None,
+    enable_systest_events: bool,
 ) -> int:
     """Consume messages and print them until interrupted.
 
@@ -402,41 +202,37 @@ def consume(
     To print Avro, Protobuf and JSON Schema records as JSON, use --value-deserializer schema or
     --schema-registry-url.
     """
+    from kavka.cli.console_consumer import ConsoleConsumer
     from kavka.client.settings import read_file
 
-    if output.formatter_class not in (_FORMATTER.rpartition(".")[2], *SCHEMA_FORMATTERS):
-        raise click.UsageError(
-            f"--formatter {output.formatter} is not supported because it requires a JVM"
-        )
     _check_selection(selection, sharing)
     pairs, file = output.formatter_properties, output.formatter_config
     if output.as_json:
         reject_options("json", {"formatter-property": pairs, "formatter-config": file})
     properties = read_file(file) if file is not None else {}
-    properties |= parse_pairs(pairs, "formatter-property")
+    properties |= parse_properties(pairs, "formatter-property")
     connection = connection._replace(
         file=connection.file or old_config,
-        properties=parse_pairs(client_properties, "command-property"),
+        properties=parse_properties(client_properties, "command-property"),
     )
+    if is_script():
+        name = "console-share-consumer" if sharing.share else "console-consumer"
+        connection = with_defaults(
+            connection, {"client.id": name, "allow.auto.create.topics": "true"}
+        )
     settings = connection.settings().values
     if sharing.share:
         _reject_group_configs(
             selection.from_beginning or "auto.offset.reset" in settings,
             selection.isolation_level is not None or "isolation.level" in settings,
         )
-    group = selection.group or settings.get("group.id")
-    options = ConsumeOptions(
-        topic=selection.topic,
-        include=selection.pattern,
-        partition=selection.partition,
-        start=_start(selection, settings),
-        group=group if selection.partition is None else None,
-        committed=settings.get("isolation.level", selection.isolation_level) == "read_committed",
-        idle_timeout=None if timeout_ms is None else timeout_ms / 1000,
-        outcomes=output.as_json,
+    options = _options(selection, settings, timeout_ms, output.as_json)
+    printer = RecordPrinter(
+        _formatter(output, properties, connection),
+        None if max_messages == -1 else max_messages,
+        skip_message_on_error or sharing.reject_message_on_error,
+        count_skipped=is_script(),
     )
-    formatter = _formatter(output, properties, connection)
-    printer = RecordPrinter(formatter, max_messages, skip_message_on_error)
     try:
         if sharing.share:
             _run_share_consumer(connection, options, printer, sharing)
@@ -444,6 +240,8 @@ def consume(
             connection.run(lambda cluster: ConsoleConsumer(cluster, options, printer).run())
     finally:
         click.echo(f"Processed a total of {printer.count} messages", err=True)
+        if enable_systest_events:
+            click.echo("shutdown_complete")
     if printer.error is not None:
         raise printer.error
     return 0
@@ -461,6 +259,8 @@ def _check_selection(selection: _Selection, sharing: _Sharing) -> None:
             raise click.UsageError("--topic is a required argument")
     elif sharing.release or sharing.reject:
         raise click.UsageError("Options --release and --reject require --share")
+    elif sharing.reject_message_on_error:
+        raise click.UsageError("Option --reject-message-on-error requires --share")
     if (topic is None) == (include is None):
         raise click.UsageError("Exactly one of the options --topic and --include is required")
     if partition is not None and topic is None:
@@ -475,15 +275,25 @@ def _check_selection(selection: _Selection, sharing: _Sharing) -> None:
 
 def _formatter(
     output: _Output, properties: dict[str, str], connection: ConnectionOptions
-) -> Formatter | JsonFormatter:
+) -> RecordFormatter:
     """Return the formatter for the output options and the formatter's ``properties``."""
     uses_schemas = output.formatter_class in SCHEMA_FORMATTERS
+    if not uses_schemas and output.formatter_class not in _TEXT_FORMATTERS:
+        from kavka.cli.internal_formatters import InternalFormatter
+
+        reject_options("formatter", {"json": output.as_json})
+        # Kafka prints nothing between the records.
+        return InternalFormatter(output.formatter, b"" if is_script() else b"\n")
+    chosen = {"key": output.key_deserializer, "value": output.value_deserializer}
+    for part, name in chosen.items():
+        if name and name.endswith("Deserializer") and not output.as_json:  # a Java class
+            properties, chosen[part] = {f"{part}.deserializer": name, **properties}, None
     default = "schema" if uses_schemas else output.registry_url and "auto"
-    key = output.key_deserializer or (
+    key = chosen["key"] or (
         default if output.as_json else implied_deserializer("key", properties, default)
     )
-    value = output.value_deserializer or implied_deserializer("value", properties, default)
-    decoder = chosen_decoder(key, value, connection, output.registry_url, properties)
+    value = chosen["value"] or implied_deserializer("value", properties, default)
+    decoder = chosen_decoder(key, value, connection, output.registry_url, properties, uses_schemas)
     return JsonFormatter(decoder) if output.as_json else Formatter(properties, decoder)
 
 
@@ -507,33 +317,68 @@ def _reject_group_configs(sets_start: bool, sets_isolation: bool) -> None:
 
 def _run_share_consumer(
     connection: ConnectionOptions,
-    options: ConsumeOptions,
+    options: "ConsumeOptions",
     printer: RecordPrinter,
     sharing: _Sharing,
 ) -> None:
-    from kavka.cli.commands.share_consume import DEFAULT_GROUP, consume_shared
+    from kavka.cli.commands.share_consume import consume_shared
     from kavka.client.consumer.share import AcknowledgeType
 
-    group, topic, timeout = options.group or DEFAULT_GROUP, options.topic, options.idle_timeout
-    assert topic is not None
+    rejects = sharing.reject_message_on_error
     outcome = AcknowledgeType[
         "RELEASE" if sharing.release else "REJECT" if sharing.reject else "ACCEPT"
     ]
-    connection.run(lambda cluster: consume_shared(cluster, group, topic, outcome, printer, timeout))
+    connection.run(lambda cluster: consume_shared(cluster, options, outcome, printer, rejects))
 
 
-def _start(selection: _Selection, settings: Mapping[str, str]) -> int:
-    """Return where reading starts: an offset, EARLIEST or LATEST. Raises UsageError."""
+def _options(
+    selection: _Selection,
+    settings: Mapping[str, str],
+    timeout_ms: int | None,
+    outcomes: bool,
+) -> "ConsumeOptions":
+    """Combine the options with the client's properties. Raises UsageError and ConfigError."""
+    from kavka.cli.console_consumer import ConsumeOptions
+    from kavka.client.consumer.subscription import Subscription
+    from kavka.client.properties import consumer_properties
+
+    values = dict(settings)
+    if selection.from_beginning or (selection.offset or "").lower() == "earliest":
+        reset = values.setdefault("auto.offset.reset", "earliest")
+        if selection.from_beginning and reset != "earliest":
+            raise click.UsageError(
+                f"Can't simultaneously specify --from-beginning and 'auto.offset.reset={reset}'"
+            )
+    if selection.isolation_level is not None:
+        values["isolation.level"] = selection.isolation_level
+    properties = consumer_properties(values)
+    try:
+        topics = re.compile(selection.pattern or "") if selection.topic is None else selection.topic
+    except re.error as error:
+        raise click.UsageError(f"--include {selection.pattern}: {error}") from None
+    partition, offset = selection.partition, selection.offset
+    if is_script() and partition is not None and offset is None and not selection.from_beginning:
+        offset = "latest"  # whatever auto.offset.reset says
+    return ConsumeOptions(
+        subscription=Subscription(
+            topics,
+            None if partition is None else [partition],
+            create=properties.create_topics,
+            internal=properties.internal_topics,
+            max_age=properties.metadata_max_age,
+        ),
+        start=None if offset is None else _start(offset),
+        group=(selection.group or values.get("group.id")) if partition is None else None,
+        properties=properties,
+        idle_timeout=None if timeout_ms is None or timeout_ms < 0 else timeout_ms / 1000,
+        outcomes=outcomes,
+    )
+
+
+def _start(text: str) -> int:
+    """Parse ``--offset`` into an offset, EARLIEST or LATEST. Raises UsageError."""
     from kavka.client.admin.offsets import EARLIEST, LATEST
 
-    reset = settings.get("auto.offset.reset", "earliest" if selection.from_beginning else "latest")
-    if selection.from_beginning and reset != "earliest":
-        raise click.UsageError(
-            f"Can't simultaneously specify --from-beginning and 'auto.offset.reset={reset}'"
-        )
-    text = selection.offset
-    if text is None:
-        return EARLIEST if reset == "earliest" else LATEST
     if text.lower() in ("earliest", "latest"):
         return EARLIEST if text.lower() == "earliest" else LATEST
     if not text.isdecimal() or len(text) > 19 or int(text) >= 2**63:

@@ -6,36 +6,37 @@ import os
 import stat
 import sys
 import threading
-from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import CancelledError
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
 from kavka.cli.connection import ConnectionOptions, connection_options
-from kavka.cli.options import JSON, grouped_options, parse_pairs
+from kavka.cli.options import JSON, grouped_options
 from kavka.cli.output import ProgressLine, json_line, sanitize
 from kavka.cli.record_format import LineReader
 from kavka.cli.record_input import LineSplitter
-from kavka.cli.record_options import broker_list_option
+from kavka.cli.record_options import broker_list_option, parse_properties, with_defaults
 from kavka.cli.registry_options import REGISTRY_URL, registry_client
-from kavka.cli.schema_input import READERS, choose_schema
+from kavka.cli.retry_warnings import RetryWarnings
+from kavka.cli.schema_input import READERS, RecordEncoder, choose_schema, key_serializer
+from kavka.cli.script_mode import error_text, is_script
 from kavka.config.text_files import TextError
 
 if TYPE_CHECKING:
     from kavka.client.connection import ClusterClient
     from kavka.client.producer import ProducerRecord
-    from kavka.client.registry.codec import Encoder
-    from kavka.protocol.errors import KafkaError
+    from kavka.client.properties import ProducerProperties
+    from kavka.client.topic_writer import Written
 
 _CHUNK: Final = 128 << 10
 _CHUNKS_AHEAD: Final = 4
 _RECORD_OVERHEAD: Final = 9  # bytes that even an empty record takes in a batch
 _CODECS: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 _READER: Final = "org.apache.kafka.tools.LineMessageReader"
-# 0 is sent as 1: the client expects a response
-_ACKS: Final = {"all": -1, "-1": -1, "0": 1, "1": 1}
+_STOP_SECONDS: Final = 5.0  # how long retries continue after Ctrl-C
 
 
 def _ignored_options(*names: str) -> "Iterable[click.Option]":
@@ -69,10 +70,37 @@ class _Input(NamedTuple):
     registry_url: str | None
 
 
+class _Delivery(NamedTuple):
+    """The command line options that override a producer property, named after that property."""
+
+    acks: str | None
+    batch_size: int | None
+    compression_type: str | None
+    max_block_ms: int | None
+    metadata_max_age_ms: int | None
+    retries: int | None
+
+    def properties(self, connection: ConnectionOptions) -> "ProducerProperties":
+        """Return the producer's configuration. Raises UsageError and ConfigError."""
+        from kavka.client.properties import producer_properties
+
+        values = connection.settings().values | {
+            name.replace("_", "."): str(value)
+            for name, value in self._asdict().items()
+            if value is not None
+        }
+        if (codec := values.get("compression.type", "none")) not in _CODECS:
+            raise click.UsageError(
+                f"Unsupported compression.type={codec}. Choose from: {', '.join(_CODECS)}"
+            )
+        return producer_properties(values)
+
+
 @click.command()
 @click.option("--topic", required=True, metavar="TOPIC", help="The topic to produce to.")
 @click.option(
     "--compression-codec",
+    "compression_type",
     is_flag=False,
     flag_value="gzip",
     type=click.Choice(_CODECS),
@@ -80,8 +108,8 @@ class _Input(NamedTuple):
 )
 @click.option(
     "--request-required-acks",
-    type=click.Choice(list(_ACKS)),
-    default="all",
+    "acks",
+    type=click.Choice(("all", "-1", "0", "1")),
     help="Required acknowledgments: all or -1 waits for all in-sync replicas (the default); 1 "
     "waits for the leader. 0 is treated as 1.",
 )
@@ -89,8 +117,7 @@ class _Input(NamedTuple):
     "--batch-size",
     "--max-partition-memory-bytes",
     "batch_size",
-    type=click.IntRange(min=1),
-    default=_CHUNK,
+    type=click.IntRange(min=0),
     metavar="BYTES",
     help="Send a batch once it reaches this size.",
 )
@@ -131,17 +158,18 @@ class _Input(NamedTuple):
 @REGISTRY_URL
 @click.option("--producer.config", "old_config", hidden=True)
 @click.option("--line-reader", default=_READER, hidden=True)
+@click.option("--max-block-ms", type=int, hidden=True)
+@click.option("--metadata-expiry-ms", "metadata_max_age_ms", type=int, hidden=True)
+@click.option("--message-send-max-retries", "retries", type=int, hidden=True)
 @JSON
 @broker_list_option
 @connection_options
-@grouped_options(source=_Input)
+@grouped_options(source=_Input, delivery=_Delivery)
 def produce(
     connection: ConnectionOptions,
     topic: str,
     source: _Input,
-    compression_codec: str | None,
-    request_required_acks: str,
-    batch_size: int,
+    delivery: _Delivery,
     sync: bool,
     client_properties: tuple[str, ...],
     old_config: str | None,
@@ -161,11 +189,14 @@ def produce(
             f"--line-reader {source.line_reader} is not supported because it requires a JVM"
         )
     lines = read_file(source.reader_config) if source.reader_config is not None else {}
-    lines |= parse_pairs(source.reader_properties, "reader-property")
+    lines |= parse_properties(source.reader_properties, "reader-property")
     reader = LineReader(lines)
     key_schema = choose_schema("key", topic, source.key_subject, lines, reader_class)
     if key_schema and not reader.has_keys:
         raise click.UsageError("A key schema requires --reader-property parse.key=true")
+    plain_key = key_serializer(lines) if reader_class in READERS else None
+    if plain_key is not None:
+        key_schema = None
     value_subject = source.value_subject
     if value_subject is None and (
         reader_class in READERS or (source.registry_url and not key_schema)
@@ -174,22 +205,21 @@ def produce(
     value_schema = choose_schema("value", topic, value_subject, lines, reader_class)
     connection = connection._replace(
         file=connection.file or old_config,
-        properties=parse_pairs(client_properties, "command-property"),
+        properties=parse_properties(client_properties, "command-property"),
     )
-    codec = compression_codec or connection.settings().values.get("compression.type", "none")
-    if codec not in _CODECS:
-        raise click.UsageError(
-            f"Unsupported compression.type={codec}. Choose from: {', '.join(_CODECS)}"
-        )
-    acks, batch_bytes = _ACKS[request_required_acks], 1 if sync else batch_size
-    producer = _ConsoleProducer(topic, reader, _CODECS.index(codec), acks, batch_bytes, as_json)
+    if is_script():
+        connection = with_defaults(connection, {"client.id": "console-producer"})
+    properties = delivery.properties(connection)
+    producer = _ConsoleProducer(topic, reader, properties, sync, as_json)
     splitter = LineSplitter(source.input_encoding)
 
     async def run(cluster: "ClusterClient") -> None:
-        encoders = []
+        encoders = [] if plain_key is None else [plain_key]
         if choices := [each for each in (key_schema, value_schema) if each]:
+            if is_script():
+                await producer.wait_for_cluster(cluster)
             registry = registry_client(connection, source.registry_url, lines)
-            encoders = [await each.encoder(registry) for each in choices]
+            encoders += [(await each.encoder(registry)).encode for each in choices]
         await producer.run(cluster, splitter, encoders)
 
     connection.run(run)
@@ -197,46 +227,67 @@ def produce(
 
 
 produce.params += _ignored_options(
-    "message-send-max-retries",
     "retry-backoff-ms",
     "timeout",
     "request-timeout-ms",
-    "metadata-expiry-ms",
-    "max-block-ms",
     "max-memory-bytes",
     "socket-buffer-size",
 )
 
 
 class _ConsoleProducer:
-    """The state of one ``kavka produce`` run."""
+    """The state of one ``kavka produce`` run.
+
+    The command ends at the first message that cannot be written. Kafka's script reports the message
+    and continues, unless ``--sync`` is given.
+    """
 
     def __init__(
-        self, topic: str, reader: LineReader, codec: int, acks: int, batch_bytes: int, as_json: bool
+        self,
+        topic: str,
+        reader: LineReader,
+        properties: "ProducerProperties",
+        sync: bool,
+        as_json: bool,
     ) -> None:
         self._topic = topic
         self._reader = reader
-        self._codec = codec
-        self._acks = acks
-        self._batch_bytes = batch_bytes
+        self._properties = properties
+        self._batch_bytes = 1 if sync else properties.batch_bytes
+        self._skips_failures = is_script() and not sync
         self._as_json = as_json
         self._line_number = 0  # number of lines read so far
         self._written = 0
+        self._failed = 0
+
+    async def wait_for_cluster(self, cluster: "ClusterClient") -> None:
+        """Wait up to ``max.block.ms`` for a broker, which may host the schema registry."""
+        from kavka.client.transient import suppress_transient
+
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._properties.max_block):
+                while True:
+                    with suppress_transient():
+                        await cluster.brokers()
+                        return
+                    await asyncio.sleep(0.25)
 
     async def run(
-        self, cluster: "ClusterClient", splitter: LineSplitter, encoders: "Sequence[Encoder]"
+        self, cluster: "ClusterClient", splitter: LineSplitter, encoders: Sequence[RecordEncoder]
     ) -> None:
         """Send the input. Raises Abort if Ctrl-C or SIGTERM leaves a part of it unsent."""
         from kavka.cli.signals import stop_event
-        from kavka.client.partitioner import Partitioner
-        from kavka.client.producer import Producer, partitions_to_write
+        from kavka.client.producer import partitions_to_write
+        from kavka.client.topic_writer import TopicWriter
 
+        if not is_script():
+            await partitions_to_write(cluster, self._topic)  # a mistake fails before any input
         self._encoders = encoders
-        self._partitioner = Partitioner(await partitions_to_write(cluster, self._topic))
-        self._producer = Producer(cluster, codec=self._codec, acks=self._acks)
+        self._writer = TopicWriter(cluster, self._topic, self._properties, RetryWarnings())
         progress = ProgressLine()
         with stop_event() as stopped:
             stopping = asyncio.ensure_future(stopped.wait())
+            stopping.add_done_callback(lambda _: self._writer.stop_retrying(_STOP_SECONDS))
             try:
                 is_complete = await self._send_input(splitter, stopping, progress)
             except TextError as error:
@@ -250,6 +301,8 @@ class _ConsoleProducer:
         if not is_complete:
             click.echo(f"Interrupted after line {self._line_number}", err=True)
             raise click.Abort
+        if self._failed and not self._writer.has_found_topic:
+            raise click.ClickException("No messages were sent")
 
     async def _send_input(
         self, splitter: LineSplitter, stopping: "asyncio.Task[Any]", progress: ProgressLine
@@ -315,45 +368,62 @@ class _ConsoleProducer:
         from kavka.client.registry.errors import Rejected
 
         try:
-            for encoder in self._encoders:
-                message = encoder.encode(message)
+            for encode in self._encoders:
+                message = encode(message)
         except Rejected as error:
             raise click.ClickException(sanitize(f"Line {self._line_number}: {error}")) from None
         return message
 
     async def _write(self, messages: "list[ProducerRecord]") -> None:
+        first_line = self._written + self._failed + 1
+        written: list[Written] = []
+        try:
+            async for outcomes in self._writer.write(messages):
+                succeeded = [each for each in outcomes if isinstance(each.result, int)]
+                written += succeeded
+                self._written += sum(len(each.indexes) for each in succeeded)
+                for indexes, _, result in outcomes:
+                    if isinstance(result, Exception):
+                        self._fail([messages[index] for index in indexes], result)
+        finally:
+            if self._as_json:
+                self._print_results(first_line, written)
+
+    def _fail(self, messages: "list[ProducerRecord]", error: Exception) -> None:
         from kavka.protocol.errors import KafkaError
-        from kavka.protocol.topics import TopicPartition
 
-        self._partitioner.next_batch()
-        partition_of = self._partitioner.partition_of
-        partitions = [partition_of(each.key) for each in messages]
-        grouped: defaultdict[int, list[ProducerRecord]] = defaultdict(list)
-        for partition, message in zip(partitions, messages, strict=True):
-            grouped[partition].append(message)
-        parts = {TopicPartition(self._topic, index): part for index, part in grouped.items()}
-        results = await self._producer.write(parts)
-        if self._as_json:
-            self._print_results(partitions, {tp.partition: each for tp, each in results.items()})
-        for tp, result in results.items():
-            if isinstance(result, KafkaError):
-                raise click.ClickException(
-                    f"Failed to write some messages up to line {self._line_number}: {result} "
-                    f"({self._written} earlier messages were sent)"
-                )
-            self._written += len(parts[tp])
+        reason = error_text(error) if isinstance(error, KafkaError) else error
+        if not self._skips_failures:
+            raise click.ClickException(
+                f"Failed to write some messages up to line {self._line_number}: {reason} "
+                f"({self._written} earlier messages were sent)"
+            )
+        self._failed += len(messages)
+        for each in messages:
+            key, value = (
+                "null" if x is None else f"{len(x)} bytes" for x in (each.key, each.value)
+            )
+            text = (
+                f"ERROR Error when sending message to topic {self._topic} with key: {key}, "
+                f"value: {value} with error: {reason}"
+            )
+            click.echo(sanitize(text), err=True)
 
-    def _print_results(self, partitions: list[int], results: "dict[int, int | KafkaError]") -> None:
+    def _print_results(self, first_line: int, written: "list[Written]") -> None:
         """Print the partition and offset of each written message as JSON, in input order."""
-        lines = []
-        counts: Counter[int] = Counter()
-        for line, partition in enumerate(partitions, self._written + 1):
-            if isinstance(first := results[partition], int):
-                # For a duplicate batch, the broker may no longer know the offset.
-                offset = first + counts[partition] if first >= 0 else None
-                counts[partition] += 1
-                where = {"topic": self._topic, "partition": partition, "offset": offset}
-                lines.append(json_line({"line": line, **where}))
+        places = sorted(
+            # For a duplicate batch, the broker may no longer know the offset.
+            (first_line + index, partition, first + delta if first >= 0 else None)
+            for indexes, partition, first in written
+            if isinstance(first, int)
+            for delta, index in enumerate(indexes)
+        )
+        lines = [
+            json_line(
+                {"line": line, "topic": self._topic, "partition": partition, "offset": offset}
+            )
+            for line, partition, offset in places
+        ]
         try:
             click.echo("".join(lines), nl=False)
         except BrokenPipeError:  # the output is closed, but the remaining input must still be sent

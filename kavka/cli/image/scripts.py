@@ -141,7 +141,7 @@ def _run(script: str, words: Sequence[str]) -> int:
             broker = Argument("--bootstrap-server", servers)
             arguments = [broker if each.name == "--zookeeper" else each for each in arguments]
     # The console consumer and producer wait by themselves, within their own timeouts.
-    if servers and "--as-script" not in options:
+    if servers and not script.startswith("kafka-console-"):
         wait_for_port(servers, _WAIT_SECONDS)
     words = [*path, *(word for each in arguments for word in each.words())]
     program = "kavka" if root is cli else script

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from kavka.client.connection import ClusterClient
 from kavka.client.errors import error_for_code
 from kavka.client.internal_topics import Action, require_allowed
-from kavka.client.routing import send_to_leaders
+from kavka.client.routing import DEFAULT_RETRIES, RetryPolicy, send_to_leaders
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k02_list_offsets import (
     ListOffsetsPartition,
@@ -48,6 +48,7 @@ async def list_offsets(
     timestamps: Mapping[TopicPartition, int],
     *,
     committed: bool = False,
+    retry_policy: RetryPolicy = DEFAULT_RETRIES,
 ) -> dict[TopicPartition, Offset | KafkaError]:
     """Return each partition's first offset at or after a Unix timestamp in ms.
 
@@ -78,7 +79,7 @@ async def list_offsets(
             for each in topic.partitions
         }
 
-    return await send_to_leaders(cluster, timestamps, send)
+    return await send_to_leaders(cluster, timestamps, send, retry_policy)
 
 
 async def end_offsets(

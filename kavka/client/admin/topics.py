@@ -162,12 +162,24 @@ async def describe_topics(
     return results
 
 
-async def metadata(cluster: ClusterClient, names: list[str] | None = None) -> MetadataResponse:
+async def describe_topic(cluster: ClusterClient, name: str, *, create: bool) -> Topic:
+    """Return a topic, which the brokers may auto-create if ``create`` is set. Raises KafkaError."""
+    topic = _topic((await metadata(cluster, [name], create=create)).topics[0])
+    if isinstance(topic, KafkaError):
+        raise topic
+    if not topic.partitions:  # it is being created
+        raise error_for_code(ErrorCode.LEADER_NOT_AVAILABLE)
+    return topic
+
+
+async def metadata(
+    cluster: ClusterClient, names: list[str] | None = None, *, create: bool = False
+) -> MetadataResponse:
     """Fetch metadata for the named topics, by default for all visible ones."""
 
     async def attempt() -> MetadataResponse:
         topics = None if names is None else [MetadataRequestTopic(name=name) for name in names]
-        request = MetadataRequest(topics=topics, allow_auto_topic_creation=False)
+        request = MetadataRequest(topics=topics, allow_auto_topic_creation=create)
         response = await cluster.send(request, MetadataResponse, min_version=1)
         raise_on_error(response.error_code)
         cluster.update_metadata(response)

@@ -7,14 +7,20 @@ from typing import Any, Final
 
 from kavka.client.connection import ClusterClient
 from kavka.client.consumer.batches import Fetched, split_batches
-from kavka.client.errors import raise_on_error
-from kavka.client.routing import DEFAULT_RETRIES, RetryPolicy, send_to_leaders
+from kavka.client.errors import error_or_none, raise_on_error
+from kavka.client.routing import DEFAULT_RETRIES, NO_RETRIES, RetryPolicy, send_to_leaders
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k01_fetch import (
     FetchPartition,
     FetchRequest,
     FetchResponse,
     FetchTopic,
+)
+from kavka.protocol.messages.k23_offset_for_leader_epoch import (
+    OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse,
+    OffsetForLeaderPartition,
+    OffsetForLeaderTopic,
 )
 from kavka.protocol.records.record import INT64_MAX
 from kavka.protocol.topics import TopicPartition
@@ -82,6 +88,31 @@ async def fetch(
         return await asyncio.to_thread(split, response)  # it may hold 200,000 small batches
 
     return await send_to_leaders(cluster, positions, send, retry_policy)
+
+
+async def epoch_end_offsets(
+    cluster: ClusterClient, epochs: Mapping[TopicPartition, int]
+) -> dict[TopicPartition, int | KafkaError]:
+    """Return the offset at which a leader epoch ends in each partition, or -1 if it is unknown."""
+
+    async def send(node: int, tps: list[TopicPartition]) -> dict[TopicPartition, int | KafkaError]:
+        topics: defaultdict[str, list[OffsetForLeaderPartition]] = defaultdict(list)
+        for tp in tps:
+            partition = OffsetForLeaderPartition(partition=tp.partition, leader_epoch=epochs[tp])
+            topics[tp.topic].append(partition)
+        request = OffsetForLeaderEpochRequest(
+            replica_id=-1,
+            topics=[OffsetForLeaderTopic(topic=t, partitions=p) for t, p in topics.items()],
+        )
+        response = await cluster.send(request, OffsetForLeaderEpochResponse, node, min_version=3)
+        return {
+            TopicPartition(topic.topic, each.partition): error_or_none(each.error_code)
+            or each.end_offset
+            for topic in response.topics
+            for each in topic.partitions
+        }
+
+    return await send_to_leaders(cluster, epochs, send, NO_RETRIES)
 
 
 def discard(fetching: "asyncio.Task[Any]") -> None:

@@ -4,7 +4,7 @@ import asyncio
 import uuid
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from enum import IntEnum
 from typing import Final, NamedTuple
@@ -13,6 +13,7 @@ from kavka.client.admin.topics import Topic, describe_topics, id_text
 from kavka.client.connection import RETRIABLE_ERRORS, ClusterClient
 from kavka.client.errors import error_for_code, error_or_none, raise_on_error, unwrap
 from kavka.client.routing import NO_RETRIES, send_to_coordinators, send_to_leaders
+from kavka.client.transient import suppress_transient
 from kavka.config.limits import DECOMPRESSED_BATCH_BYTES_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages import k78_share_fetch as fetch
@@ -121,7 +122,8 @@ class ShareConsumer:
     async def _run_heartbeats(self, seconds: float) -> None:
         while True:
             await asyncio.sleep(seconds)
-            seconds = await self._heartbeat()
+            with suppress_transient():
+                seconds = await self._heartbeat()
 
     async def _heartbeat(self) -> float:
         """Send a heartbeat, and adopt any new assignment in the response.
@@ -194,6 +196,8 @@ class ShareConsumer:
         for error in errors:
             if error.code not in _TRANSIENT_FETCH_ERRORS:
                 raise error
+        if errors:
+            self._cluster.invalidate_metadata()
         acquired = [each for each in results if isinstance(each, Acquired)]
         self._had_records = bool(acquired)
         if not acquired and (errors or not assigned):
@@ -247,14 +251,18 @@ class ShareConsumer:
         return results
 
     async def acknowledge(
-        self, acquired: Acquired, count: int, outcome: AcknowledgeType
+        self,
+        acquired: Acquired,
+        count: int,
+        outcome: AcknowledgeType,
+        rejected: Container[int] = (),
     ) -> KafkaError | None:
         """Acknowledge the first ``count`` records of ``acquired`` with the given outcome.
 
-        Return None on success, and otherwise the error. After an error, the broker may deliver the
-        records again.
+        The offsets in ``rejected`` are rejected instead. Return None on success, and otherwise the
+        error. After an error, the broker may deliver the records again.
         """
-        batches = list(acknowledgement_batches(acquired, count, outcome))
+        batches = list(acknowledgement_batches(acquired, count, outcome, rejected))
         session = self._sessions.get(acquired.leader)
         if not batches:
             return None
@@ -319,7 +327,7 @@ def deliveries_of(data: fetch.PartitionData) -> list[Delivery]:
 
 
 def acknowledgement_batches(
-    acquired: Acquired, count: int, outcome: AcknowledgeType
+    acquired: Acquired, count: int, outcome: AcknowledgeType, rejected: Container[int] = ()
 ) -> Iterator[ack.AcknowledgementBatch]:
     """Yield the offset ranges with which to acknowledge the first ``count`` acquired records.
 
@@ -334,8 +342,9 @@ def acknowledgement_batches(
             if offset > position:
                 runs.append((position, offset - 1, AcknowledgeType.GAP))
             if at < count:
-                continues = bool(runs) and runs[-1][1:] == (offset - 1, outcome)
-                runs.append((runs.pop()[0] if continues else offset, offset, outcome))
+                kind = AcknowledgeType.REJECT if offset in rejected else outcome
+                continues = bool(runs) and runs[-1][1:] == (offset - 1, kind)
+                runs.append((runs.pop()[0] if continues else offset, offset, kind))
             position = offset + 1
         if position <= each.last_offset:
             runs.append((position, each.last_offset, AcknowledgeType.GAP))

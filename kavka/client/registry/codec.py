@@ -3,14 +3,14 @@
 import asyncio
 import time
 from collections import deque
-from collections.abc import Hashable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from uuid import UUID
 
 from kavka.client.json_layout import compact
 from kavka.client.registry.cache import FAILURE_SECONDS, SchemaCache
-from kavka.client.registry.client import Registered, RegistryClient
+from kavka.client.registry.client import Definition, Registered, RegistryClient
 from kavka.client.registry.errors import RegistryFailure, Rejected, Unavailable
 from kavka.runtime.texts import tr
 from kavka.runtime.time_slicing import give_way
@@ -79,6 +79,8 @@ class SchemaCodec:
         for each owner, because not every user may read every schema.
         """
         self.client = client
+        self.dialect: Callable[[Schema], Schema] = lambda schema: schema
+        """A function that selects each schema's JSON form. Do not set it with a shared cache."""
         self._cache = cache or SchemaCache()
         self._in_threads = cache is not None
         self._owner = owner
@@ -150,6 +152,7 @@ class SchemaCodec:
                 result, size = await _load(
                     self.client, await self.client.schema(schema_id, subject)
                 )
+                result = self.dialect(result)
                 self._cache.put(key, result, size)
             except RegistryFailure as error:
                 result = error
@@ -228,6 +231,13 @@ async def encoder_for(
     if schema_id is None:
         raise Rejected(tr("This registry has no GUIDs, which schema id headers require"))
     return Encoder(part, schema, schema_id, message)
+
+
+async def record_name(client: RegistryClient, definition: Definition) -> str | None:
+    """Return the name by which ``RecordNameStrategy`` files a schema. Raises RegistryFailure."""
+    unregistered = Registered(definition.schema, definition.schema_type, definition.references)
+    schema, _ = await _load(client, unregistered)
+    return schema.name
 
 
 def default_subject(topic: str, part: str) -> str:

@@ -22,9 +22,11 @@ _JSON_TYPES: Final = {
 }
 
 
-def decode(root: Type, payload: bytes, native: bool, budget: Budget) -> Any:
+def decode(
+    root: Type, payload: bytes, native: bool, budget: Budget, standard_json: bool = False
+) -> Any:
     reader = Reader(payload)
-    decoder = _Decoder(reader, native, budget)
+    decoder = (_StandardDecoder if standard_json else _Decoder)(reader, native, budget)
     if root.kind == "bytes":  # Confluent's serializers write top-level bytes without a length
         return decoder.convert(root, payload)
     value = decoder.read(root, 1)
@@ -161,6 +163,20 @@ class _Decoder:
         if not 0 <= index < count:
             raise InvalidRecord(f"there is no {what} with index {index}")
         return index
+
+
+class _StandardDecoder(_Decoder):
+    """A decoder to the JSON encoding of Avro's specification."""
+
+    def convert(self, avro: Type, value: Any) -> Any:
+        if isinstance(value, float):
+            return super().convert(avro, value)
+        return value.decode("latin-1") if isinstance(value, bytes) else value
+
+    def _union(self, union: Type, depth: int) -> Any:
+        branch = union.children[self._index(len(union.children), "union branch")]
+        self._budget.spend_on_text(branch.label)
+        return None if branch.kind == "null" else {branch.label: self.read(branch, depth)}
 
 
 def _json_type(avro: Type) -> str:

@@ -21,14 +21,15 @@ _BRANCH_RANKS: Final = {"double": 2, "float": 3, "bytes": 4, "fixed": 4}
 _DOUBLE_DIGITS: Final = 15  # a double holds every number with this many digits
 
 
-def encode(root: Type, value: Any, budget: Budget) -> bytes:
+def encode(root: Type, value: Any, budget: Budget, standard_json: bool = False) -> bytes:
     if root.kind == "bytes":  # Confluent's serializers write top-level bytes without a length
-        return _bytes(_stored(root, value))
-    return _Encoder(budget).write(root, value, 1)
+        return _bytes(_stored(root, value, standard_json))
+    return _Encoder(budget, standard_json).write(root, value, 1)
 
 
 class _Encoder:
-    def __init__(self, budget: Budget) -> None:
+    def __init__(self, budget: Budget, standard_json: bool) -> None:
+        self._standard_json = standard_json
         self._budget = budget
 
     def write(self, avro: Type, value: Any, depth: int) -> bytes:
@@ -45,7 +46,7 @@ class _Encoder:
                 for key, each in value.items()
             ]
         else:
-            return _scalar(avro, _stored(avro, value))
+            return _scalar(avro, _stored(avro, value, self._standard_json))
         return b"".join([zigzag(len(items)), *items, b"\0"]) if items else b"\0"
 
     def _member(self, avro: Type, key: str | int, value: Any, depth: int) -> bytes:
@@ -112,8 +113,14 @@ def _rank(branch: Type, value: Any) -> int:
     return _BRANCH_RANKS.get(branch.kind, 0)
 
 
-def _stored(avro: Type, value: Any) -> Any:
+def _stored(avro: Type, value: Any, standard_json: bool) -> Any:
     logical = logical_type(avro)
+    is_binary = standard_json and avro.kind in ("bytes", "fixed") and isinstance(value, str)
+    if is_binary and (logical != "uuid" or len(value) == avro.size):
+        try:
+            return value.encode("latin-1")
+        except UnicodeEncodeError:
+            raise InvalidRecord(f"expected one character per byte, got {show(value)}") from None
     return to_stored(avro, logical, value) if logical else value
 
 

@@ -45,10 +45,10 @@ class AvroSchema(Schema):
         return compatibility.compare(self._root, writer._root, budget)
 
     def _decode(self, payload: bytes, indexes: Sequence[int], native: bool, budget: Budget) -> Any:
-        return decoder.decode(self._root, payload, native, budget)
+        return decoder.decode(self._root, payload, native, budget, self._standard_json)
 
     def _encode(self, value: Any, indexes: Sequence[int], budget: Budget) -> bytes:
-        return encoder.encode(self._root, value, budget)
+        return encoder.encode(self._root, value, budget, self._standard_json)
 
 
 def _without_comments(text: str) -> str:

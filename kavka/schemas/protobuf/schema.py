@@ -131,6 +131,8 @@ class ProtobufSchema(Schema):
 
     def _decode(self, payload: bytes, indexes: Sequence[int], native: bool, budget: Budget) -> Any:
         decoder = values.Decoder(self._pool, native, budget)
+        if self._standard_json:
+            decoder = values.StandardDecoder(self._pool, budget, self._declared_names)
         return decoder.decode(self._message(indexes), payload)
 
     def _encode(self, value: Any, indexes: Sequence[int], budget: Budget) -> bytes:

@@ -10,6 +10,7 @@ import math
 import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from copy import copy
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal, InvalidOperation
 from typing import Any, Final
@@ -195,7 +196,7 @@ class Decoder:
             descriptor = self._pool.FindMessageTypeByName(message.type_url.rpartition("/")[2])
         except KeyError:
             return {"@type": message.type_url, "value": self._bytes(message.value)}
-        inner = Decoder(self._pool, self._native, self._budget)
+        inner = copy(self)
         inner._shows_decimals = False  # the encoder does not look for them inside an Any
         value = inner.decode(descriptor, message.value, depth + 1)
         fields = {"value": value} if descriptor.full_name in _SPECIAL else value
@@ -223,6 +224,28 @@ def vocabulary(messages: Iterable[Any]) -> Vocabulary | None:
             elif field.type == Field.TYPE_BYTES:
                 found.add(BASE64)
     return found
+
+
+class StandardDecoder(Decoder):
+    """A decoder to Protobuf's standard JSON mapping, with default values included."""
+
+    def __init__(self, pool: DescriptorPool, budget: Budget, declared_names: bool) -> None:
+        super().__init__(pool, False, budget)
+        self._declared_names = declared_names
+        self._shows_decimals = False
+
+    def _message(self, message: Any, depth: int) -> Any:
+        values = super()._message(message, depth)
+        if self._declared_names or message.DESCRIPTOR.full_name in _SPECIAL:
+            return values
+        names = {field.name: field.json_name for field in message.DESCRIPTOR.fields}
+        renamed = {names.get(name, name): value for name, value in values.items()}
+        return renamed if len(renamed) == len(values) else values  # JSON names can collide
+
+    def _single(self, field: Any, value: Any, depth: int) -> Any:
+        if field.cpp_type in (field.CPPTYPE_INT64, field.CPPTYPE_UINT64):
+            return str(value)
+        return super()._single(field, value, depth)
 
 
 def encode(pool: DescriptorPool, descriptor: Any, value: Any, budget: Budget) -> bytes:
