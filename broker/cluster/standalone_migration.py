@@ -66,6 +66,10 @@ async def _migrate(path: Path, target: MetadataStore, clock: "Clock") -> None:
                         path,
                         count,
                     )
+                    log.warning(
+                        "Existing topics, including internal ones, kept their single replica. Once "
+                        "the other brokers are running, add replicas with kavka cluster replicate"
+                    )
         if (await target.get(znodes.CLUSTER_ID))[0] != cluster_id:
             return  # another cluster's ZooKeeper; the log directory check reports this
     except NoNode:

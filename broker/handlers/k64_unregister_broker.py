@@ -12,10 +12,13 @@ from kavka.protocol.messages.k64_unregister_broker import (
     UnregisterBrokerRequest,
     UnregisterBrokerResponse,
 )
+from kavka.runtime.loggers import get_logger
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.requests.request import Request
+
+log = get_logger("kavka.cluster")
 
 
 async def handle(
@@ -27,6 +30,16 @@ async def handle(
         await broker.controller.unregister_broker(body.broker_id)
     except KafkaError as error:
         response.error_code, response.error_message = error.code, error.message
+    else:
+        states = (
+            each for topic in broker.metadata.topics.values() for each in topic.partitions.values()
+        )
+        if held := sum(body.broker_id in each.replicas for each in states):
+            log.warning(
+                "Unregistered a broker that still holds replicas broker=%d replicas=%d",
+                body.broker_id,
+                held,
+            )
     audit(request, "UnregisterBroker", f"Broker:{body.broker_id}", response.error_code)
     return response
 

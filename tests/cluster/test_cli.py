@@ -91,6 +91,8 @@ def test_a_stopped_broker_gets_replicas_until_it_is_unregistered(cluster) -> Non
     assert kavka(cluster[1], *create, "before").stdout == "Created topic before.\n"
     done = kavka(cluster[1], "cluster unregister --id 3")
     assert done.stdout == "Broker 3 is no longer registered.\n"
+    assert done.returncode == 0 and "still holds replicas of before-0" in done.stderr
+    wait_for("the warning", lambda: "still holds replicas broker=3" in cluster.logs())
     assert "larger than available brokers: 2" in kavka(cluster[1], *create, "after").stderr
     again = kavka(cluster[1], "cluster unregister --id 3")
     assert (again.returncode, again.stderr) == (1, "kavka: Broker 3 is not registered.\n")

@@ -17,6 +17,7 @@ from typing import Final
 import click
 
 from kavka.cli.commands.cluster_recover import recover, rejoin
+from kavka.cli.commands.cluster_replicate import replicate
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.config.listeners import SCHEMA_REGISTRY_SETTING
 from kavka.management.instances import zookeeper
@@ -166,11 +167,12 @@ class LocalCluster:
 
 @click.group()
 def cluster() -> None:
-    """Run a local cluster, unregister a broker or recover ZooKeeper's data."""
+    """Run a local cluster, add replicas, retire a broker or recover ZooKeeper's data."""
 
 
 cluster.add_command(recover)
 cluster.add_command(rejoin)
+cluster.add_command(replicate)
 
 
 @cluster.command()
@@ -280,9 +282,24 @@ def unregister(connection: ConnectionOptions, broker_id: int) -> int:
     stopped. Its existing replicas stay assigned to it until you move them with kavka reassign.
     """
     from kavka.client.admin.brokers import unregister_broker
+    from kavka.client.admin.topics import list_topics
+    from kavka.client.diagnostics.checks import format_list
 
+    held = [
+        f"{topic.name}-{each.index}"
+        for topic in connection.run(list_topics)
+        for each in topic.partitions
+        if broker_id in each.replicas
+    ]
     connection.run(lambda cluster: unregister_broker(cluster, broker_id))
     click.echo(f"Broker {broker_id} is no longer registered.")
+    if held:
+        click.echo(
+            f"Warning: broker {broker_id} still holds replicas of {format_list(held)}. These "
+            "partitions stay under-replicated or offline. Keep the broker's data until you have "
+            "moved them with kavka reassign. Starting the broker registers it again",
+            err=True,
+        )
     return 0
 
 

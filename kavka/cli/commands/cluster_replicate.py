@@ -1,0 +1,103 @@
+"""The ``kavka cluster replicate`` command, which raises the replication factor of topics."""
+
+import asyncio
+import signal
+from typing import TYPE_CHECKING
+
+import click
+
+from kavka.cli.connection import ConnectionOptions, connection_options
+from kavka.cli.output import ProgressLine
+from kavka.runtime import platform
+
+if TYPE_CHECKING:
+    from kavka.client.admin.reassignment import Progress
+    from kavka.client.admin.replication_factor import Expansion
+    from kavka.client.connection import ClusterClient
+
+
+@click.command()
+@click.option(
+    "--replication-factor",
+    "factor",
+    required=True,
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Number of replicas. Partitions that have as many or more stay unchanged.",
+)
+@click.option(
+    "--topic", "topics", multiple=True, metavar="TOPIC", help="Topic to change. Can be repeated."
+)
+@click.option("--internal", is_flag=True, help="Change the internal topics and _schemas.")
+@click.option("--all", "all_", is_flag=True, help="Change all topics, including internal ones.")
+@click.option(
+    "--throttle",
+    type=click.IntRange(min=1),
+    metavar="BYTES",
+    help="Limit the copying to this many bytes per second on each broker.",
+)
+@click.option("--dry-run", is_flag=True, help="Show the size of the change without making it.")
+@connection_options
+def replicate(
+    connection: ConnectionOptions,
+    factor: int,
+    topics: tuple[str, ...],
+    internal: bool,
+    all_: bool,
+    throttle: int | None,
+    dry_run: bool,
+) -> int:
+    """Raise the replication factor of topics.
+
+    Spreads the replicas over the running brokers, and waits until they are in sync. If the command
+    is interrupted, unfinished partitions return to their previous replicas.
+    """
+    if not (topics or internal or all_):
+        raise click.UsageError("Specify --topic, --internal or --all")
+    from kavka.client.admin.reassignment import review_plan
+    from kavka.client.admin.replication_factor import FACTOR_SETTINGS, plan_expansion
+    from kavka.client.admin.topics import list_topics
+
+    async def run(cluster: "ClusterClient") -> None:
+        names = (each.name for each in await list_topics(cluster))
+        chosen = [name for name in names if all_ or (internal and name in FACTOR_SETTINGS)]
+        expansion = await plan_expansion(cluster, [*topics, *chosen], factor)
+        if plan := expansion.plan:
+            click.echo(
+                f"Partitions that need replicas: {len(plan)}, with "
+                f"{(await review_plan(cluster, plan)).bytes} bytes to copy "
+                f"({', '.join(sorted({tp.topic for tp in plan}))})"
+            )
+            if dry_run:
+                return
+            await _expand(cluster, expansion, throttle)
+        click.echo(f"The replication factor of the selected topics is at least {factor}")
+
+    try:
+        connection.run(run)
+    except asyncio.CancelledError:
+        raise click.ClickException("Interrupted. Run the command again to finish") from None
+    return 0
+
+
+async def _expand(cluster: "ClusterClient", expansion: "Expansion", throttle: int | None) -> None:
+    from kavka.client.admin.replication_factor import expand
+
+    line, task = ProgressLine(), asyncio.current_task()
+    assert task is not None
+    # Neither a signal nor a closed terminal may leave the temporary settings behind.
+    for number in (signal.SIGTERM, getattr(signal, "SIGHUP", signal.SIGTERM)):
+        if signal.getsignal(number) is signal.SIG_DFL:  # nohup ignores SIGHUP
+            platform.add_signal_handler(task.get_loop(), number, task.cancel)
+
+    def show(statuses: "list[Progress]") -> None:
+        line.update(f"{sum(each.total - each.copied for each in statuses)} bytes left")
+
+    for topic, change in expansion.pinned.items():
+        click.echo(f"{topic} has {change.name}={change.value} until this command ends")
+    try:
+        await expand(cluster, expansion, throttle, show)
+    finally:
+        line.end()
+    for topic, change in expansion.raised.items():
+        click.echo(f"{topic} now has {change.name}={change.value}, as the brokers are configured")

@@ -1,0 +1,150 @@
+"""Raising the replication factor of topics while they are in use."""
+
+import asyncio
+from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import AsyncExitStack
+from typing import Final, NamedTuple
+
+from kavka.client.admin import reassignment
+from kavka.client.admin.configs import (
+    Change,
+    ConfigResource,
+    Operation,
+    alter_configs,
+    describe_configs,
+)
+from kavka.client.connection import ClusterClient
+from kavka.client.errors import unwrap
+from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages.k30012_append_schemas import TOPIC as SCHEMAS_TOPIC
+from kavka.protocol.topics import (
+    GROUP_METADATA_TOPIC,
+    SHARE_GROUP_STATE_TOPIC,
+    TRANSACTION_STATE_TOPIC,
+    TopicPartition,
+)
+
+FACTOR_SETTINGS: Final = {
+    GROUP_METADATA_TOPIC: "offsets.topic.replication.factor",
+    TRANSACTION_STATE_TOPIC: "transaction.state.log.replication.factor",
+    SHARE_GROUP_STATE_TOPIC: "share.coordinator.state.topic.replication.factor",
+    SCHEMAS_TOPIC: "offsets.topic.replication.factor",
+}
+"""The broker setting that gives each internal topic its replication factor at creation."""
+_MIN_ISR_SETTINGS: Final = {
+    TRANSACTION_STATE_TOPIC: "transaction.state.log.min.isr",
+    SHARE_GROUP_STATE_TOPIC: "share.coordinator.state.topic.min.isr",
+}
+_MIN_ISR: Final = "min.insync.replicas"
+_POLL_SECONDS: Final = 0.5
+
+
+class Expansion(NamedTuple):
+    """A reassignment that adds replicas, and the changes of ``min.insync.replicas`` by topic.
+
+    Brokers cap ``min.insync.replicas`` at the number of replicas, and count new replicas at once.
+    A topic that relies on the cap would reject writes until the copy ends. ``pinned`` therefore
+    sets the capped value for that time, and ``restored`` undoes it.
+    """
+
+    plan: reassignment.Plan
+    pinned: dict[str, Change]
+    restored: dict[str, Change]
+    raised: dict[str, Change]  # internal topics that were created with a lower value than today's
+
+
+async def configured_values(
+    cluster: ClusterClient, broker: int, settings: Mapping[str, str]
+) -> dict[str, int]:
+    """Return a broker's value of the setting that ``settings`` names for each topic."""
+    names = sorted(set(settings.values()))
+    described = await describe_configs(cluster, ConfigResource.BROKER, [str(broker)], only=names)
+    values = {each.name: each.value for each in unwrap(described, str(broker))}
+    return {topic: int(text) for topic, name in settings.items() if (text := values.get(name))}
+
+
+async def plan_expansion(cluster: ClusterClient, topics: Collection[str], factor: int) -> Expansion:
+    """Plan ``factor`` replicas for each partition that has fewer. Raises KafkaError."""
+    if await reassignment.list_reassignments(cluster):
+        raise KafkaError(
+            ErrorCode.REASSIGNMENT_IN_PROGRESS,
+            "A reassignment is in progress. Wait until kavka reassign --list shows none",
+        )
+    current = await reassignment.current_replicas(cluster, topics)
+    short = {tp: replicas for tp, replicas in current.items() if len(replicas) < factor}
+    alive = await cluster.with_retries(cluster.brokers)
+    fewest: dict[str, int] = {}
+    for tp, replicas in short.items():
+        fewest[tp.topic] = min(fewest.get(tp.topic, factor), len(replicas))
+        if down := set(replicas).difference(alive):
+            raise KafkaError(
+                ErrorCode.BROKER_NOT_AVAILABLE,
+                f"Broker {min(down)} has a replica of {tp} and is down. Start it first",
+            )
+    plan = await reassignment.generate_plan(cluster, fewest, replication_factor=factor)
+    expansion = Expansion({tp: plan[tp] for tp in short}, {}, {}, {})
+    described = await describe_configs(cluster, ConfigResource.TOPIC, fewest, only=[_MIN_ISR])
+    configured = await configured_values(cluster, min(alive), _MIN_ISR_SETTINGS)
+    for topic, count in fewest.items():
+        (setting,) = unwrap(described, topic)
+        min_isr = int(setting.value or 1)
+        if min_isr > count:
+            expansion.pinned[topic] = Change(_MIN_ISR, str(count))
+            expansion.restored[topic] = (
+                Change(_MIN_ISR, setting.value)
+                if setting.source == "DYNAMIC_TOPIC_CONFIG"
+                else Change(_MIN_ISR, operation=Operation.DELETE)
+            )
+        if min_isr < configured.get(topic, 0) < factor:
+            expansion.raised[topic] = Change(_MIN_ISR, str(configured[topic]))
+    return expansion
+
+
+async def expand(
+    cluster: ClusterClient,
+    expansion: Expansion,
+    throttle: int | None,
+    on_progress: Callable[[list[reassignment.Progress]], None],
+) -> None:
+    """Add the replicas, and wait until they are in sync. Raises KafkaError.
+
+    On an error or a cancellation, unfinished partitions return to their previous replicas.
+    """
+    plan = expansion.plan
+    async with AsyncExitStack() as cleanup:
+        cleanup.push_async_callback(_alter_topics, cluster, expansion.restored)
+        if throttle is not None:
+            topics, brokers = {tp.topic for tp in plan}, list(await cluster.brokers())
+            cleanup.push_async_callback(reassignment.clear_throttles, cluster, topics, brokers)
+        cleanup.push_async_callback(_cancel_unfinished, cluster, plan)
+        await _alter_topics(cluster, expansion.pinned)
+        _raise_first((await reassignment.begin_reassignment(cluster, plan, throttle)).values())
+        while True:
+            await asyncio.sleep(_POLL_SECONDS)
+            statuses = await reassignment.progress(cluster, plan)
+            if not any(each.moving for each in statuses):
+                break
+            on_progress(statuses)
+    for each in statuses:
+        if len(each.replicas) < len(each.target):
+            raise KafkaError(
+                ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
+                f"The reassignment of {each.topic}-{each.partition} was cancelled",
+            )
+    await _alter_topics(cluster, expansion.raised)
+
+
+async def _cancel_unfinished(cluster: ClusterClient, plan: reassignment.Plan) -> None:
+    if running := await reassignment.list_reassignments(cluster, plan):
+        tps = [TopicPartition(each.topic, each.partition) for each in running]
+        await reassignment.cancel_reassignment(cluster, tps)
+
+
+async def _alter_topics(cluster: ClusterClient, changes: Mapping[str, Change]) -> None:
+    by_topic = {topic: [change] for topic, change in changes.items()}
+    _raise_first((await alter_configs(cluster, ConfigResource.TOPIC, by_topic)).values())
+
+
+def _raise_first(results: Iterable[KafkaError | None]) -> None:
+    for error in filter(None, results):
+        raise error
