@@ -22,6 +22,7 @@ from kavka.broker.network.listeners import ListenError
 from kavka.broker.network.socket_server import UnsupportedProtocol
 from kavka.broker.statistics.counters import collections
 from kavka.broker.world import World
+from kavka.config.dynamic import with_undo_advice
 from kavka.config.option import ConfigError
 from kavka.replication.registration import RegistrationError
 from kavka.replication.store.base import StoreError
@@ -140,7 +141,7 @@ class Server:
                 raise self.fatal_error
         except _EXPECTED as error:
             await self._tear_down()
-            raise StartupError(str(error)) from error
+            raise StartupError(with_undo_advice(self._assembly.config, str(error))) from error
         except OSError as error:
             await self._tear_down()
             what = error.filename or "a file"

@@ -8,6 +8,7 @@
 * With ``profile=strict``, the public bandwidth limit cannot be lowered.
 """
 
+import re
 from collections.abc import Iterable, Mapping
 from typing import Final
 
@@ -202,3 +203,27 @@ def _check_listeners(config: BrokerConfig, changed: BrokerConfig) -> None:
                 f"The address of the inter-broker listener {name} cannot be updated dynamically: "
                 "change it in server.properties and restart the broker",
             )
+
+
+def with_undo_advice(config: BrokerConfig, message: str) -> str:
+    """Append to an error message how to delete the dynamic settings that it names, if any."""
+    words = {word.rstrip(".") for word in re.findall(r"[\w.-]+", message)}
+    for entity, overrides in (
+        (None, config.dynamic_broker),
+        ("'brokers/<default>'", config.dynamic_default),
+    ):
+        if names := sorted(name for name in overrides if {name, base_name(name)} & words):
+            return (
+                f"{message.rstrip('.')}. A dynamic setting overrides the configuration file. "
+                f"To undo it, run: {undo_command(config, names, entity)}"
+            )
+    return message
+
+
+def undo_command(config: BrokerConfig, names: Iterable[str], entity: str | None = None) -> str:
+    """Return the command that deletes dynamic settings offline, by default this broker's own."""
+    node = config.get_int("broker.id")
+    entity = entity or (
+        "'brokers/*'" if config.embedded else f"brokers/{'ID' if node < 0 else node}"
+    )
+    return f"kavka overrides delete {entity} {' '.join(names)} --config FILE"

@@ -77,7 +77,8 @@ TRUE_OR_FALSE: Final = Pattern("(?i:true|false)", "true or false", "it must be t
 _ROWS: Final[tuple[_Row, ...]] = (
     # TLS
     ("ssl.keystore.location", STRING, None, None, MEDIUM, BROKER,
-     "Key store with the broker's private key and certificate."),
+     "Key store with the broker's private key and certificate, or a directory with tls.key and "
+     "tls.crt, or with privkey.pem and fullchain.pem."),
     ("ssl.keystore.password", PASSWORD, None, None, MEDIUM, BROKER,
      "Password of the key store."),
     ("ssl.key.password", PASSWORD, None, None, MEDIUM, BROKER,

@@ -1,8 +1,9 @@
 """The ZooKeeper metadata store, configured from the broker's ``zookeeper.*`` settings."""
 
-from functools import partial
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from kavka.config.option import ConfigError
 from kavka.replication.store.base import MetadataStore
 from kavka.replication.store.ensemble import EnsembleCheck
 from kavka.replication.store.zookeeper import ZooKeeperStore, parse_connect
@@ -13,6 +14,7 @@ if TYPE_CHECKING:
     from ssl import SSLContext
 
     from kavka.config.broker import BrokerConfig
+    from kavka.security.tls.live_context import ZooKeeperContext
 
 
 def settings(config: "BrokerConfig") -> ZooKeeperSettings:
@@ -26,33 +28,27 @@ def settings(config: "BrokerConfig") -> ZooKeeperSettings:
         max_in_flight=config.get_int("zookeeper.max.in.flight.requests"),
         digest=config.get_optional_str("zookeeper.digest"),
         set_acl=config.get_bool("zookeeper.set.acl"),
-        tls=partial(_context, config) if config.get_bool("zookeeper.ssl.client.enable") else None,
+        tls=_Tls(config).context if config.get_bool("zookeeper.ssl.client.enable") else None,
         max_request_bytes=config.get_int("zookeeper.max.request.bytes"),
     )
 
 
-def _context(config: "BrokerConfig") -> "SSLContext":
-    """Build the TLS context for ZooKeeper connections. *Blocks*. Raises ConfigError."""
-    from kavka.security.tls.context import Options, client_context
+class _Tls:
+    """The source of the TLS context for each new ZooKeeper connection."""
 
-    get = config.get_optional_str
-    password = get("zookeeper.ssl.keystore.password")
-    options = Options(
-        key_store=get("zookeeper.ssl.keystore.location"),
-        key_store_password=password,
-        key_password=password,
-        key_text=None,
-        chain_text=None,
-        trust_store=get("zookeeper.ssl.truststore.location"),
-        trust_store_password=get("zookeeper.ssl.truststore.password"),
-        trust_text=None,
-        client_auth="none",
-        versions=tuple(config.get_list("zookeeper.ssl.enabled.protocols")),
-        suites=tuple(config.get_list("zookeeper.ssl.cipher.suites")),
-        check_host_name=bool(get("zookeeper.ssl.endpoint.identification.algorithm")),
-        strict=False,
-    )
-    return client_context(options).context
+    def __init__(self, config: "BrokerConfig") -> None:
+        self._config = config
+        self._live: ZooKeeperContext | None = None
+
+    def context(self) -> "SSLContext":
+        """Return a context with the current stores. *Blocks*. Raises ConfigError at first use."""
+        from kavka.security.tls.live_context import ZooKeeperContext
+
+        live = self._live = self._live or ZooKeeperContext(self._config)
+        if live.changed(options := live.options(self._config)):
+            with suppress(ConfigError):  # TlsReloader reports it
+                live.use(live.load_renewal(options))
+        return live.context
 
 
 async def open_store(config: "BrokerConfig") -> ZooKeeperStore:

@@ -21,6 +21,7 @@ from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k30007_describe_health import (
     DescribeHealthRequest,
     DescribeHealthResponse,
+    ExpiringCertificate,
     ShortIsr,
     ZooKeeperState,
 )
@@ -65,9 +66,7 @@ async def handle(
         response.zookeeper_problem = broker.rollback.problem or ""
     if zookeeper is ZooKeeperState.CONNECTED and broker.store_monitor is not None:
         response.zookeeper_servers_down = await broker.store_monitor.servers_down()
-    expires = broker.tls.expires
-    if expires is not None:
-        response.certificate_expires_ms = int(expires.timestamp() * 1000)
+    await _add_security(broker, response)
     bandwidth, _ = bandwidths(broker.config, len(broker.metadata.brokers))
     if bandwidth is not None:
         response.bandwidth = int(bandwidth)
@@ -75,6 +74,21 @@ async def handle(
         response.wall_ms = broker.clock.wall_ms()
         response.clock_jump_ms = broker.clock.jump_ms()
     return response
+
+
+async def _add_security(broker: "Broker", report: DescribeHealthResponse) -> None:
+    report.certificates = [
+        ExpiringCertificate(
+            listener=name,
+            expires_ms=int(each.until.timestamp() * 1000),
+            certificate=each.certificate,
+        )
+        for name, each in broker.tls.first_to_expire().items()
+    ]
+    report.certificate_expires_ms = min(
+        (each.expires_ms for each in report.certificates), default=-1
+    )
+    report.security_problems = broker.tls.problems() + await broker.authentication.problems()
 
 
 def _add_truncations(broker: "Broker", request: "Request", report: DescribeHealthResponse) -> None:

@@ -14,6 +14,7 @@ from kavka.protocol.messages.k30009_describe_certificates import (
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.requests.request import Pending, Request
+    from kavka.broker.security.tls.settings import TlsSettings
     from kavka.config.broker import BrokerConfig
 
 _LOCATION: Final = "ssl.keystore.location"
@@ -32,41 +33,43 @@ def error_response(
 
 
 async def _describe(broker: "Broker") -> DescribeCertificatesResponse:
+    await broker.tls.settled()
     staging = await broker.loop.run_in_executor(None, broker.tls.staging)
     return DescribeCertificatesResponse(
         seal=staging.seal.public,
         directory=staging.directory,
-        listeners=await broker.loop.run_in_executor(None, _listeners, broker.config),
+        listeners=await broker.loop.run_in_executor(
+            None, _listeners, broker.config, broker.tls.in_use()
+        ),
     )
 
 
-def _listeners(config: "BrokerConfig") -> list[ListenerCertificates]:
+def _listeners(config: "BrokerConfig", in_use: "list[TlsSettings]") -> list[ListenerCertificates]:
     without_overrides = config.with_dynamic(config.dynamic_default, {})
     listeners = []
-    for endpoint in config.listeners:
-        if not endpoint.protocol.endswith("SSL"):
-            continue
-        name = endpoint.name
-        chains, trusted = _certificates(config, name)
+    for live in in_use:
+        name, loaded = live.listener, live.loaded
+        override = config.dynamic_broker.get(f"listener.name.{name.lower()}.{_LOCATION}", "")
         listeners.append(
             ListenerCertificates(
                 listener=name,
-                of_brokers=not config.embedded and name == config.inter_broker_listener,
-                replaced=f"listener.name.{name.lower()}.{_LOCATION}" in config.dynamic_broker,
+                of_brokers=live.of_brokers,
+                replaced=override.strip() in live.files,
                 as_text=config.listener_value(name, _TEXT) is not None,
-                chains=chains,
-                built_in=_certificates(without_overrides, name)[0],
-                trusted=trusted,
+                chains=list(loaded.chains),
+                built_in=_chains(without_overrides, name),
+                trusted=list(loaded.trusted),
+                required=[each.certificate for each in loaded.required],
             )
         )
     return listeners
 
 
-def _certificates(config: "BrokerConfig", listener: str) -> tuple[list[bytes], list[bytes]]:
+def _chains(config: "BrokerConfig", listener: str) -> list[bytes]:
     from kavka.config.option import ConfigError
-    from kavka.security.tls.context import certificates_of, options_of
+    from kavka.security.tls.context import chains_of, options_of
 
     try:
-        return certificates_of(options_of(config, listener))
+        return chains_of(options_of(config, listener))
     except ConfigError:  # a file was removed after loading; the listener keeps what it loaded
-        return [], []
+        return []

@@ -27,8 +27,9 @@ def error_response(code: ErrorCode, body: StageCertificatesRequest) -> StageCert
 
 async def _stage(broker: "Broker", body: StageCertificatesRequest) -> StageCertificatesResponse:
     used = set(broker.config.dynamic_broker.values())
+    for_brokers = any(each.of_brokers for each in broker.tls.in_use())
     try:
-        result = await broker.loop.run_in_executor(None, _staged, broker, body, used)
+        result = await broker.loop.run_in_executor(None, _staged, broker, body, used, for_brokers)
     except ConfigError as error:
         return StageCertificatesResponse(
             error_code=ErrorCode.INVALID_REQUEST, error_message=error.message
@@ -37,7 +38,7 @@ async def _stage(broker: "Broker", body: StageCertificatesRequest) -> StageCerti
 
 
 def _staged(
-    broker: "Broker", body: StageCertificatesRequest, used: set[str]
+    broker: "Broker", body: StageCertificatesRequest, used: set[str], for_brokers: bool
 ) -> StageCertificatesResponse:
     from kavka.security.tls.seal import DecryptionError
     from kavka.security.tls.staging import decode
@@ -48,7 +49,9 @@ def _staged(
     except DecryptionError:
         raise ConfigError("", "The broker restarted during the upload. Try again") from None
     try:
-        result = staging.stage(upload, used, validate_only=body.validate_only)
+        result = staging.stage(
+            upload, used, validate_only=body.validate_only, for_brokers=for_brokers
+        )
     except OSError as error:
         raise ConfigError("", f"Cannot store the uploaded files: {error.strerror}") from None
     return StageCertificatesResponse(

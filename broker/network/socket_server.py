@@ -25,6 +25,7 @@ from kavka.broker.network.listeners import (
     TlsSettings,
 )
 from kavka.broker.network.manager import ConnectionManager
+from kavka.config.dynamic import with_undo_advice
 from kavka.config.limits import (
     FRAME_MEMORY_BYTES_MAX,
     FRAME_MEMORY_IDLE_BYTES_MAX,
@@ -323,9 +324,9 @@ class SocketServer:
                 if not partial or required:
                     rebinding.abandon()
                     raise
-                # An operator can fix the setting through another listener, but not in the
-                # metadata store of a broker that fails to start.
-                log.error("Skipped a listener that could not be opened: %s", error)
+                # An operator can fix the setting through another listener.
+                reason = with_undo_advice(changed, str(error))
+                log.error("Skipped a listener that could not be opened: %s", reason)
                 failure = error
         if failure is not None and not staying and not rebinding.opened:
             rebinding.abandon()

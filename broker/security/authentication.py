@@ -86,6 +86,10 @@ class Authentication:
         """Load and validate the settings of a SASL listener. Raises ConfigError."""
         self._get_factory().prepare(endpoint)
 
+    async def problems(self) -> list[str]:
+        """Return a message for each fault that makes valid logins fail."""
+        return [] if self._factory is None else await self._factory.problems()
+
     async def open_tokens(self, store: "MetadataStore", is_controller: Callable[[], bool]) -> None:
         """Load the delegation tokens, if enabled, and watch for changes. Raises StoreError."""
         config, clock = self._config, self._clock

@@ -38,6 +38,7 @@ _MODULES: Final = {
     "import": "import_records",
     "instance": "instance",
     "listeners": "listeners",
+    "overrides": "overrides",
     "produce": "produce",
     "reassign": "reassign",
     "records": "records",

@@ -33,7 +33,7 @@ from kavka.wire_client import PLAINTEXT, BrokerAddress, BrokerClient, ClientSecu
 if TYPE_CHECKING:
     from ssl import SSLContext
 
-    from kavka.security.tls.context import Options
+    from kavka.security.tls.context import LoadedContext, Options
 
 CLIENT_ID: Final = "kavka"
 DEFAULT_SERVERS: Final = "127.0.0.1:9092"
@@ -130,6 +130,8 @@ def _login(mechanism: str, values: Mapping[str, str]) -> jaas.JaasEntry:
             f"Invalid sasl.mechanism={mechanism}. Expected one of {', '.join(known)}",
         )
     text = values.get("sasl.jaas.config")
+    if not text and mechanism == _BEARER:  # a token file needs no JAAS options
+        text = f"{jaas.LOGIN_MODULES[_BEARER]} required;"
     if not text:
         raise ConfigError(
             "sasl.jaas.config",
@@ -272,9 +274,14 @@ def tls_context(settings: ClientSettings) -> "SSLContext":
 
     *Blocks* while reading and decrypting the key store and the trust store.
     """
+    return load_tls(settings).context
+
+
+def load_tls(settings: ClientSettings) -> "LoadedContext":
+    """Return the client's TLS context with its certificates. *Blocks*. Raises ConfigError."""
     from kavka.security.tls.context import client_context
 
-    return client_context(_tls_options(settings.values)).context
+    return client_context(_tls_options(settings.values))
 
 
 def _tls_options(values: Mapping[str, str]) -> "Options":

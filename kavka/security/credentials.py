@@ -13,6 +13,10 @@ if TYPE_CHECKING:
     from kavka.security.tls.live_context import ClientContext
 
 JAAS_CONFIG: Final = "sasl.jaas.config"
+PASSWORD_ADVICE: Final = (
+    "Restore the previous password with kavka users set. To change it without downtime, move the "
+    "brokers to a new user"
+)
 
 
 class Credentials(NamedTuple):
@@ -67,6 +71,20 @@ def credentials(config: "BrokerConfig", listener: str, mechanism: str) -> Creden
             "named in KAFKA_OPTS",
         )
     return Credentials(options["username"], options["password"])
+
+
+def inter_broker_login(config: "BrokerConfig") -> tuple[str, Credentials] | None:
+    """Return the mechanism and credentials for connections to other brokers, if any are set."""
+    if config.embedded:
+        return None
+    listener = config.inter_broker_listener
+    if not config.security_protocols[listener].startswith("SASL_"):
+        return None
+    mechanism = config.get_str("sasl.mechanism.inter.broker.protocol")
+    try:
+        return mechanism, credentials(config, listener, mechanism)
+    except ConfigError:
+        return None
 
 
 def inter_broker_handshake(

@@ -7,20 +7,18 @@ files change, they are reloaded for new connections without a restart.
 
 import asyncio
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from kavka.config.listeners import MANAGEMENT
 from kavka.config.option import ConfigError
 from kavka.runtime.loggers import get_logger
+from kavka.security.tls import TLS_POLL_SECONDS, console_has_own_key
 
 if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
     from kavka.security.tls.live_context import LiveContext
 
 log = get_logger("kavka.management")
-
-_KEYS: Final = ("ssl.keystore.location", "ssl.keystore.key")
-_POLL_SECONDS: Final = 3.0
 
 
 def server_context(config: "BrokerConfig") -> "LiveContext | None":
@@ -31,21 +29,20 @@ def server_context(config: "BrokerConfig") -> "LiveContext | None":
     secured = [each.name for each in config.listeners if each.protocol.endswith("SSL")]
     if not secured:
         return None
-    own = any(config.is_set_for_listener(MANAGEMENT, key) for key in _KEYS)
     from kavka.management.http.certificate import ConsoleContext  # slow import
 
-    return ConsoleContext(config, MANAGEMENT if own else secured[0])
+    return ConsoleContext(config, MANAGEMENT if console_has_own_key(config) else secured[0])
 
 
 async def reload_certificates(config: "BrokerConfig", contexts: "Sequence[LiveContext]") -> None:
     """Poll the certificate files of ``contexts`` forever, and reload those that change."""
     while True:
-        await asyncio.sleep(_POLL_SECONDS)
+        await asyncio.sleep(TLS_POLL_SECONDS)
         for live in contexts:
             options = live.options(config)
             try:
-                if await asyncio.to_thread(live.changed, options):
-                    live.use(await asyncio.to_thread(live.load, options))
+                if snapshot := await asyncio.to_thread(live.poll, options):
+                    live.use(snapshot)
                     log.info("Console reloaded its certificates")
             except ConfigError as error:
                 log.error(

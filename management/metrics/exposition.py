@@ -94,6 +94,20 @@ def _health(writer: PrometheusWriter, sample: Sample, local_id: int) -> None:
         (),
         [((), report.saturated_ms / 1000)],
     )
+    writer.metric(
+        "kavka_certificate_expiry_timestamp_seconds",
+        "gauge",
+        "Earliest expiry of the certificates and CAs that a listener's handshakes depend on",
+        ("listener",),
+        [((each.listener,), each.expires_ms // 1000) for each in report.certificates],
+    )
+    writer.metric(
+        "kavka_security_problems",
+        "gauge",
+        "Stores, signing keys and credentials that cannot be used; kavka doctor names them",
+        (),
+        [((), len(report.security_problems))],
+    )
     if report.zookeeper != ZooKeeperState.NOT_USED:
         writer.metric(
             "kavka_zookeeper_connected",

@@ -6,7 +6,18 @@ its default value of -1.
 
 from enum import IntEnum
 
-from kavka.protocol.schema import Message, Struct, array, boolean, int8, int16, int32, int64, string
+from kavka.protocol.schema import (
+    Message,
+    Struct,
+    array,
+    binary,
+    boolean,
+    int8,
+    int16,
+    int32,
+    int64,
+    string,
+)
 
 
 class ZooKeeperState(IntEnum):
@@ -28,6 +39,12 @@ class ShortIsr(Struct):
     partition: int = int32()
     leader_epoch: int = int32()
     isr: list[int] = array(int32)
+
+
+class ExpiringCertificate(Struct):
+    listener: str = string()
+    expires_ms: int = int64()
+    certificate: bytes = binary()  # DER; the first to expire of those that handshakes need
 
 
 class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
@@ -55,3 +72,5 @@ class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
     saturation: int = int8(tag=23)  # percentage of the last 10 s in which requests had to queue
     saturated_ms: int = int64(tag=24)  # all such time since the broker started
     busiest_clients: list[str] = array(string, tag=25)  # of those 10 s, each with its share
+    certificates: list[ExpiringCertificate] = array(ExpiringCertificate, tag=40)
+    security_problems: list[str] = array(string, tag=41)  # of TLS and SASL, each with its remedy

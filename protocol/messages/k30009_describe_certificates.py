@@ -18,6 +18,7 @@ class ListenerCertificates(Struct):
     chains: list[bytes] = array(binary)  # the concatenated certificate chain of each key
     built_in: list[bytes] = array(binary)  # the chains without per-broker dynamic overrides
     trusted: list[bytes] = array(binary)
+    required: list[bytes] = array(binary, tag=0)  # all certificates that handshakes depend on
 
 
 class DescribeCertificatesResponse(Message, key=30_009, versions=(0, 0), flexible=0):

@@ -223,7 +223,7 @@ class KazooAdapter:
             servers,
             session_timeout=settings.session_timeout,
             connection_timeout=settings.connection_timeout,
-            tls=settings.tls() if settings.tls is not None else None,
+            tls=settings.tls,
             on_thread_end=partial(
                 self._deliver, listener.on_failure, "The ZooKeeper connection thread ended"
             ),

@@ -83,7 +83,7 @@ class ConnectionHandler(SequentialThreadingHandler):
         *,
         session_timeout: float,
         connection_timeout: float,
-        tls: ssl.SSLContext | None,
+        tls: Callable[[], ssl.SSLContext] | None,
         on_thread_end: Callable[[BaseException | None], None],
         before_send: Callable[[], None],
     ) -> None:
@@ -93,6 +93,8 @@ class ConnectionHandler(SequentialThreadingHandler):
         self._session_timeout = session_timeout
         self._round_timeout = min(session_timeout, connection_timeout)
         self._tls = tls
+        if tls is not None:
+            tls()  # invalid stores must fail here, and not in the connection's thread
         self._on_thread_end = on_thread_end
         self._before_send = before_send
         self._socket: socket.socket | None = None
@@ -159,7 +161,7 @@ class ConnectionHandler(SequentialThreadingHandler):
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if self._tls is None:
                 return connection
-            return self._tls.wrap_socket(connection, server_hostname=server.host)
+            return self._tls().wrap_socket(connection, server_hostname=server.host)
         except BaseException:
             connection.close()
             raise

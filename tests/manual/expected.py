@@ -110,6 +110,7 @@ CONTAINERS = "needs a container engine"
 SUITE = "would run the test suite recursively"
 USERS = "docs/security.md runs the same command, with a stopped broker"
 CLUSTER = "needs several brokers; tests/management has the same with them"
+ROUTINE = "tests/cluster/test_routine_operations.py does it"
 LONG = "a long test"
 DOWNLOADS = "downloads packages"
 
@@ -156,12 +157,15 @@ EXPECTED = {
             "zookeeper-shell.sh host1:2181/kafka get"
             " /brokers/topics/orders/partitions/0/state": "is a tool of Apache Kafka",
             "kavka elect --election-type unclean --topic orders --partition 0": CLUSTER,
+            "kavka cluster replicate --all --replication-factor 3 --throttle 50000000": ROUTINE,
             "kavka cluster up --brokers 3": "tests/cluster/test_cli.py does it",
             "kavka cluster recover --brokers 1,2,3"
             " --config server.properties": "tests/cluster/test_restore.py does it",
         },
     ),
-    "docs/configuration.md": Expected(RUNNING),
+    "docs/configuration.md": Expected(
+        RUNNING, not_run={"kavka overrides list --config server.properties": ROUTINE}
+    ),
     "docs/schema-registry.md": Expected(
         shows={
             "curl http://127.0.0.1:8081/subjects/orders-value/versions"

@@ -4,6 +4,7 @@ A listener's policy is built on first use and rebuilt when the settings change. 
 progress finish under the old policy.
 """
 
+import asyncio
 import secrets
 from collections.abc import Callable, Mapping
 from concurrent.futures import Executor, ThreadPoolExecutor
@@ -17,13 +18,11 @@ from kavka.broker.security.sasl.plain import PlainMechanism
 from kavka.broker.security.sasl.scram_server import ScramServer
 from kavka.broker.security.users import base_36
 from kavka.config.option import ConfigError
-from kavka.protocol.sasl.scram import MECHANISMS
+from kavka.protocol.sasl.scram import MECHANISMS, ScramCredential, verify_password
 from kavka.runtime.loggers import get_logger
-from kavka.security.credentials import jaas_entry
+from kavka.security.credentials import PASSWORD_ADVICE, inter_broker_login, jaas_entry
 
 if TYPE_CHECKING:
-    import asyncio
-
     from kavka.broker.network.connection import Connection, Service
     from kavka.broker.security.sasl.jwks import JwksCache
     from kavka.broker.security.tokens import DelegationTokenCache
@@ -71,6 +70,9 @@ class AuthenticatorFactory:
         self._console_users: dict[str, str] | None = None  # read on first use
         self._jwks_caches: dict[tuple[str, Options | None], JwksCache] = {}
         self._threads: ThreadPoolExecutor | None = None
+        # Separate, so that a provider that does not respond cannot delay password checks.
+        self._jwks_threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="kavka-jwks")
+        self._verified: tuple[str, ScramCredential] | None = None  # this broker's own password
         self._context = SaslContext(
             offered_versions,
             clock,
@@ -121,10 +123,36 @@ class AuthenticatorFactory:
         """
         self._policies[endpoint.name] = self._build_policy(endpoint.name)
 
+    async def problems(self) -> list[str]:
+        """Return a message for each JWKS that is missing, and for outdated own credentials."""
+        found = [each.failure for each in self._jwks_caches.values() if each.failure]
+        if user := await self._outdated_login():
+            found.append(
+                f"The stored credentials of the inter-broker user {user!r} do not match "
+                f"sasl.jaas.config, so new connections to other brokers fail. {PASSWORD_ADVICE}"
+            )
+        return found
+
+    async def _outdated_login(self) -> str | None:
+        """Return this broker's SCRAM user if other brokers would reject its password."""
+        login = inter_broker_login(self._config)
+        if login is None or login[0] not in MECHANISMS:
+            return None
+        mechanism, (user, password) = MECHANISMS[login[0]], login[1]
+        stored = self._users.credential(user, mechanism)
+        if stored is None:
+            return user
+        if self._verified != (password, stored):
+            if not await asyncio.to_thread(verify_password, mechanism, stored, password):
+                return user
+            self._verified = password, stored
+        return None
+
     def close(self) -> None:
         """Stop the JWKS refresh timers and the thread pool."""
         for keys in self._jwks_caches.values():
             keys.stop()
+        self._jwks_threads.shutdown(wait=False, cancel_futures=True)
         if self._threads is not None:
             self._threads.shutdown(wait=False, cancel_futures=True)
 
@@ -188,9 +216,11 @@ class AuthenticatorFactory:
             )
             try:
                 keys.load()
-            except jwks.JwksError as error:
+            except jwks.InvalidJwksSetting as error:
                 raise ConfigError("sasl.oauthbearer.jwks.endpoint.url", str(error)) from None
-            keys.start(self._executor())
+            except jwks.JwksError as error:  # the other mechanisms do not need the provider
+                keys.note_failure(error)
+            keys.start(self._jwks_threads)
             self._jwks_caches[oauth.jwks_url, oauth.tls] = keys
             if oauth.jwks_url.lower().startswith("http:"):
                 log.warning(

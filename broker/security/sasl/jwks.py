@@ -27,6 +27,7 @@ log = get_logger("kavka.security")
 _DOCUMENT_BYTES_MAX: Final = 1 << 20
 _WAIT_SECONDS: Final = 10.0
 _REQUEST_SECONDS: Final = 30.0
+_RETRY_SECONDS: Final = 2.0  # while there are no keys
 _REDIRECTS: Final = (301, 302, 303, 307, 308)
 _REDIRECTS_MAX: Final = 10
 _RSA_BITS_MIN: Final = 2048
@@ -36,6 +37,10 @@ _EC_CURVES: Final = {"P-256": ("ES256", 32), "P-384": ("ES384", 48), "P-521": ("
 
 class JwksError(Exception):
     """A JWKS document cannot be fetched or has no usable key."""
+
+
+class InvalidJwksSetting(JwksError):
+    """The broker's own settings or files are at fault, so waiting for the server cannot help."""
 
 
 class JwksCache:
@@ -56,6 +61,7 @@ class JwksCache:
         connections, which by default trust the system's CAs.
         """
         self.keys: list[VerificationKey] = []
+        self.failure = ""  # why there are no keys
         self._url = url
         self._tls = tls
         self._refresh_seconds = refresh_seconds
@@ -88,8 +94,8 @@ class JwksCache:
             self._refresh()
 
     def _schedule(self) -> None:
-        loop = asyncio.get_running_loop()
-        self._timer = loop.call_later(self._refresh_seconds, self._on_timer)
+        seconds = self._refresh_seconds if self.keys else min(self._refresh_seconds, _RETRY_SECONDS)
+        self._timer = asyncio.get_running_loop().call_later(seconds, self._on_timer)
 
     def _on_timer(self) -> None:
         self._schedule()
@@ -108,15 +114,30 @@ class JwksCache:
         if future.cancelled():
             return
         try:
-            self.keys = future.result()
+            keys = future.result()
         except JwksError as error:
+            self.note_failure(error)
+            return
+        if not self.keys:
+            log.info("Fetched the JWKS, and began to accept OAUTHBEARER tokens")
+        self.keys, self.failure = keys, ""
+
+    def note_failure(self, error: JwksError) -> None:
+        """Log a failed fetch. The frequent retries without keys log each reason once."""
+        failure = f"OAUTHBEARER tokens are rejected until the JWKS can be fetched: {error}"
+        if self.keys:
             log.warning("JWKS refresh failed, keeping the previous keys: %s", error)
+        elif failure != self.failure:
+            self.failure = failure
+            log.error("%s", failure)
 
     def _fetch_keys(self) -> list[VerificationKey]:
         try:
             return parse_keys(_fetch(self._url, self._tls))
         except JwksError as error:
-            raise JwksError(f"sasl.oauthbearer.jwks.endpoint.url {self._url}: {error}") from None
+            is_remote = self._url.lower().startswith(("http://", "https://"))
+            kind = type(error) if is_remote else InvalidJwksSetting
+            raise kind(f"sasl.oauthbearer.jwks.endpoint.url {self._url}: {error}") from None
 
 
 # -- fetching ----------------------------------------------------------------------------------
@@ -135,7 +156,9 @@ def _fetch(url: str, tls: "Options | None") -> bytes:
         with open(url2pathname(parts.path), "rb") as file:
             document = file.read(_DOCUMENT_BYTES_MAX + 1)
     except ConfigError as error:
-        raise JwksError(f"invalid TLS option in sasl.jaas.config: {error.message}") from None
+        raise InvalidJwksSetting(
+            f"invalid TLS option in sasl.jaas.config: {error.message}"
+        ) from None
     except SSLCertVerificationError as error:
         raise JwksError(
             f"the server's certificate is not trusted ({error.verify_message}); for a private "

@@ -1,35 +1,38 @@
 """Owns a broker's TLS contexts and reloads their certificates while it runs (KIP-226)."""
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Callable, Collection
+from contextlib import suppress
 from threading import Lock
 from typing import TYPE_CHECKING, Final
 
+from kavka.config.dynamic import undo_command, with_undo_advice
+from kavka.config.listeners import MANAGEMENT, Endpoint
 from kavka.config.option import ConfigError
 from kavka.runtime.loggers import get_logger
-from kavka.runtime.supervision import start_logged
+from kavka.runtime.supervision import start_logged, start_restarting
+from kavka.security.tls import TLS_POLL_SECONDS, console_has_own_key
 
 if TYPE_CHECKING:
-    from datetime import datetime
-
     from kavka.broker.security.tls.settings import TlsSettings
     from kavka.config.broker import BrokerConfig
-    from kavka.config.listeners import Endpoint
     from kavka.runtime.clock import Clock
-    from kavka.security.tls.live_context import ClientContext, LiveContext
+    from kavka.security.tls.context import Options
+    from kavka.security.tls.expiry import Validity
+    from kavka.security.tls.live_context import ClientContext, LiveContext, Snapshot
     from kavka.security.tls.staging import Staging
 
 log = get_logger("kavka.tls")
 
-_WARN_BEFORE_DAYS: Final = 30
+_ZOOKEEPER_TLS: Final = "zookeeper.ssl.client.enable"
+_CONSOLE: Final = Endpoint(MANAGEMENT, "SASL_SSL", "", 0)  # it asks for no client certificate
 
 
 class TlsReloader:
     """The TLS contexts of all listeners and inter-broker connections.
 
-    Any write of a dynamic broker setting triggers a reload, even if the value is unchanged. As in
-    Kafka, an operator uses such a write to signal that a key store or trust store file was
-    replaced. If loading fails, the previous context stays in use.
+    The store files are polled for renewals. As in Kafka, setting a store's location again
+    reloads them at once. If loading fails, the previous context stays in use.
 
     The ``ssl`` module and the store readers are imported only when a listener needs them.
     """
@@ -46,6 +49,10 @@ class TlsReloader:
         self._staging_lock = Lock()  # staging() is called from threads
         self._reloading: asyncio.Task[None] | None = None
         self._reload_again = False
+        self._polling: asyncio.Task[None] | None = None
+        # Copies of the contexts of the console and the ZooKeeper client, to report on them.
+        self._mirrors: list[LiveContext] | None = None
+        self._failures: dict[LiveContext, str] = {}  # why the configured stores are not in use
         self._stopped = False
         config.on_replaced(self.reload)
 
@@ -57,6 +64,8 @@ class TlsReloader:
         settings are not being changed is skipped, so that a broken key store of that listener
         cannot make an unrelated config change fail. Raises ConfigError.
         """
+        if config.get_bool(_ZOOKEEPER_TLS):
+            self._start_polling()
         endpoints = {e.name: e for e in config.listeners if e.protocol.endswith("SSL")}
         for name, endpoint in endpoints.items():
             settings = self._settings.get(name)
@@ -64,15 +73,14 @@ class TlsReloader:
                 self._register(await self._loop.run_in_executor(None, _load, config, endpoint))
                 continue
             options = settings.options(config)
-            prefix = f"listener.name.{name.lower()}.ssl."
-            affected = any(key.startswith(prefix) for key in config.dynamic_broker)
-            if not affected and options == settings.options(self._config):
+            if not _overrides(config, name) and options == settings.options(self._config):
                 continue
+            options = _without_fallback_for_new(options, settings.options(self._config))
             if await self._loop.run_in_executor(None, settings.changed, options):
                 await self._loop.run_in_executor(None, settings.load, options)
         for name in [*self._settings]:
             if name not in endpoints and name not in opened:
-                del self._settings[name]
+                self._failures.pop(self._settings.pop(name), None)
 
     def settings(self, endpoint: "Endpoint") -> "TlsSettings":
         """Return a listener's TLS settings. Raises ConfigError.
@@ -109,11 +117,24 @@ class TlsReloader:
                 self._staging = Staging(self._config.log_dirs[0])
             return self._staging
 
-    @property
-    def expires(self) -> "datetime | None":
-        """The earliest expiry time of any listener's certificate; None without TLS."""
-        known = (each.expires for each in self._settings.values())
-        return min((each for each in known if each is not None), default=None)
+    def in_use(self) -> "list[TlsSettings]":
+        """Return the TLS settings of the configured listeners."""
+        names = (each.name for each in self._config.listeners)
+        return [self._settings[name] for name in names if name in self._settings]
+
+    def first_to_expire(self) -> "dict[str, Validity]":
+        """Return by listener the first certificate to expire of those that handshakes need."""
+        return {
+            each.listener: each.loaded.required[0]
+            for each in self._served()
+            if each.loaded.required
+        }
+
+    def problems(self) -> list[str]:
+        """Return a message for each listener that does not use the stores that are set for it."""
+        contexts = (*self._served(), *self._clients.values())
+        found = (self._failures.get(each) or self._fallback_notice(each) for each in contexts)
+        return list(dict.fromkeys(filter(None, found)))
 
     def reload(self) -> None:
         """Start a background reload of the contexts whose settings or files changed."""
@@ -132,47 +153,133 @@ class TlsReloader:
     async def stop(self) -> None:
         """Disable reloading and wait for the current reload."""
         self._stopped = True
+        if self._polling is not None:
+            self._polling.cancel()
+            await asyncio.wait((self._polling,))
         await self.settled()
 
     async def _reload(self) -> None:
         try:
             for live in (*self._settings.values(), *self._clients.values()):
-                await self._refresh(live)
+                # An unrelated change must not load a renewal that polling would reject.
+                if _overrides(self._config, live.listener) or not live.uses(
+                    live.options(self._config)
+                ):
+                    await self._refresh(live, live.load)
         finally:
             self._reloading = None
             if self._reload_again:
                 self._reload_again = False
                 self.reload()
 
-    async def _refresh(self, live: "LiveContext") -> None:
+    async def poll(self) -> None:
+        """Check the store files once, and load those that were renewed."""
+        if self._mirrors is None:
+            with suppress(ConfigError):  # their owners report it
+                self._mirrors = await self._loop.run_in_executor(None, _load_mirrors, self._config)
+        for live in self._served():
+            await self._refresh(live, live.poll)
+            # Outgoing connections use the same files, once the listener has accepted them.
+            client = self._clients.get(live.listener)
+            if client is None or live in self._failures:
+                continue
+            if client.versions != live.versions or client in self._failures:
+                await self._refresh(client, client.load)
+
+    async def _poll_forever(self) -> None:
+        while True:
+            await self.poll()
+            await asyncio.sleep(TLS_POLL_SECONDS)
+
+    def _served(self) -> "list[LiveContext]":
+        return [*self.in_use(), *(self._mirrors or ())]
+
+    async def _refresh(
+        self, live: "LiveContext", load: "Callable[[Options], Snapshot | None]"
+    ) -> None:
         options = live.options(self._config)
         try:
             if not await self._loop.run_in_executor(None, live.changed, options):
+                self._failures.pop(live, None)
                 return
-            snapshot = await self._loop.run_in_executor(None, live.load, options)
+            snapshot = await self._loop.run_in_executor(None, load, options)
         except ConfigError as error:
-            log.error(
-                "Certificate reload failed, keeping the previous certificates: %s", error.message
-            )
+            reason = with_undo_advice(self._config, error.message)
+            failure = f"Certificate reload failed, keeping the previous certificates: {reason}"
+            if self._failures.get(live) != failure:
+                self._failures[live] = failure
+                log.error("%s", failure)
+            return
+        if snapshot is None or options != live.options(self._config):  # another reload follows
             return
         live.use(snapshot)
+        self._failures.pop(live, None)
         log.info("Reloaded certificates for new connections listener=%s", live.listener)
-        self._warn_of_expiry(live)
+        self._warn(live)
 
     def _register(self, settings: "TlsSettings") -> None:
         self._settings[settings.endpoint.name] = settings
-        self._warn_of_expiry(settings)
+        self._warn(settings)
+        self._start_polling()
 
-    def _warn_of_expiry(self, live: "LiveContext") -> None:
-        expires = live.expires
-        if expires is None:
-            return
-        days = (expires.timestamp() - self._clock.wall_ms() / 1000) / 86_400
-        fields = f"listener={live.listener} expires={expires.isoformat()}"
-        if days <= 0:
-            log.error("Certificate has expired, so clients will reject it %s", fields)
-        elif days <= _WARN_BEFORE_DAYS:
-            log.warning("Certificate expires soon %s", fields)
+    def _start_polling(self) -> None:
+        if self._polling is None and not self._stopped:
+            self._polling = start_restarting(self._poll_forever, self._loop)
+
+    def _fallback_notice(self, live: "LiveContext") -> str | None:
+        if not live.falls_back:
+            return None
+        return (
+            f"Listener {live.listener} uses a store from the configuration file, because the "
+            "uploaded one is missing or has expired. Repeat kavka certs replace, or run: "
+            f"{self._undo_command(live)}"
+        )
+
+    def _undo_command(self, live: "LiveContext") -> str:
+        names = _overrides(self._config, live.listener)
+        return undo_command(self._config, names) if names else ""
+
+    def _warn(self, live: "LiveContext") -> None:
+        from kavka.security.tls.expiry import WARN_BEFORE_DAYS
+
+        if notice := self._fallback_notice(live):
+            log.error("%s", notice)
+        for first in live.loaded.required[:1]:
+            days = (first.until.timestamp() - self._clock.wall_ms() / 1000) / 86_400
+            fields = f"listener={live.listener} expires={first.until.isoformat()}"
+            fields += f" subject={first.subject!r}"
+            if days <= 0:
+                if command := self._undo_command(live):
+                    fields += f". To return to the configuration file's stores, run: {command}"
+                log.error("Certificate has expired, so clients will reject it %s", fields)
+            elif days <= WARN_BEFORE_DAYS:
+                log.warning("Certificate expires soon %s", fields)
+
+
+def _overrides(config: "BrokerConfig", listener: str) -> list[str]:
+    """Return the names of a listener's dynamic TLS settings."""
+    prefix = f"listener.name.{listener.lower()}.ssl."
+    return sorted(name for name in config.dynamic_broker if name.startswith(prefix))
+
+
+def _load_mirrors(config: "BrokerConfig") -> "list[LiveContext]":
+    from kavka.security.tls.live_context import ZooKeeperContext
+
+    found: list[LiveContext] = []
+    if console_has_own_key(config):
+        found.append(_load(config, _CONSOLE))
+    if config.get_bool(_ZOOKEEPER_TLS) and not config.embedded:
+        found.append(ZooKeeperContext(config))
+    return found
+
+
+def _without_fallback_for_new(options: "Options", current: "Options") -> "Options":
+    """Return ``options`` for validation: a location that is being set must itself be usable."""
+    if options.key_store != current.key_store:
+        options = options._replace(static_key_store=None)
+    if options.trust_store != current.trust_store:
+        options = options._replace(static_trust_store=None)
+    return options
 
 
 def _load(config: "BrokerConfig", endpoint: "Endpoint") -> "TlsSettings":

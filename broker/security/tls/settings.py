@@ -12,8 +12,9 @@ from kavka.security.tls.context import (
     Options,
     options_of,
     server_context,
+    trusts,
 )
-from kavka.security.tls.live_context import LiveContext
+from kavka.security.tls.live_context import LiveContext, Snapshot
 from kavka.security.tls.principal import (
     PrincipalMappingError,
     PrincipalRules,
@@ -34,6 +35,7 @@ class TlsSettings(LiveContext):
     def __init__(self, config: "BrokerConfig", endpoint: "Endpoint") -> None:
         """Load the stores. *Blocks*. Raises ConfigError."""
         self.endpoint = endpoint
+        self.of_brokers = not config.embedded and endpoint.name == config.inter_broker_listener
         rules = config.listener_value(endpoint.name, _RULES)
         assert isinstance(rules, tuple)
         self._rules = PrincipalRules(",".join(rules))  # Kafka 2.3 types this setting as a list
@@ -46,6 +48,20 @@ class TlsSettings(LiveContext):
 
     def _build(self, options: Options) -> LoadedContext:
         return server_context(options)
+
+    def _why_unfit(self, snapshot: Snapshot) -> str | None:
+        if reason := super()._why_unfit(snapshot):
+            return reason
+        old, new = self.loaded, snapshot.loaded
+        if self.of_brokers and trusts(old, old):
+            # Other brokers may still present a certificate like the previous one.
+            for name, server in (("new", new), ("previous", old)):
+                if not trusts(new, server):
+                    return (
+                        f"the trust store rejects the {name} certificate, so brokers could not "
+                        "connect. While the CA changes, the trust store must have both CAs"
+                    )
+        return None
 
     def connect(
         self,

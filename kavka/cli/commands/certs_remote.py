@@ -41,7 +41,8 @@ def _expiry(certificate: "Certificate") -> str:
 def list_(console: ConsoleClient, as_json: bool) -> int:
     """List the certificates that the running brokers use.
 
-    Exits with 1 if a certificate has expired.
+    Warns of each CA that expires before the certificates that a listener serves. Exits with 1 if a
+    certificate or such a CA has expired.
     """
     from kavka.management.api.certificates import Certificates
 
@@ -63,7 +64,17 @@ def list_(console: ConsoleClient, as_json: bool) -> int:
             for listener, each in shown
         ]
         print_table(("BROKER", "LISTENER", "REPLACED", "KEY", "UNTIL", "ISSUER", "NAMES"), rows)
-    return 1 if any(each.days_left < 0 for _, each in shown) else 0
+    earlier = {
+        authority.sha256: authority
+        for listener, each in shown
+        for authority in listener.authorities
+        if authority.until_ms < each.until_ms
+    }
+    for each in earlier.values():
+        subject = sanitize(each.subject)
+        click.echo(f"Warning: the CA {subject} is valid only until {_expiry(each)}", err=True)
+    checked = [*earlier.values(), *(each for _, each in shown)]
+    return 1 if any(each.days_left < 0 for each in checked) else 0
 
 
 @click.command()

@@ -30,13 +30,13 @@ _MECHANISM_NAMES: Final = ("SCRAM-SHA-256", "SCRAM-SHA-512")
 
 T = TypeVar("T")
 
-_CONFIG: Final = click.option(
+CONFIG: Final = click.option(
     "--config",
     "path",
     metavar="FILE",
     help="The broker's server.properties file.",
 )
-_SET: Final = click.option(
+SET: Final = click.option(
     "--set",
     "assignments",
     metavar="KEY=VALUE",
@@ -67,13 +67,13 @@ def users() -> None:
 
 
 @users.command("list")
-@_CONFIG
-@_SET
+@CONFIG
+@SET
 def list_users(path: str | None, assignments: tuple[str, ...]) -> int:
     """List users and their SCRAM mechanisms."""
     from kavka.broker.security import user_admin
 
-    by_name = _run(path, assignments, lambda store: user_admin.describe(store, ()))
+    by_name = run_on_store(path, assignments, lambda store: user_admin.describe(store, ()))
     for name, credentials in sorted(by_name.items()):
         assert isinstance(credentials, dict)
         shown = ", ".join(f"{m.sasl_name} ({count})" for m, count in credentials.items())
@@ -83,8 +83,8 @@ def list_users(path: str | None, assignments: tuple[str, ...]) -> int:
 
 @users.command("set")
 @click.argument("name")
-@_CONFIG
-@_SET
+@CONFIG
+@SET
 @_MECHANISMS
 @click.option(
     "--iterations",
@@ -122,7 +122,10 @@ def set_password(
     elif not password:
         raise ConfigError("", "The password is empty")
     passwords = dict.fromkeys(_mechanisms(mechanism_names), (iterations, password))
-    _run(path, assignments, lambda store: write_passwords(store, name, passwords))
+    replaced = run_on_store(
+        path, assignments, lambda store: write_passwords(store, name, passwords)
+    )
+    _warn_if_used_by_brokers(path, assignments, name, replaced)
     click.echo(
         f"Saved the {', '.join(mechanism_names or _MECHANISM_NAMES)} credentials for user {name}"
     )
@@ -131,8 +134,8 @@ def set_password(
 
 @users.command("delete")
 @click.argument("name")
-@_CONFIG
-@_SET
+@CONFIG
+@SET
 @_MECHANISMS
 def delete_user(
     name: str, path: str | None, assignments: tuple[str, ...], mechanism_names: tuple[str, ...]
@@ -151,9 +154,27 @@ def delete_user(
             raise ConfigError("", f"User {name} does not exist")
         await write_changes(store, changes)
 
-    _run(path, assignments, delete)
+    run_on_store(path, assignments, delete)
+    _warn_if_used_by_brokers(path, assignments, name, mechanisms)
     click.echo(f"Deleted the credentials of user {name}")
     return 0
+
+
+def _warn_if_used_by_brokers(
+    path: str | None, assignments: tuple[str, ...], name: str, revoked: "list[ScramMechanism]"
+) -> None:
+    from kavka.security.credentials import PASSWORD_ADVICE, inter_broker_login
+
+    login = inter_broker_login(load.read(path, os.environ, assignments).config) if revoked else None
+    if login is None or login[1].username != name:
+        return
+    if login[0] in ("PLAIN", *(each.sasl_name for each in revoked)):
+        click.echo(
+            f"Warning: {name} is the inter-broker user. Brokers that run with the previous "
+            "password cannot reconnect, so replication stops at the next restart. "
+            f"{PASSWORD_ADVICE}",
+            err=True,
+        )
 
 
 def password_change(
@@ -187,24 +208,28 @@ def _mechanisms(names: tuple[str, ...]) -> "list[ScramMechanism]":
 
 async def write_passwords(
     store: "OverrideStore", name: str, passwords: "dict[ScramMechanism, tuple[int, str]]"
-) -> None:
+) -> "list[ScramMechanism]":
     """Store a user's iteration count and password for each mechanism. Raises ConfigError.
 
     A credential that already matches is kept. Startup scripts set the same password each time, and
-    a new salt would revoke the user's API tokens.
+    a new salt would revoke the user's API tokens. Returns the mechanisms whose previous password
+    no longer works.
     """
     from kavka.protocol.sasl import scram
     from kavka.replication.znodes import sanitize
 
     stored = await store.read("users", sanitize(name)) if name else {}
-    changes = []
+    changes, replaced = [], []
     for mechanism, (iterations, password) in passwords.items():
         with suppress(KeyError, scram.ScramError):
             old = scram.parse_credential(mechanism, stored[mechanism.sasl_name])
-            if old.iterations == iterations and scram.verify_password(mechanism, old, password):
+            if not scram.verify_password(mechanism, old, password):
+                replaced.append(mechanism)
+            elif old.iterations == iterations:
                 continue
         changes.append(password_change(name, mechanism, password, iterations))
     await write_changes(store, changes)
+    return replaced
 
 
 async def write_changes(store: "OverrideStore", changes: "list[CredentialChange]") -> None:
@@ -216,7 +241,7 @@ async def write_changes(store: "OverrideStore", changes: "list[CredentialChange]
             raise ConfigError("", str(error))
 
 
-def _run(
+def run_on_store(
     path: str | None,
     assignments: tuple[str, ...],
     work: "Callable[[OverrideStore], Awaitable[T]]",

@@ -55,6 +55,8 @@ class ListenerCertificate(msgspec.Struct, frozen=True):
     replaced: bool
     """Whether the listener serves an uploaded certificate instead of the configured certificate."""
     certificates: list[Certificate]
+    authorities: list[Certificate] = []
+    """The CAs that handshakes depend on: the issuers, and those that clients are verified with."""
 
 
 class RotationPlan(msgspec.Struct):
@@ -86,12 +88,15 @@ async def fetch_certificates(brokers: "RequestSender", ids: list[int]) -> Certif
 
 
 def listener_certificates(current: CertificateResponses) -> list[ListenerCertificate]:
-    """Return the leaf certificates that each listener serves. CA certificates are left out."""
-    return [
-        ListenerCertificate(node, each.listener, each.replaced, leaf_certificates(each.chains))
-        for node, response in sorted(current.items())
-        for each in response.listeners
-    ]
+    """Return the certificates that each listener has in use."""
+    found = []
+    for node, response in sorted(current.items()):
+        for each in response.listeners:
+            leaves = leaf_certificates(each.chains)
+            own = {leaf.sha256 for leaf in leaves}
+            others = [one for one in map(describe, each.required) if one.sha256 not in own]
+            found.append(ListenerCertificate(node, each.listener, each.replaced, leaves, others))
+    return found
 
 
 def leaf_certificates(chains: list[bytes]) -> list[Certificate]:

@@ -7,7 +7,7 @@ advertise are contacted.
 import asyncio
 import ssl
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, closing
+from contextlib import AsyncExitStack, closing, suppress
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -26,9 +26,12 @@ from kavka.client.diagnostics.findings import (
     check_health,
     identify,
 )
+from kavka.client.diagnostics.health import Reports
+from kavka.client.diagnostics.risks import check_internal_topics, check_security
 from kavka.client.settings import (
     ClientSettings,
     connector,
+    load_tls,
     tls_context,
     verifies_hostname,
 )
@@ -117,12 +120,37 @@ async def diagnose(settings: ClientSettings) -> AsyncIterator[Finding]:
                 reports.setdefault(address.node_id, visit.identity.report)
         cluster, metadata, _ = sessions[0]
         identities = [each.identity for each in sessions] + [each.identity for each in visits]
-        clocks = list(check_clocks(identities))
+        visited = [each for each, visit in zip(addresses, visits, strict=True) if not visit.failure]
+        others = [
+            *check_clocks(identities),
+            *check_security(reports, await _certificates(settings, reports, visited)),
+            *await check_internal_topics(cluster, metadata, reports),
+        ]
         health = await check_health(cluster, metadata, reports)
-        if not all(each.good for each in clocks):  # do not say that all checks passed
+        if not all(each.good for each in others):  # do not say that all checks passed
             health = [each for each in health if not (each.good and each.conclusive)]
-        for finding in health + clocks:
+        for finding in health + others:
             yield finding
+
+
+async def _certificates(
+    settings: ClientSettings, reports: Reports, addresses: list[BrokerAddress]
+) -> list[tuple[str, bytes]]:
+    """Return this client's certificates, and those of the brokers that do not report theirs."""
+    if not settings.encrypted:
+        return []
+    loaded = await asyncio.to_thread(load_tls, settings)
+    found = [("this client", each.certificate) for each in loaded.required]
+    for address in addresses:
+        report = reports.get(address.node_id)
+        if report is None or not report.certificates:
+            with (
+                suppress(OSError),
+                closing(await _open_tls(settings, loaded.context, address)) as writer,
+            ):
+                served = writer.get_extra_info("ssl_object").getpeercert(binary_form=True)
+                found.append((f"broker {address.node_id}", served))
+    return found
 
 
 def _client(settings: ClientSettings, host: str, port: int) -> ClusterClient:
@@ -288,15 +316,22 @@ async def _speaks_tls(address: BrokerAddress) -> bool:
     return True
 
 
+async def _open_tls(
+    settings: ClientSettings, context: ssl.SSLContext, address: BrokerAddress
+) -> asyncio.StreamWriter:
+    name = address.host if verifies_hostname(settings.values) else ""
+    async with asyncio.timeout(SECONDS):
+        _, writer = await resolver.open_connection(
+            address.host, address.port, ssl=context, server_hostname=name
+        )
+    return writer
+
+
 async def _handshake(settings: ClientSettings, address: BrokerAddress) -> Finding:
     host_port = format_address(address.host, address.port)
     context = await asyncio.to_thread(tls_context, settings)
-    name = address.host if verifies_hostname(settings.values) else ""
     try:
-        async with asyncio.timeout(SECONDS):
-            _, writer = await resolver.open_connection(
-                address.host, address.port, ssl=context, server_hostname=name
-            )
+        writer = await _open_tls(settings, context, address)
     except ssl.SSLCertVerificationError as error:
         return Finding("TLS", host_port, False, error.verify_message, _certificate_advice(error))
     except TimeoutError:
@@ -323,7 +358,10 @@ def _certificate_advice(error: ssl.SSLCertVerificationError) -> str:
             "verification: ssl.endpoint.identification.algorithm="
         )
     if "expired" in text:
-        return "Renew the broker's certificate, and check this host's clock"
+        return (
+            "Renew the broker's certificate, and check this host's clock. If a dynamic setting "
+            "overrides the renewed file, undo it on the broker's host with kavka overrides"
+        )
     return (
         "Set ssl.truststore.location to a trust store that contains the CA of the broker's "
         "certificate"

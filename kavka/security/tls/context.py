@@ -1,16 +1,19 @@
 """Builds TLS contexts from the ``ssl.*`` settings, like Kafka's ``SslFactory``."""
 
+import os
 import ssl
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import datetime
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from kavka.config.limits import KEY_STORE_BYTES_MAX
 from kavka.config.option import ConfigError
 from kavka.runtime import platform
 from kavka.runtime.loggers import get_logger
-from kavka.security.tls import der, pem, suites
+from kavka.security.tls import der, expiry, pem, suites
 from kavka.security.tls.entries import KeyEntry, KeyStoreError, Store, WrongPassword
 from kavka.security.tls.stores import read_store, read_trusted
 
@@ -21,6 +24,9 @@ log = get_logger("kavka.tls")
 
 _T = TypeVar("_T")
 
+UPLOAD_PREFIX: Final = "tls-"  # of the files that hold uploaded stores
+# The key and the chain in a directory, as a Kubernetes secret and certbot name them.
+_PAIRS: Final = (("tls.key", "tls.crt"), ("privkey.pem", "fullchain.pem"))
 _USE_ANOTHER_KEY: Final = "create an RSA or EC key (`keytool -genkeypair -keyalg RSA`) instead"
 # Key types that none of the supported cipher suites can authenticate a server with, by OID.
 _UNUSABLE_SERVER_KEYS: Final = {
@@ -71,6 +77,9 @@ class Options(NamedTuple):
     suites: tuple[str, ...]  # empty selects the default suites
     check_host_name: bool
     strict: bool
+    # The locations in the configuration file, if uploads override them.
+    static_key_store: str | None = None
+    static_trust_store: str | None = None
 
     def __repr__(self) -> str:
         return f"<Options key_store={self.key_store} trust_store={self.trust_store}>"
@@ -85,8 +94,15 @@ class LoadedContext(NamedTuple):
     """A context, and facts about the certificates that it presents."""
 
     context: ssl.SSLContext
-    expires: datetime | None  # earliest expiry of the leaf certificates
     names: tuple[str, ...]  # aliases of the keys in use
+    chains: tuple[bytes, ...]  # the concatenated chains of those keys
+    trusted: tuple[bytes, ...]
+    required: tuple[expiry.Validity, ...]  # the certificates that handshakes depend on
+
+    @property
+    def expires(self) -> datetime | None:
+        """The time at which the first required certificate expires."""
+        return self.required[0].until if self.required else None
 
 
 def options_of(config: "BrokerConfig", listener: str, *, sasl: bool = False) -> Options:
@@ -106,6 +122,12 @@ def options_of(config: "BrokerConfig", listener: str, *, sasl: bool = False) -> 
         assert isinstance(value, tuple), name
         return value
 
+    def overridden_by_upload(name: str) -> str | None:
+        prefixed = f"listener.name.{listener.lower()}.{name}"
+        if not Path(config.dynamic_broker.get(prefixed, "")).match(f"{UPLOAD_PREFIX}*store.pem"):
+            return None
+        return config.static.get(prefixed, config.static.get(name, "")).strip() or None
+
     client_auth = text("ssl.client.auth") or "none"
     if sasl and not config.is_set_for_listener(listener, "ssl.client.auth"):
         client_auth = "none"
@@ -123,6 +145,8 @@ def options_of(config: "BrokerConfig", listener: str, *, sasl: bool = False) -> 
         suites=members("ssl.cipher.suites"),
         check_host_name=text("ssl.endpoint.identification.algorithm") is not None,
         strict=config.get_str("profile") == "strict",
+        static_key_store=overridden_by_upload("ssl.keystore.location"),
+        static_trust_store=overridden_by_upload("ssl.truststore.location"),
     )
 
 
@@ -146,17 +170,17 @@ def server_context(options: Options) -> LoadedContext:
         )
     used = _use_keys(context, _server_keys(store, options), options)
     context.verify_mode = _CLIENT_AUTH[options.client_auth]
-    if context.verify_mode != ssl.CERT_NONE and not _trust(context, options):
+    trusted: list[bytes] = []
+    if context.verify_mode == ssl.CERT_NONE:
+        with suppress(ConfigError):  # the listener works without, but it may name the issuer
+            trusted = _trusted_certificates(options) or []
+    elif not (trusted := _trust(context, options)):
         raise ConfigError(
             "ssl.truststore.location",
             f"ssl.client.auth={options.client_auth} requires a trust store: set "
             "ssl.truststore.location",
         )
-    return LoadedContext(
-        context,
-        min(der.not_after(entry.chain[0]) for entry in used),
-        tuple(entry.alias for entry in used),
-    )
+    return _loaded(context, used, trusted, verifies_clients=options.client_auth != "none")
 
 
 def client_context(options: Options) -> LoadedContext:
@@ -170,23 +194,62 @@ def client_context(options: Options) -> LoadedContext:
     _set_versions_and_suites(context, options)
     store = _key_store(options)
     used = [] if store is None else _use_keys(context, store, options)
-    if not _trust(context, options):
+    if not (trusted := _trust(context, options)):
         context.load_default_certs()
+    return _loaded(context, used, trusted, verifies_clients=False)
+
+
+def _loaded(
+    context: ssl.SSLContext, keys: list[KeyEntry], trusted: list[bytes], *, verifies_clients: bool
+) -> LoadedContext:
+    chains = [entry.chain for entry in keys]
     return LoadedContext(
         context,
-        min((der.not_after(entry.chain[0]) for entry in used), default=None),
-        tuple(entry.alias for entry in used),
+        tuple(entry.alias for entry in keys),
+        tuple(each for chain in chains for each in chain),
+        tuple(trusted),
+        expiry.required(chains, trusted, verifies_clients=verifies_clients) if keys else (),
     )
 
 
-def certificates_of(options: Options) -> tuple[list[bytes], list[bytes]]:
-    """Return the DER certificates of all key chains, and the trusted certificates.
+def trusts(verifier: LoadedContext, server: LoadedContext) -> bool:
+    """Return whether the trust store of ``verifier`` accepts the certificate of ``server``."""
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client.check_hostname = False
+    client.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    with suppress(ssl.SSLError, ValueError):  # the client then trusts nothing
+        client.load_verify_locations(cadata=b"".join(verifier.trusted))
+    return _handshake_error(client, server.context) is None
 
-    *Blocks*. Raises ConfigError.
-    """
+
+def _handshake_error(client: ssl.SSLContext, server: ssl.SSLContext) -> ssl.SSLError | None:
+    """Run a handshake in memory until the client has verified the server. Return any error."""
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    connecting = client.wrap_bio(to_client, to_server, server_hostname="localhost")
+    accepting = server.wrap_bio(to_server, to_client, server_side=True)
+    for session in (connecting, accepting, connecting):
+        try:
+            session.do_handshake()
+        except ssl.SSLWantReadError:
+            continue
+        except ssl.SSLError as error:
+            return error
+    return None
+
+
+def store_files(*locations: str) -> list[str]:
+    """Return the files of stores. A store is a file, or a directory with a PEM key and chain."""
+    files: list[str] = []
+    for location in locations:
+        pairs = ([os.path.join(location, name) for name in pair] for pair in _PAIRS)
+        files += next((pair for pair in pairs if any(map(os.path.exists, pair))), [location])
+    return files
+
+
+def chains_of(options: Options) -> list[bytes]:
+    """Return the DER certificates of all key chains. *Blocks*. Raises ConfigError."""
     keys = _key_store(options)
-    chains = [each for entry in (keys.keys if keys else ()) for each in entry.chain]
-    return chains, _trusted_certificates(options) or []
+    return [each for entry in (keys.keys if keys else ()) for each in entry.chain]
 
 
 # -- versions and suites -----------------------------------------------------------------------
@@ -255,12 +318,7 @@ def _key_store(options: Options) -> Store | None:
     return _read("ssl.keystore", options.key_store, parse)
 
 
-def _read(prefix: str, path: str, parse: Callable[[bytes], _T]) -> _T:
-    """Read and parse a key store or trust store.
-
-    Raises ConfigError naming the setting at fault, such as ``<prefix>.location``.
-    """
-    name = f"{prefix}.location"
+def _read_file(name: str, path: str) -> bytes:
     try:
         with open(path, "rb") as file:
             data = file.read(KEY_STORE_BYTES_MAX + 1)
@@ -274,6 +332,17 @@ def _read(prefix: str, path: str, parse: Callable[[bytes], _T]) -> _T:
         raise ConfigError(name, f"{name}={path} cannot be read: {error.strerror}") from None
     if len(data) > KEY_STORE_BYTES_MAX:
         raise ConfigError(name, f"{name}={path} is larger than {KEY_STORE_BYTES_MAX} bytes")
+    return data
+
+
+def _read(prefix: str, path: str, parse: Callable[[bytes], _T]) -> _T:
+    """Read and parse a key store or trust store.
+
+    Raises ConfigError naming the setting at fault, such as ``<prefix>.location``.
+    """
+    name = f"{prefix}.location"
+    files = store_files(path) if prefix == "ssl.keystore" else [path]
+    data = b"\n".join(_read_file(name, each) for each in files)
     try:
         return parse(data)
     except WrongPassword as error:
@@ -331,19 +400,8 @@ def _can_sign_handshakes(entry: KeyEntry) -> bool:
         _load_key(server, entry)
     except ssl.SSLError:
         return True  # _use_keys reports why
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    for session in (
-        client.wrap_bio(to_client, to_server, server_hostname="localhost"),
-        server.wrap_bio(to_server, to_client, server_side=True),
-    ):
-        try:
-            session.do_handshake()
-        except ssl.SSLWantReadError:
-            continue
-        except ssl.SSLError:
-            return False
-    return True
+    error = _handshake_error(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), server)
+    return isinstance(error, ssl.SSLCertVerificationError)  # so the server has done its part
 
 
 def _load_key(context: ssl.SSLContext, entry: KeyEntry) -> None:
@@ -417,11 +475,11 @@ def _trusted_certificates(options: Options) -> list[bytes] | None:
     return _read("ssl.truststore", options.trust_store, parse)
 
 
-def _trust(context: ssl.SSLContext, options: Options) -> bool:
-    """Load the trust store into ``context``. Return False if none is configured."""
+def _trust(context: ssl.SSLContext, options: Options) -> list[bytes]:
+    """Load the trust store into ``context``, and return its certificates: none if it is unset."""
     certificates = _trusted_certificates(options)
     if certificates is None:
-        return False
+        return []
     source = options.trust_store or "ssl.truststore.certificates"
     if not certificates:
         raise ConfigError(
@@ -437,4 +495,4 @@ def _trust(context: ssl.SSLContext, options: Options) -> bool:
         ) from None
     # As in Java, every certificate in the store is a trust anchor, even if it is not a root CA.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    return True
+    return certificates

@@ -119,17 +119,27 @@ def pkcs7_certificates(data: bytes) -> list[bytes]:
     ]
 
 
+def not_before(certificate: bytes) -> datetime:
+    """Return the time from which a certificate is valid."""
+    (tag, text, _), _ = elements(_certificate_field(certificate, 3))
+    return _time(tag, text)
+
+
 def not_after(certificate: bytes) -> datetime:
     """Return a certificate's expiry time."""
     _, (tag, text, _) = elements(_certificate_field(certificate, 3))
+    return _time(tag, text)
+
+
+def _time(tag: int, text: bytes) -> datetime:
     try:
         pattern = "%y%m%d%H%M%SZ" if tag == UTC_TIME else "%Y%m%d%H%M%SZ"
-        end = datetime.strptime(text.decode("ascii"), pattern).replace(tzinfo=UTC)
+        time = datetime.strptime(text.decode("ascii"), pattern).replace(tzinfo=UTC)
     except ValueError:
-        raise DerError("the certificate has an invalid expiry date") from None
-    if tag == UTC_TIME and end.year >= 2050:  # RFC 5280: 50 to 99 mean 19xx
-        end = end.replace(year=end.year - 100)
-    return end
+        raise DerError("the certificate has an invalid validity period") from None
+    if tag == UTC_TIME and time.year >= 2050:  # RFC 5280: 50 to 99 mean 19xx
+        time = time.replace(year=time.year - 100)
+    return time
 
 
 def _certificate_field(certificate: bytes, index: int) -> bytes:

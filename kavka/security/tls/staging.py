@@ -19,13 +19,18 @@ from kavka.config.option import ConfigError
 from kavka.runtime.atomic_file import PRIVATE, write_file
 from kavka.security import password_rules
 from kavka.security.tls import pem
-from kavka.security.tls.context import Options, server_context
+from kavka.security.tls.context import (
+    UPLOAD_PREFIX,
+    LoadedContext,
+    Options,
+    server_context,
+    trusts,
+)
 from kavka.security.tls.entries import KeyStoreError
 from kavka.security.tls.generate import PUBLIC_TRUST_PASSWORD
 from kavka.security.tls.seal import Seal
 from kavka.security.tls.stores import read_store, read_trusted
 
-PREFIX: Final = "tls-"
 _KEYS: Final = ".keystore.pem"
 _TRUST: Final = ".truststore.pem"
 _NAME_CHARACTERS: Final = 16
@@ -73,12 +78,20 @@ class Staging:
         self.directory = directory
         self.seal = Seal()
 
-    def stage(self, upload: Upload, used: Iterable[str], *, validate_only: bool = False) -> Staged:
+    def stage(
+        self,
+        upload: Upload,
+        used: Iterable[str],
+        *,
+        validate_only: bool = False,
+        for_brokers: bool = False,
+    ) -> Staged:
         """Validate and save an uploaded key store and trust store, and return their paths.
 
         Files of older uploads are deleted, unless the broker still uses them. For that check,
         ``used`` holds the current values of the broker's settings, which include the paths in use.
         With ``validate_only``, the directory is left as it was, so the returned paths do not exist.
+        ``for_brokers`` says that the brokers will verify each other with these stores.
         Raises ConfigError with the name of the upload form's invalid field.
         """
         with _blame("key_store"):
@@ -116,9 +129,15 @@ class Staging:
         )
         keep = False
         try:
-            _check_with_openssl(staged)
+            loaded = _check_with_openssl(staged)
             for entry in entries:
                 _check_validity(entry.chain[0])
+            if for_brokers and trust and not trusts(loaded, loaded):
+                raise ConfigError(
+                    "trust_store",
+                    "The brokers would reject each other's certificate. Check that the trust store "
+                    "has its CA, and that its chain is complete and valid",
+                )
             keep = not validate_only
         finally:
             if not keep:
@@ -127,7 +146,7 @@ class Staging:
         return staged
 
     def _write(self, name: str, data: bytes) -> str:
-        path = Path(self.directory, PREFIX + name)
+        path = Path(self.directory, UPLOAD_PREFIX + name)
         write_file(path, data, PRIVATE)
         return str(path)
 
@@ -137,7 +156,9 @@ class Staging:
         The newest files are kept because a certificate replacement that is still in progress may
         need them.
         """
-        files = [e for e in Path(self.directory).glob(f"{PREFIX}*.pem") if str(e) not in used]
+        files = [
+            e for e in Path(self.directory).glob(f"{UPLOAD_PREFIX}*.pem") if str(e) not in used
+        ]
         files.sort(key=lambda each: each.stat().st_mtime, reverse=True)
         for path in files[_UNUSED_MAX:]:
             path.unlink(missing_ok=True)
@@ -169,10 +190,10 @@ def _check_password(field: str, password: str) -> None:
         )
 
 
-def _check_with_openssl(staged: Staged) -> None:
-    """Raise ConfigError unless OpenSSL can build a server context from the staged files."""
+def _check_with_openssl(staged: Staged) -> LoadedContext:
+    """Return a server context for the staged files. Raises ConfigError if OpenSSL rejects them."""
     try:
-        server_context(
+        return server_context(
             Options(
                 key_store=staged.key_store,
                 key_store_password=None,

@@ -24,6 +24,8 @@ from kavka.protocol.messages.k36_sasl_authenticate import (
 )
 from kavka.runtime.clock import ManualClock
 from kavka.security.tls.context import server_context
+from tests.broker_process import free_port, wait_for
+from tests.management.cli import run
 from tests.unit.broker.sasl.test_dynamic_mechanisms import connect
 from tests.unit.broker.sasl.test_jwt import OTHER_RSA_KEY, document, first, rsa_entry, rsa_token
 from tests.unit.broker.tls.certificates import CLIENT_PASSWORD, Certificates
@@ -136,6 +138,41 @@ def test_a_broker_accepts_tokens_from_the_issuer(certificates: Certificates, sch
             client.call(SaslHandshakeRequest(mechanism="OAUTHBEARER"), SaslHandshakeResponse, 1)
             request = SaslAuthenticateRequest(auth_bytes=first(token))
             assert client.call(request, SaslAuthenticateResponse, 1).session_lifetime_ms > 0
+
+
+def test_a_broker_starts_while_the_issuer_is_down(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    token, port = tmp_path / "token", free_port()
+    token.write_text(rsa_token(claims={"sub": "alice", "iat": 0, "exp": 2**33}) + "\n")
+    plain = LOGIN_MODULES["PLAIN"]
+    logins = {
+        "PLAIN": f'sasl.jaas.config={plain} required username="a" password="b";',
+        "OAUTHBEARER": f"sasl.oauthbearer.token.endpoint.url={token.as_uri()}",  # as in the manual
+    }
+
+    def doctor(mechanism: str) -> str:
+        file = tmp_path / "client.properties"
+        file.write_text(
+            f"bootstrap.servers=127.0.0.1:{port}\nsecurity.protocol=SASL_PLAINTEXT\n"
+            f"sasl.mechanism={mechanism}\n{logins[mechanism]}"
+        )
+        return run("doctor", "--command-config", str(file)).stdout
+
+    with issuer() as url, monkeypatch.context() as outage:
+        outage.setattr(Issuer, "do_GET", lambda self: self.send_error(503))
+        config = {
+            "listeners": f"PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:{port}",
+            "sasl.enabled.mechanisms": "PLAIN,OAUTHBEARER",
+            "sasl.oauthbearer.jwks.endpoint.url": f"{url}/keys",
+            "listener.name.sasl_plaintext.plain.sasl.jaas.config": f'{plain} required user_a="b";',
+        }
+        with EmbeddedBroker(config):
+            assert "tokens are rejected until the JWKS can be fetched" in doctor("PLAIN")
+            assert "FAIL log-in" in doctor("OAUTHBEARER")
+            outage.undo()
+            wait_for("a retry that no token has triggered", lambda: "JWKS" not in doctor("PLAIN"))
+            assert "authenticated with OAUTHBEARER" in doctor("OAUTHBEARER")
 
 
 def test_invalid_urls(tmp_path: Path) -> None:

@@ -1,0 +1,80 @@
+"""The checks of ``kavka doctor`` for what works now, but fails at an expiry or a restart."""
+
+from collections import defaultdict
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from typing import Final
+
+from kavka.client.admin.replication_factor import FACTOR_SETTINGS, configured_values
+from kavka.client.connection import ClusterClient
+from kavka.client.diagnostics.checks import format_list
+from kavka.client.diagnostics.findings import Finding
+from kavka.client.diagnostics.health import Reports, current_reports
+from kavka.protocol.errors import KafkaError
+from kavka.protocol.messages.k03_metadata import MetadataResponse
+from kavka.security.tls.expiry import WARN_BEFORE_DAYS, validities
+from kavka.wire_client import BrokerUnavailable
+
+_FAIL_BEFORE_MAX: Final = timedelta(days=7)
+_FAIL_BEFORE_MIN: Final = timedelta(minutes=10)
+_FAIL_SHARE: Final = 0.2  # of the lifetime; tools renew short-lived certificates at about a third
+
+
+def check_security(reports: Reports, seen: list[tuple[str, bytes]]) -> Iterator[Finding]:
+    """Yield the brokers' own problems with TLS and SASL, and the certificates that expire soon.
+
+    ``seen`` holds the certificates that this client met itself, each after the name of its user.
+    """
+    users: defaultdict[bytes, list[str]] = defaultdict(list)
+    for node, report in current_reports(reports).items():
+        for problem in report.security_problems:
+            yield Finding("health", "Security", False, f"Broker {node}: {problem}")
+        for each in report.certificates:
+            users[bytes(each.certificate)].append(f"{each.listener} on broker {node}")
+    for user, certificate in seen:
+        users.setdefault(certificate, [user])
+    for since, until, subject, certificate in validities(users):
+        left = until - datetime.now(UTC)
+        if left.days < WARN_BEFORE_DAYS:
+            margin = min(_FAIL_BEFORE_MAX, (until - since) * _FAIL_SHARE)
+            fails = left < max(margin, _FAIL_BEFORE_MIN)
+            detail = (
+                f"{subject or 'A certificate'} {'expired' if left.days < 0 else 'expires'} at "
+                f"{until:%Y-%m-%d %H:%M:%S} UTC [{format_list(users[certificate])}]"
+            )
+            advice = "Renew it. If it is a CA that is no longer used, remove it from the store"
+            yield Finding("health", "Certificates", not fails, detail, advice, conclusive=fails)
+
+
+async def check_internal_topics(
+    cluster: ClusterClient, metadata: MetadataResponse, reports: Reports
+) -> list[Finding]:
+    """Report the internal topics that have fewer replicas than the brokers are configured for.
+
+    A topic keeps the replicas that it was created with, for example on a standalone broker.
+    """
+    brokers = len(metadata.brokers)
+    factors = {
+        topic.name: min(len(each.replica_nodes) for each in topic.partitions)
+        for topic in metadata.topics
+        if topic.name in FACTOR_SETTINGS and topic.partitions
+    }
+    if not reports or all(factor >= brokers for factor in factors.values()):
+        return []
+    try:
+        configured = await configured_values(cluster, min(reports), FACTOR_SETTINGS)
+    except (KafkaError, BrokerUnavailable):
+        configured = {}
+    wanted = {name: min(configured.get(name, 1), brokers) for name in factors}
+    short = sorted(name for name in factors if factors[name] < max(wanted[name], 2))
+    if not short:
+        return []
+    # A single replica that the configuration asks for is only a warning.
+    fails = any(factors[name] < wanted[name] for name in short)
+    detail = "Too few replicas: " + ", ".join(f"{name} has {factors[name]}" for name in short)
+    target = max(min(brokers, 3), *wanted.values())
+    advice = (
+        "Stopping a broker can stop groups, transactions or the schema registry. Run: kavka "
+        f"cluster replicate --internal --replication-factor {target}"
+    )
+    return [Finding("health", "Internal topics", not fails, detail, advice, conclusive=fails)]
