@@ -11,8 +11,19 @@ from kavka.broker.groups.classic.group import ClassicGroup
 from kavka.broker.groups.classic_adapter import ClassicAdapter
 from kavka.broker.groups.consumer import records
 from kavka.broker.groups.consumer.group import ConsumerGroup
-from kavka.broker.groups.consumer.member import JOIN_EPOCH
-from kavka.broker.groups.consumer.messages import Decision, HeartbeatOutcome, HeartbeatParams
+from kavka.broker.groups.consumer.member import (
+    JOIN_EPOCH,
+    NO_PARTITIONS,
+    STATIC_LEAVE_EPOCH,
+    MemberState,
+)
+from kavka.broker.groups.consumer.messages import (
+    Decision,
+    HeartbeatOutcome,
+    HeartbeatParams,
+    HeartbeatResult,
+)
+from kavka.broker.groups.consumer.state import SetCurrent, SetGroup, UpdateBuilder, current_of
 from kavka.broker.groups.consumer.topics import TopicSource
 from kavka.broker.groups.model import GroupImage, GroupState, LeavingMember
 from kavka.broker.groups.protocol_migration import should_downgrade, to_classic, to_consumer
@@ -233,6 +244,22 @@ class ConsumerGroupManager:
             done([error or outcome.error for error in errors])
 
         self._write(group, decision, None, written)
+
+    def revoke_all(self, group: ConsumerGroup, reason: str) -> ErrorCode:
+        """Make all members revoke their partitions and get new ones. Return the append's error."""
+        step = UpdateBuilder(group.data)
+        step.do(SetGroup(group.data.epoch + 1, group.data.topics_hash))
+        for member in group.data.members.values():
+            if member.assigned and member.epoch != STATIC_LEAVE_EPOCH:
+                revoking = member._replace(
+                    state=MemberState.UNREVOKED, assigned=NO_PARTITIONS, revoking=member.holds
+                )
+                step.do(SetCurrent(member.member_id, current_of(revoking)))
+        group.unannounced = set(group.data.members)
+        decision = Decision(step.updates, step.data, HeartbeatResult("", JOIN_EPOCH), reason)
+        outcomes: list[HeartbeatOutcome] = []
+        self._write(group, decision, None, outcomes.append)
+        return outcomes[0].error if outcomes else ErrorCode.NONE
 
     def on_due(self, group: ConsumerGroup) -> None:
         """Remove the members that have timed out, and schedule the group's next deadline."""

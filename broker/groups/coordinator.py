@@ -425,6 +425,16 @@ class GroupCoordinator:
             self.run(group, effects)
             done(error, errors)
 
+    def rebalance(self, group_id: str, reason: str) -> ErrorCode:
+        """Start a rebalance that no member has asked for. The test fixture uses this."""
+        error = self.registry.status(group_id)
+        group = self.registry.find(group_id) if error is ErrorCode.NONE else None
+        if isinstance(group, ConsumerGroup):
+            return self.consumers.revoke_all(group, reason)
+        if group is not None and group.members:
+            self.run(group, group.rebalance(self.registry.now(), reason, None))
+        return error
+
     def admits_member(self, topics: Iterable[str]) -> bool:
         """Return whether the memory budget allows another member that subscribes to ``topics``."""
         return self._budget.admits_consumer(topics, self._clock.monotonic())

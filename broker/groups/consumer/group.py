@@ -73,6 +73,7 @@ class ConsumerGroup:
         "dead",
         "group_id",
         "offsets",
+        "unannounced",
     )
 
     def __init__(
@@ -96,6 +97,7 @@ class ConsumerGroup:
             lambda: settings.group_config(group_id).consumer_session_timeout_ms
         )
         self._regexes = RegexResolver()
+        self.unannounced: set[str] = set()  # members whose assignment changed between heartbeats
         # Cache of (metadata version, topic names, hash). Both inputs rarely change.
         self._hash_cache: tuple[int, frozenset[str], int] = (-1, frozenset(), 0)
         for member in self.data.members.values():
@@ -126,6 +128,7 @@ class ConsumerGroup:
         if after is not member:
             step.do(SetCurrent(after.member_id, current_of(after)))
         send_assignment = beat.is_full or after.assigned != member.assigned
+        send_assignment |= member.member_id in self.unannounced
         reply = HeartbeatResult(
             after.member_id, after.epoch, after.assigned if send_assignment else None
         )
@@ -398,6 +401,7 @@ class ConsumerGroup:
             self._regexes.keep(self.data.members)
         member = None if beat is None else self.data.members.get(beat.member_id)
         if beat is not None and member is not None:
+            self.unannounced.discard(member.member_id)
             self._regexes.remember(member.member_id, beat.visible)
             self._reset_deadlines(member, now)
             if member.classic is not None:
