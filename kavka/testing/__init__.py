@@ -71,14 +71,20 @@ if not TYPE_CHECKING:  # type checkers would accept any misspelled name
 unpatched.install()
 
 if "pytest" in sys.modules:
-    from kavka.testing.plugin import (
+    from kavka.testing.plugin import (  # noqa: F401 - pytest finds the hooks by their names
         kavka,
         kavka_broker,
         kavka_cluster,
         kavka_cluster_session,
         kavka_session,
-        pytest_collection_finish,  # noqa: F401 - a hook, which pytest finds by its name
-        pytest_load_initial_conftests,  # noqa: F401 - a hook, which pytest finds by its name
+        pytest_addoption,
+        pytest_collection_finish,
+        pytest_configure,
+        pytest_generate_tests,
+        pytest_load_initial_conftests,
+        pytest_runtest_call,
+        pytest_runtest_makereport,
+        pytest_terminal_summary,
     )
 
     __all__ += [

@@ -8,11 +8,12 @@ from typing import TYPE_CHECKING, Any, Final, Literal, overload
 
 from kavka.broker.controlled_time import total_seconds
 from kavka.config import kafka_defaults
-from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.unpatched import green_library, shielded
+from kavka.testing import waiting
+from kavka.testing.event_api import EventMethods
 from kavka.testing.faults import Faults
-from kavka.testing.patches import poll
 from kavka.testing.records import DecodedRecord, Record, Seed, encode_seeds
+from kavka.testing.report import as_text
 
 if TYPE_CHECKING:
     from kavka.testing.control import Control
@@ -137,7 +138,7 @@ class Disk:
         self._control.disk("none")
 
 
-class BrokerFixture:
+class BrokerFixture(EventMethods):
     """Base class of :class:`Kavka` and :class:`KavkaCluster`.
 
     The methods block until they have finished, and can be called from any thread. Async tests can
@@ -291,16 +292,34 @@ class BrokerFixture:
 
     @overload
     def records(
-        self, topic: str, *, at_least: int = ..., timeout: float = ..., decode: Literal[False] = ...
+        self,
+        topic: str,
+        *,
+        at_least: int = ...,
+        timeout: float = ...,
+        decode: Literal[False] = ...,
+        missing_ok: bool = ...,
     ) -> list[Record]: ...
 
     @overload
     def records(
-        self, topic: str, *, at_least: int = ..., timeout: float = ..., decode: Literal[True]
+        self,
+        topic: str,
+        *,
+        at_least: int = ...,
+        timeout: float = ...,
+        decode: Literal[True],
+        missing_ok: bool = ...,
     ) -> list[DecodedRecord]: ...
 
     def records(
-        self, topic: str, *, at_least: int = 0, timeout: float = 10.0, decode: bool = False
+        self,
+        topic: str,
+        *,
+        at_least: int = 0,
+        timeout: float = 10.0,
+        decode: bool = False,
+        missing_ok: bool = False,
     ) -> list[Record] | list[DecodedRecord]:
         """Return a topic's records, as a ``read_committed`` consumer would see them.
 
@@ -310,12 +329,13 @@ class BrokerFixture:
             timeout: The maximum time to wait, in seconds.
             decode: If true, decode each key and value with the registered schema that it was
                 written with, and return :class:`DecodedRecord` objects.
+            missing_ok: If true, a topic that was never created has no records.
 
         Returns:
             All records, sorted by partition and then by offset.
 
         Raises:
-            KafkaError: If the topic does not exist and ``at_least`` is 0.
+            KafkaError: If the topic does not exist, unless ``at_least`` or ``missing_ok`` is set.
             TimeoutError: If there are too few records after ``timeout``.
 
         Example::
@@ -323,26 +343,16 @@ class BrokerFixture:
             (invoice,) = k.records("invoices", at_least=1)
             assert invoice.json() == {"order": 7}
         """
-        found = self._wait_for_records(topic, at_least, timeout)
+        found = waiting.for_records(self.control, topic, at_least, timeout, missing_ok)
         if not decode:
             return found
         serializer = self._serializer()
         with shielded():
             return [serializer.decode(topic, each) for each in found]
 
-    def _wait_for_records(self, topic: str, at_least: int, timeout: float) -> list[Record]:
-        found: list[Record] = []
-        for _ in poll(timeout):
-            try:
-                found = self.control.records(topic)
-            except KafkaError as error:
-                if not at_least or error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-                    raise
-            if len(found) >= at_least:
-                return found
-        raise TimeoutError(
-            f"{topic!r} has {len(found)} records after {timeout} s, expected at least {at_least}"
-        )
+    def report(self) -> str:
+        """Describe the topics, groups, faults, errors and chaos. A failed pytest test shows it."""
+        return as_text(self.control.report())
 
     @property
     def requests(self) -> "list[SeenRequest]":
@@ -417,13 +427,7 @@ class BrokerFixture:
         Raises:
             KafkaError: If ``topic`` does not exist, or is omitted and the group reads no topic.
         """
-        offsets = self.control.group_offsets(group, topic)
-        if not offsets:
-            raise KafkaError(
-                ErrorCode.GROUP_ID_NOT_FOUND,
-                f"group {group!r} has no committed offsets and subscribes to no existing topic",
-            )
-        return sum(each.lag for each in offsets)
+        return waiting.lag(self.control, group, topic)
 
     def wait_until_consumed(
         self, group: str, topic: str | None = None, *, timeout: float = 10.0
@@ -447,19 +451,7 @@ class BrokerFixture:
             k.wait_until_consumed("billing")
             assert database.has_invoice(order=7)
         """
-        for _ in poll(timeout):
-            try:
-                lag = self.lag(group, topic)
-            except KafkaError as error:
-                missing = (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-                if error.code not in missing:
-                    raise
-                problem = str(error)
-            else:
-                if lag == 0:
-                    return
-                problem = f"group {group!r} has a lag of {lag}"
-        raise TimeoutError(f"timed out after {timeout} s: {problem}")
+        waiting.until_consumed(self.control, group, topic, timeout)
 
     # -- simulating failures --------------------------------------------------------------------
 
@@ -522,8 +514,8 @@ class BrokerFixture:
         """Return to an empty, healthy state. The pytest fixtures call this after each test.
 
         This deletes all topics, groups, transactions, schemas, faults, recorded requests and
-        dynamic broker settings. It also ends outages, disk failures and throttling, and undoes
-        :meth:`Clock.advance`. Users, ACLs, quota limits and client connections are kept.
+        dynamic broker settings. It also ends chaos, outages, disk failures and throttling, and
+        undoes :meth:`Clock.advance`. Users, ACLs, quota limits and client connections are kept.
 
         Raises:
             ValueError: If ``delete.topic.enable`` is false.

@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Final, Self
+from typing import TYPE_CHECKING, Final, Self, overload
 
 from kavka.broker.embed import EmbeddedBroker
 from kavka.broker.world import World
@@ -20,6 +20,7 @@ from kavka.replication.store.in_memory import SharedStore, SharedTree
 from kavka.runtime import platform
 from kavka.runtime.clock import real_monotonic
 from kavka.runtime.unpatched import shielded
+from kavka.testing import events
 from kavka.testing.base import BrokerFixture, fixture_settings, settings_as_text
 from kavka.testing.control import LocalControl
 from kavka.testing.environment import MEMORY_DIRECTORY, FixtureClock, LinkedLoop, Links, MemoryDisk
@@ -125,8 +126,8 @@ class KavkaCluster(BrokerFixture):
     """A cluster of in-memory brokers for tests. Broker ids start at 1.
 
     It has the test helpers of :class:`Kavka`, and methods that make single brokers or the links
-    between them fail. Use it with ``with`` or ``async with``, or call :meth:`start_all` and
-    :meth:`stop_all`.
+    between them fail. Use it with ``with`` or ``async with``, or call :meth:`start` and
+    :meth:`stop`.
 
     Methods that take a broker id raise ValueError if there is no such broker, and AssertionError
     if the broker is in the wrong state, for example when you kill one that is not running.
@@ -276,26 +277,55 @@ class KavkaCluster(BrokerFixture):
         """
         self._kill([self._node(broker)])
 
-    def stop(self, broker: int) -> None:
-        """Stop a broker with a controlled shutdown, which first moves its leaderships away."""
+    def stop(self, broker: int | None = None) -> None:
+        """Stop a broker with a controlled shutdown, which first moves its leaderships away.
+
+        Without ``broker``, this is :meth:`stop_all`.
+        """
+        if broker is None:
+            self.stop_all()
+            return
         node = self._node(broker)
         node.resume()
         embedded, node.running = node.embedded, None
         embedded.stop()
 
-    def start(self, broker: int) -> None:
+    @overload
+    def start(self) -> Self: ...
+
+    @overload
+    def start(self, broker: int) -> None: ...
+
+    def start(self, broker: int | None = None) -> Self | None:
         """Start a killed or stopped broker with its address and data, or resume a paused one.
 
         The broker does not take back its leaderships: automatic leader rebalancing is off.
+        Without ``broker``, this is :meth:`start_all`.
         """
+        if broker is None:
+            return self.start_all()
         node = self._node(broker)
         if node.resume_event is not None:
             node.resume()
             # Its metadata is stale at first, and may stay so if its links are cut.
             self._wait_for_agreement(_CATCH_UP_SECONDS)
-            return
+            return None
         assert node.running is None, f"broker {broker} is already running"
         self._start_node(node)
+        return None
+
+    def move_leader(self, topic: str, partition: int = 0, *, to: int | None = None) -> int:
+        """Make the broker ``to``, or any in-sync follower, a partition's leader. Return its id.
+
+        Raises:
+            KafkaError: If the partition does not exist or has no such follower.
+        """
+        control = self.control
+        assert isinstance(control, LocalControl)
+        to = None if to is None else self._node(to).id
+        leader = control.run(events.move_leader, topic, partition, to)
+        self._wait_for_agreement(_CATCH_UP_SECONDS)
+        return leader
 
     def pause(self, broker: int) -> None:
         """Freeze a broker until :meth:`start`, like ``kill -STOP`` or a long GC pause.

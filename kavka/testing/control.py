@@ -7,14 +7,18 @@ child process, over the HTTP API in ``control_http.py``.
 import asyncio
 import errno
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from functools import partial
+from random import Random
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.loggers import RATE_LIMIT
-from kavka.testing import operations
-from kavka.testing.fault_rules import Plan, State
+from kavka.testing import events, operations
+from kavka.testing.events import GroupStatus
+from kavka.testing.fault_rules import ChaosState, Plan, State
 from kavka.testing.operations import GroupOffset
 from kavka.testing.records import EncodedRecord, Record
+from kavka.testing.report import describe_cluster
 from kavka.testing.request_log import SeenRequest
 
 if TYPE_CHECKING:
@@ -26,6 +30,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _TIMEOUT_SECONDS: Final = 60.0
+_RANDOM_SEEDS: Final = 1_000_000
 _DISK_ERRORS: Final = {"none": 0, "full": errno.ENOSPC, "failing": errno.EIO}
 
 
@@ -47,6 +52,26 @@ class Control(Protocol):
 
     def group_offsets(self, group: str, topic: str | None) -> list[GroupOffset]: ...
 
+    def group(self, group: str) -> GroupStatus: ...
+
+    def rebalance(self, group: str) -> None: ...
+
+    def expel(self, group: str, member: str | None = None) -> None: ...
+
+    def redeliver(self, group: str, topic: str | None = None, last: int | None = None) -> None: ...
+
+    def set_offsets(self, group: str, offsets: Mapping[tuple[str, int], int]) -> None: ...
+
+    def fence_producer(self, transactional_id: str) -> None: ...
+
+    def start_chaos(self, seed: int | None = None) -> int: ...
+
+    def stop_chaos(self) -> None: ...
+
+    def chaos(self) -> ChaosState: ...
+
+    def report(self) -> dict[str, list[str]]: ...
+
     def schema_registry_url(self) -> str: ...
 
     def reset(self) -> None: ...
@@ -66,6 +91,8 @@ class Control(Protocol):
     def disk(self, state: str) -> None: ...
 
     def add_fault(self, plan: Plan) -> int: ...
+
+    def fault_warning(self, fault_id: int) -> str: ...
 
     def fault(self, fault_id: int) -> State: ...
 
@@ -104,6 +131,7 @@ class LocalControl:
         self.begin_outage = begin_outage
         self.end_outage = end_outage
         self.add_fault = interceptor.faults.add
+        self.fault_warning = interceptor.faults.warning
         self.fault = interceptor.faults.state
         self.wait_for_fault = interceptor.faults.wait
         self.release_fault = interceptor.faults.release
@@ -115,19 +143,66 @@ class LocalControl:
     def create_topic(
         self, name: str, partitions: int, replication_factor: int, configs: Mapping[str, str]
     ) -> None:
-        self._run(operations.create_topic, name, partitions, replication_factor, configs)
+        self.run(operations.create_topic, name, partitions, replication_factor, configs)
 
     def seed(self, topics: Mapping[str, Sequence[EncodedRecord]]) -> None:
-        self._run(operations.seed, topics)
+        self.run(operations.seed, topics)
 
     def records(self, topic: str) -> list[Record]:
-        return self._run(operations.records, topic)
+        return self.run(operations.records, topic)
 
     def configure_group(self, group: str, configs: Mapping[str, str]) -> None:
-        self._run(operations.configure_group, group, configs)
+        self.run(operations.configure_group, group, configs)
 
     def group_offsets(self, group: str, topic: str | None) -> list[GroupOffset]:
-        return self._run(operations.group_offsets, group, topic)
+        last_topics = partial(self._interceptor.expelled.topics.get, group, ())
+        return self.run(operations.group_offsets, group, topic, last_topics)
+
+    def group(self, group: str) -> GroupStatus:
+        return self.run(events.group_status, group)
+
+    def rebalance(self, group: str) -> None:
+        self.run(events.rebalance, group)
+
+    def expel(self, group: str, member: str | None = None) -> None:
+        self.run(events.expel, self._interceptor.expelled, group, member)
+
+    def redeliver(self, group: str, topic: str | None = None, last: int | None = None) -> None:
+        self.run(events.redeliver, self._interceptor.expelled, group, topic, last)
+
+    def set_offsets(self, group: str, offsets: Mapping[tuple[str, int], int]) -> None:
+        self.run(events.set_offsets, self._interceptor.expelled, group, offsets)
+
+    def fence_producer(self, transactional_id: str) -> None:
+        self.run(events.fence_producer, transactional_id)
+
+    def start_chaos(self, seed: int | None = None) -> int:
+        from kavka.testing.chaos import ChaosRun
+
+        if seed is None:
+            seed = Random().randrange(_RANDOM_SEEDS)
+        if type(seed) is not int:
+            raise ValueError(f"the seed must be an integer, not {seed!r}")
+        self._interceptor.chaos = ChaosRun(seed, self._interceptor.expelled)
+        return seed
+
+    def stop_chaos(self) -> None:
+        self._interceptor.chaos = None
+
+    def chaos(self) -> ChaosState:
+        chaos = self._interceptor.chaos
+        return ChaosState(None, []) if chaos is None else chaos.state()
+
+    def report(self) -> dict[str, list[str]]:
+        sections = {"topics": ["unknown: no broker is running"], "groups": []}
+        if self._brokers():
+            sections = self.run(describe_cluster)
+        rules = self._interceptor.faults.history.copy()
+        return sections | {
+            "faults": [f"{rule.plan} fired {rule.fired} times" for rule in rules],
+            "errors": self._interceptor.requests.errors(),
+            "chaos": self.chaos().lines(),
+        }
 
     def reset(self) -> None:
         self._registry.clear()
@@ -136,10 +211,10 @@ class LocalControl:
             brokers = self._brokers()
             if not brokers or any(map(_has_offline_directory, brokers)):
                 self.restart()
-            self._run(operations.delete_dynamic_settings)
-            self._run(operations.delete_group_configs)
-            self._run(operations.close_share_sessions)
-            self._run(operations.delete_all_topics)
+            self.run(operations.delete_dynamic_settings)
+            self.run(operations.delete_group_configs)
+            self.run(operations.close_share_sessions)
+            self.run(operations.delete_all_topics)
             self._clock.reset()
         RATE_LIMIT.reset()  # log lines of one test must not suppress those of the next
 
@@ -151,7 +226,7 @@ class LocalControl:
         self._clock.advance(seconds)
         # The periodic retention check has only just begun, and the test may read records next.
         if self._brokers():
-            self._run(operations.delete_expired)
+            self.run(operations.delete_expired)
 
     def disk(self, state: str) -> None:
         if state not in _DISK_ERRORS:
@@ -159,7 +234,7 @@ class LocalControl:
         for disk in self._disks():
             disk.write_error = _DISK_ERRORS[state]
 
-    def _run(self, operation: Callable[..., Coroutine[Any, Any, T]], *arguments: object) -> T:
+    def run(self, operation: Callable[..., Coroutine[Any, Any, T]], *arguments: object) -> T:
         """Run ``operation(brokers, *arguments)`` on the first broker's event loop."""
         brokers = self._brokers()
         if not brokers:

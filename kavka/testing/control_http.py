@@ -6,7 +6,7 @@ not valid UTF-8 are written as ``{"base64": "..."}``. ``docs/testing.md`` lists 
 
 import json
 import socket
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import parse_qsl, unquote, urlsplit
@@ -15,6 +15,7 @@ from kavka.broker.controlled_time import total_seconds
 from kavka.broker.server import StartupError
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.exact_json import as_written
+from kavka.testing import waiting
 from kavka.testing.base import settings_as_text
 from kavka.testing.fault_rules import ERROR, Plan
 from kavka.testing.records import (
@@ -33,9 +34,13 @@ _LOCAL_HOSTS: Final = frozenset({"127.0.0.1", "localhost"})
 _WAIT_SECONDS_MAX: Final = 60.0
 
 
-def serve_on(listener: socket.socket, control: "Control") -> ThreadingHTTPServer:
-    """Create the HTTP server on a socket that is already listening."""
-    handler = type("Handler", (_Handler,), {"control": control})
+def serve_on(
+    listener: socket.socket, control: "Control", reset: Callable[[], None] | None = None
+) -> ThreadingHTTPServer:
+    """Create the HTTP server on a socket that is already listening. ``reset`` serves /reset."""
+    handler = type(
+        "Handler", (_Handler,), {"control": control, "reset": staticmethod(reset or control.reset)}
+    )
     server = ThreadingHTTPServer(listener.getsockname(), handler, bind_and_activate=False)
     server.socket.close()
     server.socket = listener
@@ -51,6 +56,7 @@ class _HttpError(Exception):
 
 class _Handler(BaseHTTPRequestHandler):
     control: "Control"
+    reset: Callable[[], None]
     protocol_version = "HTTP/1.1"
     # Headers and body are separate writes, so the body would wait 40 ms for a delayed ACK.
     disable_nagle_algorithm = True
@@ -71,6 +77,8 @@ class _Handler(BaseHTTPRequestHandler):
             status, result = error.status, {"error": str(error)}
         except KafkaError as error:
             status, result = 400, {"error": str(error), "code": error.code.name}
+        except TimeoutError as error:
+            status, result = 504, {"error": str(error)}
         except (ValueError, TypeError, LookupError, StartupError) as error:
             status, result = 400, {"error": str(error)}
         data = json.dumps(result, default=_json_default).encode()
@@ -112,15 +120,36 @@ class _Handler(BaseHTTPRequestHandler):
             case "POST", ["seed"]:
                 control.seed({topic: _seeds(topic, items) for topic, items in body.items()})
             case "GET", ["records", topic]:
-                return [record_to_json(each) for each in control.records(topic)]
+                found = waiting.for_records(control, topic, 0, 0, query.get("missing_ok") == "true")
+                return [record_to_json(each) for each in found]
+            case "GET", ["groups", group]:
+                return self._group(group, **query)
             case "POST", ["groups", group, "config"]:
                 control.configure_group(group, settings_as_text(body))
+            case "POST", ["groups", group, "rebalance"]:
+                control.rebalance(group)
+            case "POST", ["groups", group, "expel"]:
+                control.expel(group, **body)
+            case "POST", ["groups", group, "redeliver"]:
+                control.redeliver(group, **body)
+            case "POST", ["groups", group, "offsets"]:
+                control.set_offsets(group, _offsets(body))
+            case "POST", ["producers", transactional_id, "fence"]:
+                control.fence_producer(transactional_id)
+            case "POST", ["chaos"]:
+                return {"seed": control.start_chaos(**body)}
+            case "GET", ["chaos"]:
+                return control.chaos()._asdict()
+            case "DELETE", ["chaos"]:
+                control.stop_chaos()
+            case "GET", ["report"]:
+                return control.report()
             case "GET", ["offsets", group]:
                 return [each._asdict() for each in control.group_offsets(group, query.get("topic"))]
             case "POST", ["schema-registry"]:
                 return {"url": control.schema_registry_url()}
             case "POST", ["reset"]:
-                control.reset()
+                self.reset()
             case "POST", ["restart"]:
                 control.restart()
             case "POST", ["outage"]:
@@ -137,7 +166,9 @@ class _Handler(BaseHTTPRequestHandler):
             case "POST", ["disk"]:
                 control.disk(body.get("state", ""))
             case "POST", ["faults"]:
-                return {"id": control.add_fault(Plan(body.pop("action", ERROR), **body))}
+                added = control.add_fault(Plan(body.pop("action", ERROR), **body))
+                warning = control.fault_warning(added)
+                return {"id": added, "warning": warning} if warning else {"id": added}
             case "DELETE", ["faults"]:
                 control.clear_faults()
             case method, ["faults", fault_id, *rest] if fault_id.isdecimal():
@@ -154,6 +185,19 @@ class _Handler(BaseHTTPRequestHandler):
         config: Mapping[str, object] | None = None,
     ) -> None:
         self.control.create_topic(name, partitions, replication_factor, settings_as_text(config))
+
+    def _group(self, group: str, members: str | None = None, seconds: str = "10") -> object:
+        if members is None:
+            status = self.control.group(group)
+        else:
+            timeout = min(float(seconds), _WAIT_SECONDS_MAX)
+            status = waiting.until_assigned(self.control, group, int(members), timeout)
+        described = [
+            each._asdict()
+            | {"assignment": [{"topic": t, "partition": p} for t, p in each.assignment]}
+            for each in status.members
+        ]
+        return status._asdict() | {"members": described}
 
     def _route_fault(
         self, method: str, fault_id: int, rest: Sequence[str], query: Mapping[str, str]
@@ -184,11 +228,19 @@ def _refuse_unused_input(method: str, path: list[str], query: str, body: Mapping
     for name, _ in parse_qsl(query, keep_blank_values=True):
         raise _HttpError(400, f"unknown parameter {name!r}")
     match method, path:
-        case "POST", ["topics" | "seed" | "clock" | "faults"] | ["groups", _, "config"]:
+        case "POST", ["topics" | "seed" | "clock" | "faults" | "chaos"]:
             return  # these routes check their fields themselves
+        case "POST", ["groups", _, "config" | "expel" | "redeliver" | "offsets"]:
+            return
     for name in body:
         if (path, name) != (["disk"], "state"):
             raise _HttpError(400, f"unknown field {name!r}")
+
+
+def _offsets(body: Mapping[str, Any]) -> dict[tuple[str, int], int]:
+    if not all(isinstance(each, dict) and all(map(str.isdecimal, each)) for each in body.values()):
+        raise ValueError('give offsets by topic and partition, such as {"orders": {"0": 7}}')
+    return {(topic, int(p)): offset for topic in body for p, offset in body[topic].items()}
 
 
 def _seeds(topic: str, items: object) -> list[EncodedRecord]:

@@ -9,14 +9,17 @@ import json
 import select
 import signal
 import socket
+import sys
 import threading
 from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kavka.config.listeners import SCHEMA_REGISTRY_SETTING
 from kavka.runtime import platform
 from kavka.testing.broker import Kavka
+from kavka.testing.report import as_text
 
 if TYPE_CHECKING:
     from kavka.testing.control import Control
@@ -29,7 +32,13 @@ Readiness = Callable[[str], AbstractContextManager[Callable[[], None]]]
 
 
 def serve(
-    settings: Mapping[str, str], security: str, also_at: str, readiness: Readiness | None = None
+    settings: Mapping[str, str],
+    security: str,
+    also_at: str,
+    readiness: Readiness | None = None,
+    *,
+    chaos: bool = False,
+    seed: int | None = None,
 ) -> int:
     """Run until a stop signal arrives or the parent process exits; return the exit code.
 
@@ -41,10 +50,14 @@ def serve(
         signal.signal(number, lambda *_: stop.set())
     folder = settings.get("log.dirs")
     with Kavka(settings, folder=folder, security=security, also_at=also_at) as broker:
-        server = _ControlServer(broker.control)
+        control = broker.control
+        seed = control.start_chaos(seed) if chaos else None
+        server = _ControlServer(control, partial(_reset, control, seed))
         ready = {"control": server.url, **broker.access.to_json()}
         if settings.get(SCHEMA_REGISTRY_SETTING):
             ready["schema_registry_url"] = broker.schema_registry_url
+        if chaos:
+            ready["chaos_seed"] = seed
         gc.freeze()  # everything allocated so far lives until exit
         gc.enable()
         print(json.dumps(ready), flush=True)
@@ -52,7 +65,25 @@ def serve(
             while parent_is_running() and not stop.wait(_PARENT_POLL_SECONDS):
                 renew()
         server.close()
+        if chaos:
+            _print_chaos(control)
     return 0
+
+
+def _reset(control: "Control", chaos_seed: int | None) -> None:
+    """Reset the broker. With ``--chaos``, the next test gets the same plan from its beginning."""
+    if chaos_seed is None:
+        control.reset()
+        return
+    _print_chaos(control)
+    control.reset()
+    control.start_chaos(chaos_seed)
+
+
+def _print_chaos(control: "Control") -> None:
+    if lines := control.chaos().lines():
+        with suppress(OSError):  # the parent process may have closed the pipe
+            print(as_text({"chaos": lines}), file=sys.stderr, flush=True)
 
 
 class _ControlServer:
@@ -61,7 +92,8 @@ class _ControlServer:
     Many tests never use the API, so the HTTP modules are imported at the first connection.
     """
 
-    def __init__(self, control: "Control") -> None:
+    def __init__(self, control: "Control", reset: Callable[[], None]) -> None:
+        self._reset = reset
         self._control = control
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.url = f"http://127.0.0.1:{self._listener.getsockname()[1]}"
@@ -81,7 +113,7 @@ class _ControlServer:
                 return
         from kavka.testing.control_http import serve_on
 
-        server = serve_on(self._listener, self._control)
+        server = serve_on(self._listener, self._control, self._reset)
         server.timeout = _CLOSE_POLL_SECONDS
         while not self._closing.is_set():
             server.handle_request()

@@ -4,12 +4,14 @@ A Kafka response mirrors its request and adds an error code to each part. So fie
 name are copied, lists are mapped item by item, and every ``error_code`` is set to the error.
 """
 
+from collections.abc import Iterable, Mapping, Sequence
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from kavka.protocol import keys
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.schema import Message, Struct
+from kavka.testing.targets import errors_in
 
 if TYPE_CHECKING:
     from kavka.broker.fetch.sessions import FetchSessions
@@ -23,17 +25,23 @@ _ERROR_FIELD: Final = "error_code"
 
 _REQUEST_NAMES: Final = {
     "partition_index": ("partition",),
-    "responses": ("topic_data", "resources"),
+    "responses": ("topic_data", "resources", "topics", "topic_names"),
+    "results_by_topic_v3_and_below": ("v3_and_below_topics",),
+    "results_by_partition": ("partitions",),
+    "replica_election_results": ("topic_partitions",),
+    "partition_result": ("partitions",),
     "partition_responses": ("partition_data",),
     "partitions": ("partition_indexes",),
     "coordinators": ("coordinator_keys",),
-    "results": ("resources", "groups_names"),
+    "results": ("resources", "groups_names", "topics"),
     "groups": ("group_ids",),
     "transaction_states": ("transactional_ids",),
 }
 """The names that a response field can have in the request, for fields whose names differ."""
 
-_IDENTIFIERS: Final = frozenset({"partition_index", "group_id", "key", "transactional_id"})
+_IDENTIFIERS: Final = frozenset(
+    {"partition_index", "partition_id", "name", "group_id", "key", "transactional_id"}
+)
 """The response fields that are filled from a request's list of plain values.
 
 For example, a request lists group ids as strings, and the response has one struct with a
@@ -62,6 +70,25 @@ def error_response(key: int, request: Message, code: ErrorCode) -> Message:
     return response
 
 
+def topic_error_response(key: int, request: Message, code: ErrorCode) -> Struct:
+    """Return a response in which the topics or partitions have failed, but not the request."""
+    response: Struct = error_response(key, request, code)
+    if not any(target.topic for _, target in errors_in(response, bytes.hex)):
+        response = _mirror(type(response), request, code)
+    _keep_innermost_errors(response)
+    return response
+
+
+def _keep_innermost_errors(struct: Struct) -> None:
+    for field in struct.FIELDS:
+        items = getattr(struct, field.name)
+        if isinstance(field.element, type) and isinstance(items, list):
+            for item in items:
+                _keep_innermost_errors(item)
+                if hasattr(struct, _ERROR_FIELD) and any(errors_in(item, bytes.hex)):
+                    setattr(struct, _ERROR_FIELD, ErrorCode.NONE)
+
+
 def fetch_error_response(
     sessions: "FetchSessions", request: "FetchRequest", version: int, code: ErrorCode
 ) -> Message:
@@ -70,11 +97,7 @@ def fetch_error_response(
     An incremental request omits the unchanged partitions of its fetch session. Those partitions get
     the error too.
     """
-    from kavka.protocol.messages.k01_fetch import (
-        FetchableTopicResponse,
-        FetchResponse,
-        PartitionData,
-    )
+    from kavka.protocol.messages.k01_fetch import FetchResponse
 
     if "SESSION" in code.name:
         return FetchResponse(error_code=code)
@@ -82,14 +105,28 @@ def fetch_error_response(
         context = sessions.open(request, version, follower=False)
     except KafkaError as error:
         return FetchResponse(error_code=error.code)
+    partitions = [(each.topic, each.topic_id, each.index) for each in context.partitions]
+    return failed_fetch(partitions, code, context.session_id)
+
+
+def failed_fetch(
+    failing: Iterable[tuple[str, bytes, int]], code: ErrorCode, session_id: int = 0
+) -> Message:
+    """Return a Fetch response with an error for each (topic, topic id, partition)."""
+    from kavka.protocol.messages.k01_fetch import (
+        FetchableTopicResponse,
+        FetchResponse,
+        PartitionData,
+    )
+
     topics: dict[tuple[str, bytes], list[PartitionData]] = {}
-    for partition in context.partitions:
+    for name, topic_id, index in failing:
         failed = PartitionData(
-            partition_index=partition.index, error_code=code, high_watermark=-1, records=b""
+            partition_index=index, error_code=code, high_watermark=-1, records=b""
         )
-        topics.setdefault((partition.topic, partition.topic_id), []).append(failed)
+        topics.setdefault((name, topic_id), []).append(failed)
     return FetchResponse(
-        session_id=context.session_id,
+        session_id=session_id,
         responses=[
             FetchableTopicResponse(topic=name, topic_id=topic_id, partitions=partitions)
             for (name, topic_id), partitions in topics.items()
@@ -134,6 +171,17 @@ def share_error_response(
             listed = {each: [] for each in session.partitions} | listed
     except KafkaError as error:
         return response_class(error_code=error.code)
+    return failed_shares(listed, code, is_fetch=is_fetch)
+
+
+def failed_shares(
+    listed: Mapping[tuple[bytes, int], Sequence[object]], code: ErrorCode, *, is_fetch: bool
+) -> Message:
+    """Return a response that fails the ``listed`` partitions and their acknowledgements."""
+    from kavka.protocol.messages import k78_share_fetch as fetch
+    from kavka.protocol.messages import k79_share_acknowledge as ack
+
+    response_class = fetch.ShareFetchResponse if is_fetch else ack.ShareAcknowledgeResponse
     topics: dict[bytes, list[Any]] = {}
     for (topic_id, index), acknowledgements in listed.items():
         failed: Struct
@@ -143,6 +191,7 @@ def share_error_response(
                 # Only an acknowledgement can fail with INVALID_RECORD_STATE.
                 error_code=ErrorCode.NONE if code is ErrorCode.INVALID_RECORD_STATE else code,
                 acknowledge_error_code=code if acknowledgements else ErrorCode.NONE,
+                records=b"",
                 current_leader=fetch.LeaderIdAndEpoch(leader_id=-1, leader_epoch=-1),
             )
         else:
@@ -173,8 +222,8 @@ def _mirror(struct: type[Struct], source: object, code: ErrorCode) -> Struct:
     """
     values: dict[str, Any] = {}
     for field in struct.FIELDS:
-        if field.name == _ERROR_FIELD:
-            values[_ERROR_FIELD] = code
+        if field.name in (_ERROR_FIELD, "partition_error_code"):
+            values[field.name] = code
             continue
         if field.name in _UNKNOWN_ON_ERROR:
             values[field.name] = -1

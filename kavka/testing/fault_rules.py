@@ -5,6 +5,7 @@
 
 import itertools
 import threading
+from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from random import Random
@@ -13,6 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 from kavka.protocol.errors import ErrorCode
 from kavka.testing.error_responses import has_error_field
 from kavka.testing.request_log import FIRST_PRIVATE_KEY, api_key, suggestion
+from kavka.testing.targets import EVERYTHING, ClientRequest, Target, selectors_of
 
 if TYPE_CHECKING:
     from kavka.broker.requests.request import Pending
@@ -50,6 +52,26 @@ class Plan(NamedTuple):
     times: int | None = None
     on_call: int | None = None
     probability: float | None = None
+    partition: int | None = None
+    group: str | None = None
+
+    def __str__(self) -> str:
+        fields = self._asdict() | {"seconds": self.seconds or None}
+        shown = (f"{name}={value!r}" for name, value in fields.items() if value is not None)
+        return f"Fault({', '.join(shown)})"
+
+
+class ChaosState(NamedTuple):
+    """The seed of the running chaos or None, and descriptions of the events that have fired."""
+
+    seed: int | None
+    events: list[str]
+
+    def lines(self) -> list[str]:
+        """Return the seed and the events as lines of a report."""
+        if self.seed is None:
+            return []
+        return [f"Seed {self.seed}", *(self.events or ["No event fired"])]
 
 
 class State(NamedTuple):
@@ -71,20 +93,20 @@ class Rule:
         self.plan = plan
         self.key = None if plan.api is None else api_key(plan.api)
         self.code = _error_code(plan.error) if plan.action == ERROR else ErrorCode.NONE
+        self.selector = Target(plan.group, plan.topic, plan.partition)
         self.matched = 0
         self.fired = 0
         self.released = False
         self.held: dict[Pending, Release] = {}
         self._random = Random(seed)
 
-    def matches(self, key: int, client_id: str, broker: int) -> bool:
-        """Return whether a request has the API key, client id and broker that this fault
-        targets.
-        """
+    def matches(self, request: ClientRequest) -> bool:
+        """Return whether the fault selects the request, or a part of it."""
         return (
-            (self.key == key if self.key is not None else key < FIRST_PRIVATE_KEY)
-            and self.plan.client_id in (None, client_id)
-            and self.plan.broker in (None, broker)
+            (self.key == request.key if self.key is not None else request.key < FIRST_PRIVATE_KEY)
+            and self.plan.client_id in (None, request.client_id)
+            and self.plan.broker in (None, request.broker.node_id)
+            and (self.selector == EVERYTHING or any(map(self.selector.selects, request.targets)))
         )
 
     def fires(self) -> bool:
@@ -110,6 +132,12 @@ class FaultRules:
         self._rules: dict[int, Rule] = {}
         self._ids = itertools.count(1)
         self._changed = threading.Condition()
+        self.broker_ids: set[int] = set()
+        self.history: deque[Rule] = deque(maxlen=RULES_MAX)
+        """The faults since the last reset, including removed ones."""
+
+    def __bool__(self) -> bool:
+        return bool(self._rules)
 
     def add(self, plan: Plan) -> int:
         """Activate a fault and return its id. Raises ValueError if the plan is invalid."""
@@ -121,7 +149,18 @@ class FaultRules:
             rule = Rule(len(self._rules) + 1, plan)
             fault_id = next(self._ids)
             self._rules[fault_id] = rule
+            self.history.append(rule)
         return fault_id
+
+    def warning(self, fault_id: int) -> str:
+        """Return why a fault can never fire, or "".
+
+        These faults are not rejected, because released versions accept them.
+        """
+        plan = self._rules[fault_id].plan
+        if plan.broker is not None and plan.broker not in self.broker_ids:
+            return f"{plan} can never fire: the broker ids are {sorted(self.broker_ids)}"
+        return _unmatchable(plan, "topic")
 
     def state(self, fault_id: int) -> State:
         """Return a fault's counters. Raises KeyError if it has been removed."""
@@ -159,23 +198,11 @@ class FaultRules:
         for fault_id in list(self._rules):
             self.remove(fault_id)
 
-    def choose(
-        self, key: int, client_id: str, broker: int, topics: Callable[[], frozenset[str]]
-    ) -> Rule | None:
-        """Return the first fault that fires for a request, or None if no fault does.
-
-        ``topics`` is a function that returns the request's topics. It is called only for faults
-        that are limited to a topic.
-        """
-        if not self._rules:
-            return None
+    def choose(self, request: ClientRequest) -> Rule | None:
+        """Return the first fault that fires for a request, or None if no fault does."""
         with self._changed:
             for rule in self._rules.values():
-                if (
-                    rule.matches(key, client_id, broker)
-                    and (rule.plan.topic is None or rule.plan.topic in topics())
-                    and rule.fires()
-                ):
+                if rule.matches(request) and rule.fires():
                     self._changed.notify_all()
                     return rule
         return None
@@ -219,6 +246,14 @@ def _error_code(error: str | int | None) -> ErrorCode:
         raise ValueError(f"unknown Kafka error {error!r}{hint}") from None
 
 
+def _unmatchable(plan: Plan, selector: str) -> str:
+    if plan.api is None or getattr(plan, selector) is None:
+        return ""
+    if selector in selectors_of(api_key(plan.api)):
+        return ""
+    return f"{plan} can never fire: {plan.api} requests name no {selector}; select a client_id"
+
+
 def _validate(plan: Plan) -> None:
     if plan.action not in ACTIONS:
         raise ValueError(f"action must be one of {', '.join(ACTIONS)}, not {plan.action!r}")
@@ -230,3 +265,9 @@ def _validate(plan: Plan) -> None:
         raise ValueError(f"a delay cannot be negative: {plan.seconds}")
     if plan.probability is not None and not 0 <= plan.probability <= 1:
         raise ValueError(f"probability must be between 0 and 1, not {plan.probability}")
+    if plan.partition is not None and (type(plan.partition) is not int or plan.partition < 0):
+        raise ValueError(f"partition must be an integer of at least 0, not {plan.partition!r}")
+    if plan.group is not None and not (isinstance(plan.group, str) and plan.group):
+        raise ValueError(f"group must be a group id, not {plan.group!r}")
+    if problem := _unmatchable(plan, "partition") or _unmatchable(plan, "group"):
+        raise ValueError(problem)

@@ -45,14 +45,21 @@ class Faults:
         client_id: str | None = None,
         topic: str | None = None,
         broker: int | None = None,
+        partition: int | None = None,
+        group: str | None = None,
     ) -> "RequestFilter":
         """Select the requests that a fault applies to. An omitted argument matches everything.
+
+        An error fails only the selected topics and partitions of a request, unless it concerns the
+        sender, as ``NOT_COORDINATOR`` does. The other actions affect the whole request.
 
         Args:
             api: Kafka's name for the request type, such as ``"Produce"`` or ``"OffsetCommit"``.
             client_id: The client's ``client.id``.
-            topic: A topic that the request refers to.
+            topic: A topic that the request refers to, or that a member's group subscribes to.
             broker: The id of the cluster member that receives the request.
+            partition: A partition that the request refers to.
+            group: A ``group.id`` that the request names. Fetch requests name none.
 
         Returns:
             A :class:`RequestFilter`, on which you choose the action.
@@ -61,7 +68,8 @@ class Faults:
 
             k.faults.on(api="Fetch", topic="orders").delay(0.5).always()
         """
-        return RequestFilter(self, Plan("", api, client_id, topic, broker))
+        plan = Plan("", api, client_id, topic, broker, partition=partition, group=group)
+        return RequestFilter(self, plan)
 
     def assert_all_fired(self) -> None:
         """Check that every fault has fired at least once.
@@ -84,7 +92,10 @@ class Faults:
         Raises:
             ValueError: If the plan is invalid.
         """
-        fault = Fault(self._control, plan, self._control.add_fault(plan))
+        fault_id = self._control.add_fault(plan)
+        if warning := self._control.fault_warning(fault_id):
+            warnings.warn(warning, RuntimeWarning, stacklevel=4)
+        fault = Fault(self._control, plan, fault_id)
         self._faults.append(fault)
         return fault
 
@@ -154,7 +165,7 @@ class FaultSchedule:
 
     def once(self) -> "Fault":
         """Fire for the next matching request."""
-        return self.times(1)
+        return self._activate(self._plan._replace(times=1))
 
     def times(self, count: int) -> "Fault":
         """Fire for the next ``count`` matching requests."""
@@ -227,8 +238,10 @@ class Fault:
             TimeoutError: If it has not fired that often in time.
         """
         if not self._control.wait_for_fault(self._id, fired, timeout):
+            matched = self._control.fault(self._id).matched
             raise TimeoutError(
-                f"{self} fired {self.fired} times, expected at least {fired} within {timeout} s"
+                f"{self} fired {self.fired} times, expected at least {fired} within {timeout} s; "
+                f"{matched} requests matched it"
             )
 
     def release(self) -> None:
@@ -264,5 +277,4 @@ class Fault:
             raise AssertionError(f"{self} fired {fired} times, expected {expected}")
 
     def __repr__(self) -> str:
-        fields = (f"{name}={value!r}" for name, value in self._plan._asdict().items() if value)
-        return f"Fault({', '.join(fields)})"
+        return str(self._plan)

@@ -1,7 +1,7 @@
 """The layer between a test broker's connections and its request handlers.
 
-It records requests and injects faults. It also shields clients from things that happen only in
-tests: a reset, a jump of the clock and a frozen date.
+It records requests and injects faults and chaos. It also shields clients from things that happen
+only in tests: a reset, a jump of the clock and a frozen date.
 """
 
 import logging
@@ -11,11 +11,11 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from kavka.broker.requests.request import Disconnect, Pending
-from kavka.protocol import codec, headers, keys
+from kavka.broker.network.writer import in_memory, size_of
+from kavka.broker.requests.request import Disconnect, Pending, Request
 from kavka.protocol.errors import ErrorCode
-from kavka.protocol.records.batch import HEADER_SIZE, read_header
-from kavka.testing.error_responses import error_response, fetch_error_response, share_error_response
+from kavka.testing import expelled
+from kavka.testing.error_responses import error_response
 from kavka.testing.fault_rules import (
     DELAY,
     DISCONNECT,
@@ -27,12 +27,14 @@ from kavka.testing.fault_rules import (
     Rule,
     release_all,
 )
-from kavka.testing.request_log import FIRST_PRIVATE_KEY, RequestLog
+from kavka.testing.request_log import FIRST_PRIVATE_KEY, RESPONSE_BYTES_MAX, RequestLog
+from kavka.testing.targets import ClientRequest, decode_response
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.network.connection import Connection, Service
     from kavka.broker.network.writer import EncodedResponse
+    from kavka.testing.chaos import ChaosRun
     from kavka.testing.environment import FixtureClock
 
 INTER_BROKER_LISTENER: Final = "BROKERS"
@@ -44,12 +46,11 @@ _OFFSET_COMMIT: Final = 8
 _INCREMENTAL_ALTER_CONFIGS: Final = 44
 _CONSUMER_GROUP_HEARTBEAT: Final = 68
 _SHARE_GROUP_HEARTBEAT: Final = 76
-_SHARE_FETCH: Final = 78
-_SHARE_SESSION_APIS: Final = (78, 79)  # ShareFetch, ShareAcknowledge
 _SASL_APIS: Final = (17, 36)  # SaslHandshake, SaslAuthenticate
 _TOPIC_CREATING_APIS: Final = (3, 10, 78)  # Metadata, FindCoordinator, ShareFetch (its state topic)
 _FIRST_COMMIT_WITH_MEMBER_EPOCH: Final = 9
 _REASON: Final = "injected fault"
+_SHAPED_FETCH_SECONDS: Final = 0.02  # lets the application poll between two small fetches
 
 
 class Interceptor:
@@ -62,6 +63,8 @@ class Interceptor:
         self.clock = clock
         self.faults = FaultRules()
         self.requests = RequestLog()
+        self.chaos: ChaosRun | None = None
+        self.expelled = expelled.ExpelledMembers()
         self.delayed: dict[Pending, Release] = {}
         """Responses that a delay fault has not sent yet."""
         self.original_log_levels: dict[logging.Logger, int] = {}
@@ -74,6 +77,7 @@ class Interceptor:
 
         The broker calls this method through its ``World.between`` hook.
         """
+        self.faults.broker_ids.add(broker.node_id)
         return _InterceptedService(self, broker, service)
 
     @contextmanager
@@ -89,6 +93,9 @@ class Interceptor:
             self._postponed = []
         try:
             self.faults.clear()
+            self.faults.history.clear()
+            self.chaos = None
+            self.expelled = expelled.ExpelledMembers()
             release_all(self.delayed.copy().values())
             self.delayed.clear()
             while self.original_log_levels:
@@ -128,18 +135,41 @@ class _InterceptedService:
         if key < FIRST_PRIVATE_KEY:
             self._shared.requests.add_topics(self._broker.metadata.topics, node_id)
             self._shared.requests.add(frame, connection.peer, node_id)
-        topics = partial(self._topics, frame)
-        rule = self._shared.faults.choose(key, _client_id(frame), node_id, topics)
-        if rule is None:
-            return self._forward(key, connection, frame)
-        return self._inject(rule, key, connection, frame)
+        faults, chaos = self._shared.faults, self._shared.chaos
+        if faults or chaos:
+            request = ClientRequest(self._broker, frame)
+            if rule := faults.choose(request) or (chaos.on_request(request) if chaos else None):
+                return self._inject(rule, request, connection)
+            if chaos and key == _FETCH:
+                result = self._forward(key, connection, frame)
+                return self._edit(request, result, partial(chaos.shape, request))
+        return self._record(key, _version(frame), self._forward(key, connection, frame))
 
     def encode(self, pending: Pending) -> "EncodedResponse":
-        if pending.request is not None:
-            return self._service.encode(pending)
+        if (request := pending.request) is not None:
+            response = self._service.encode(pending)
+            if (
+                isinstance(request, Request)
+                and self._intercepts(request.key)
+                and request.listener != INTER_BROKER_LISTENER
+            ):
+                self._record(request.key, request.version, response)
+            return response
         if pending.error is not None:
             raise pending.error
         return cast("EncodedResponse", pending.response)  # one of ours, encoded by _relay
+
+    def _record(
+        self, key: int, version: int, result: "EncodedResponse | Pending"
+    ) -> "EncodedResponse | Pending":
+        """Keep a small response, whose errors a report may list later, and return ``result``."""
+        if isinstance(result, bytes) and len(result) <= RESPONSE_BYTES_MAX:
+            self._shared.requests.add_response(key, version, result)
+        elif isinstance(result, list) and size_of(result) <= RESPONSE_BYTES_MAX:
+            buffers = [part for part in result if in_memory(part)]
+            if len(buffers) == len(result):
+                self._shared.requests.add_response(key, version, b"".join(buffers))
+        return result
 
     def _intercepts(self, key: int) -> bool:
         """Return whether this wrapper should record requests with API ``key`` and inject faults.
@@ -160,6 +190,17 @@ class _InterceptedService:
         if key == _PRODUCE:
             with self._shared.clock.not_before_real_date():
                 return self._service.serve(connection, frame)
+        members = self._shared.expelled
+        if (
+            members.topics
+            and key in expelled.APIS
+            and 0 <= _version(frame) <= self._max_version(key)
+        ):
+            request = ClientRequest(self._broker, frame)
+            members.observe(request, connection.peer)
+            if rejection := members.rejection(request, connection.peer):
+                return rejection
+            frame = expelled.adjusted_frame(request)
         if key in _TOPIC_CREATING_APIS:
             pending = Pending(exclusive=True)
             resume = partial(self._resume, pending, connection, memoryview(bytes(frame)))
@@ -167,7 +208,9 @@ class _InterceptedService:
                 return pending
         elif key in (_CONSUMER_GROUP_HEARTBEAT, _SHARE_GROUP_HEARTBEAT, _OFFSET_COMMIT):
             if self._is_from_deleted_group(key, frame):
-                return self._error(ErrorCode.UNKNOWN_MEMBER_ID, connection, frame)
+                request = ClientRequest(self._broker, frame)
+                response = error_response(key, request.body, ErrorCode.UNKNOWN_MEMBER_ID)
+                return request.encode_response(response)
         elif key == _INCREMENTAL_ALTER_CONFIGS:
             self._save_log_levels(key, frame)
         return self._service.serve(connection, frame)
@@ -194,7 +237,7 @@ class _InterceptedService:
         first = _FIRST_COMMIT_WITH_MEMBER_EPOCH if key == _OFFSET_COMMIT else 0
         if not first <= _version(frame) <= self._max_version(key):
             return False
-        _, request = _decode(frame)
+        request = ClientRequest(self._broker, frame).body
         if key == _OFFSET_COMMIT:
             groups = self._broker.groups.registry
             return (
@@ -218,7 +261,7 @@ class _InterceptedService:
 
         if not 0 <= _version(frame) <= self._max_version(key):
             return
-        for resource in _decode(frame)[1].resources:
+        for resource in ClientRequest(self._broker, frame).body.resources:
             if resource.resource_type == ConfigResourceType.BROKER_LOGGER:
                 for name in levels.levels().keys() & {each.name for each in resource.configs}:
                     logger = logging.getLogger(name)
@@ -241,7 +284,8 @@ class _InterceptedService:
 
         def ready(inner: Pending) -> None:
             try:
-                response = self._service.encode(inner)
+                is_ours = inner.request is None  # postponed by a reset
+                response = self.encode(inner) if is_ours else self._service.encode(inner)
             except Exception as error:
                 outer.fail(error)
             else:
@@ -258,19 +302,19 @@ class _InterceptedService:
     # -- injecting faults -----------------------------------------------------------------------
 
     def _inject(
-        self, rule: Rule, key: int, connection: "Connection", frame: memoryview
+        self, rule: Rule, request: ClientRequest, connection: "Connection"
     ) -> "EncodedResponse | Pending":
         action = rule.plan.action
         if action == DISCONNECT:
             raise Disconnect(_REASON)
         if action == ERROR:
-            return self._error(rule.code, connection, frame)
+            return self._error(rule, request, connection)
         if action == SILENCE:
             pending = Pending(exclusive=True)
             close = partial(self._broker.loop.call_soon_threadsafe, _disconnect, pending)
             self._shared.faults.hold(rule, pending, close)
             return pending
-        result = self._forward(key, connection, frame)
+        result = self._forward(request.key, connection, request.frame)
         pending = Pending(exclusive=getattr(result, "exclusive", False))
         if isinstance(result, Pending) and result.request is None:  # postponed by a reset
             return result
@@ -294,57 +338,38 @@ class _InterceptedService:
         _complete(pending, response)
 
     def _error(
-        self, code: ErrorCode, connection: "Connection", frame: memoryview
-    ) -> "EncodedResponse":
-        header, request = _decode(frame)
-        key, version = header.api_key, header.api_version
-        if key == _PRODUCE and request.acks == 0:
-            raise Disconnect(f"{_REASON}: {code.name} for a request with acks=0")
-        if key == _PRODUCE:
-            self._note_rejected(request, code)
-        response: Any
-        if key == _FETCH:
-            response = fetch_error_response(self._broker.fetch_sessions, request, version, code)
-        elif key in _SHARE_SESSION_APIS:
-            sessions = self._broker.share_partitions.sessions
-            response = share_error_response(sessions, connection, request, code)
-        else:
-            response = error_response(key, request, code)
-        return headers.encode_response(header.correlation_id, response, version)
+        self, rule: Rule, request: ClientRequest, connection: "Connection"
+    ) -> "EncodedResponse | Pending":
+        from kavka.testing.injected_errors import Remainder, fail
 
-    def _note_rejected(self, request: Any, code: ErrorCode) -> None:
-        """Report the batches of a Produce request to their partitions, as a failed append does."""
-        for topic in request.topic_data:
-            name = topic.name or self._broker.metadata.topic_name(topic.topic_id) or ""
-            for data in topic.partition_data:
-                partition = self._broker.replicas.find(name, data.index)
-                if partition is not None and len(data.records or b"") >= HEADER_SIZE:
-                    partition.log.producers.note_rejected(read_header(data.records), code)
+        outcome = fail(request, connection, rule.code, rule.selector, self._shared.expelled)
+        if request.key in expelled.APIS and self._shared.expelled.topics:
+            self._shared.expelled.observe(request, connection.peer)
+        if isinstance(outcome, Remainder):
+            result = self._forward(request.key, connection, request.frame_with(outcome.body))
+        if request.key == _PRODUCE and request.body.acks == 0:
+            raise Disconnect(f"{_REASON}: {rule.code.name} for a request with acks=0")
+        if isinstance(outcome, Remainder):
+            return self._edit(request, result, outcome.add_errors)
+        return self._record(request.key, request.version, request.encode_response(outcome))
 
-    def _topics(self, frame: memoryview) -> frozenset[str]:
-        """Return the names of the topics that a request refers to.
+    def _edit(
+        self,
+        request: ClientRequest,
+        result: "EncodedResponse | Pending",
+        edit: Callable[[Any], bool | None],
+    ) -> Pending:
+        """Let ``edit`` change the broker's response, and send it late if ``edit`` returns True."""
+        pending = Pending(exclusive=getattr(result, "exclusive", False))
 
-        This includes topics given by id, and the topics in the request's fetch session or share
-        session.
-        """
-        header, request = _decode(frame)
-        topic_name = self._broker.metadata.topic_name
-        names: set[str] = set(getattr(request, "topic_names", None) or ())
-        names.update(getattr(request, "subscribed_topic_names", None) or ())
-        for each in getattr(request, "topic_data", None) or getattr(request, "topics", None) or ():
-            name = getattr(each, "name", None) or getattr(each, "topic", None)
-            name = name or getattr(each, "topic_name", None)
-            names.add(name or topic_name(getattr(each, "topic_id", b"")) or "")
-        if header.api_key == _FETCH:
-            for session in self._broker.fetch_sessions:
-                if session.id == request.session_id:
-                    for partition in session.partitions.values():
-                        names.update((partition.topic, topic_name(partition.topic_id) or ""))
-        elif header.api_key == _SHARE_FETCH:
-            for share in self._broker.share_partitions.sessions:
-                if (share.group_id, share.member_id) == (request.group_id, request.member_id):
-                    names.update(topic_name(topic_id) or "" for topic_id, _ in share.partitions)
-        return frozenset(names)
+        def deliver(encoded: "EncodedResponse") -> None:
+            response = decode_response(request.key, request.version, encoded)
+            seconds = _SHAPED_FETCH_SECONDS if edit(response) else 0
+            frame = self._record(request.key, request.version, request.encode_response(response))
+            self._broker.loop.call_later(seconds, _complete, pending, frame)
+
+        self._relay(result, pending, deliver)
+        return pending
 
 
 class _Awaiter:
@@ -366,16 +391,5 @@ def _disconnect(pending: Pending) -> None:
         pending.fail(Disconnect(_REASON))
 
 
-def _decode(frame: memoryview) -> tuple[headers.RequestHeader, Any]:
-    header, body_start = headers.parse_request_header(frame)
-    request_class = keys.message_classes(header.api_key)[0]
-    return header, codec.decode(request_class, frame, header.api_version, body_start)
-
-
 def _version(frame: memoryview) -> int:
     return int.from_bytes(frame[2:4], "big", signed=True)
-
-
-def _client_id(frame: memoryview) -> str:
-    length = int.from_bytes(frame[8:10], "big", signed=True)
-    return str(frame[10 : 10 + length], "utf-8", "replace") if length > 0 else ""

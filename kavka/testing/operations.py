@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_TIMEOUT_MS: Final = 30_000
+TIMEOUT_MS: Final = 30_000
 _SETTLE_SECONDS: Final = 5.0
 _POLL_SECONDS: Final = 0.002
 _READ_BYTES: Final = 1 << 20
@@ -66,12 +66,12 @@ async def create_topic(
     from kavka.replication.controller.operations import NewTopic
 
     topic = NewTopic(name, partitions, replication_factor, configs=dict(configs))
-    (created,) = await brokers[0].controller.create_topics([topic], timeout_ms=_TIMEOUT_MS)
+    (created,) = await brokers[0].controller.create_topics([topic], timeout_ms=TIMEOUT_MS)
     if created.error is not None:
         raise created.error
     for broker in brokers:
         has_leaders = partial(broker.metadata.has_leaders, name, range(created.partitions))
-        await _on(broker, broker.metadata.wait_until(has_leaders, _TIMEOUT_MS / 1000))
+        await run_on(broker, broker.metadata.wait_until(has_leaders, TIMEOUT_MS / 1000))
 
 
 async def seed(brokers: Sequence["Broker"], topics: Mapping[str, Sequence[EncodedRecord]]) -> None:
@@ -86,7 +86,7 @@ async def seed(brokers: Sequence["Broker"], topics: Mapping[str, Sequence[Encode
             except KafkaError as error:
                 if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:  # a client was faster
                     raise
-                await _wait(partial(_has_topic, brokers[0], topic))
+                await wait_until(partial(_has_topic, brokers[0], topic))
         partition_of = Partitioner(_partitions(brokers, topic)).partition_of
         by_partition: defaultdict[int, list[EncodedRecord]] = defaultdict(list)
         for record in records:
@@ -94,9 +94,9 @@ async def seed(brokers: Sequence["Broker"], topics: Mapping[str, Sequence[Encode
             by_partition[partition].append(record)
         for partition, assigned in by_partition.items():
             for start in range(0, len(assigned), _BATCH_RECORDS):
-                leader = await _leader(brokers, topic, partition)
+                leader = await find_leader(brokers, topic, partition)
                 batch = assigned[start : start + _BATCH_RECORDS]
-                await _on(leader, _append(leader, topic, partition, batch))
+                await run_on(leader, _append(leader, topic, partition, batch))
 
 
 async def records(brokers: Sequence["Broker"], topic: str) -> list[Record]:
@@ -106,7 +106,7 @@ async def records(brokers: Sequence["Broker"], topic: str) -> list[Record]:
     found: list[Record] = []
     for partition in partitions:
         leader = await _settled_leader(brokers, topic, partition, deadline)
-        found += await _on(leader, _read_all(leader, topic, partition))
+        found += await run_on(leader, _read_all(leader, topic, partition))
     return found
 
 
@@ -133,7 +133,7 @@ async def _append(
     info = broker.replicas.append_internal(topic, partition, bytearray(batch))
     replicated: asyncio.Future[ErrorCode] = broker.loop.create_future()
     broker.replicas.when_replicated(
-        topic, partition, info.last_offset + 1, _TIMEOUT_MS, replicated.set_result
+        topic, partition, info.last_offset + 1, TIMEOUT_MS, replicated.set_result
     )
     code = await replicated
     if code is not ErrorCode.NONE:
@@ -141,10 +141,10 @@ async def _append(
 
 
 async def _read_all(broker: "Broker", topic: str, partition: int) -> list[Record]:
-    return list(_read(broker, topic, partition, 0))
+    return list(read(broker, topic, partition, 0))
 
 
-def _read(broker: "Broker", topic: str, partition: int, offset: int) -> Iterator[Record]:
+def read(broker: "Broker", topic: str, partition: int, offset: int) -> Iterator[Record]:
     """Yield the committed records from ``offset`` up to the last stable offset."""
     from kavka.client.consumer.batches import split_batches
     from kavka.protocol.messages.k01_fetch import AbortedTransaction, PartitionData
@@ -182,33 +182,52 @@ async def configure_group(
     await first.config_admin.replace(ConfigResourceType.GROUP, group, configs, validate_only=False)
     expected = first.group_configs.get(group)
     for broker in brokers[1:]:
-        await _on(broker, _wait(partial(_has_group_config, broker, group, expected)))
+        await run_on(broker, wait_until(partial(_has_group_config, broker, group, expected)))
 
 
 async def group_offsets(
-    brokers: Sequence["Broker"], group: str, topic: str | None
+    brokers: Sequence["Broker"],
+    group: str,
+    topic: str | None,
+    last_topics: Callable[[], Iterable[str]] = tuple,
 ) -> list[GroupOffset]:
     """Return a group's progress in each partition of ``topic``. Raises KafkaError.
 
     Without ``topic``, use all topics that the group subscribes to or has committed offsets for.
+    ``last_topics`` returns the subscription to assume while the group has none.
     """
     deadline = await _settle_transactions(brokers)
     metadata = brokers[0].metadata
     positions: dict[tuple[str, int], _Position] = {}
     topics: set[str] = set()
     if GROUP_METADATA_TOPIC in metadata.topics:
-        index = brokers[0].groups.registry.partition_of(group)
-        coordinator = await _leader(brokers, GROUP_METADATA_TOPIC, index)
-        positions, topics = await _on(coordinator, _group_state(coordinator, group))
+        coordinator = await group_coordinator(brokers, group)
+        positions, topics = await run_on(coordinator, _group_state(coordinator, group))
+        topics = {name for name, _ in positions}.union(topics or last_topics())
     found = []
     for name in sorted(topics & metadata.topics.keys()) if topic is None else [topic]:
         for partition in _partitions(brokers, name):
             position = positions.get((name, partition))
             leader = await _settled_leader(brokers, name, partition, deadline)
-            lag = await _on(leader, _lag(leader, name, partition, position or _Position(0)))
+            lag = await run_on(leader, _lag(leader, name, partition, position or _Position(0)))
             offset = None if position is None else position.offset
             found.append(GroupOffset(name, partition, offset, lag))
     return found
+
+
+async def group_coordinator(brokers: Sequence["Broker"], group: str) -> "Broker":
+    """Return a group's coordinator once it has loaded its groups. Raises KafkaError."""
+    index = brokers[0].groups.registry.partition_of(group)
+    coordinator = await find_leader(brokers, GROUP_METADATA_TOPIC, index)
+
+    def status() -> ErrorCode:
+        return coordinator.groups.registry.status(group, may_be_empty=True)
+
+    final = (ErrorCode.NONE, ErrorCode.INVALID_GROUP_ID)
+    await run_on(coordinator, wait_until(lambda: status() in final))
+    if (error := await call_on(coordinator, status)) is not ErrorCode.NONE:
+        raise KafkaError(error)
+    return coordinator
 
 
 async def _group_state(
@@ -216,10 +235,6 @@ async def _group_state(
 ) -> tuple[dict[tuple[str, int], _Position], set[str]]:
     """Return a group's position in each partition, and the topics that it reads."""
     registry = coordinator.groups.registry
-    status = partial(registry.status, group_id, may_be_empty=True)
-    await _wait(lambda: status() in (ErrorCode.NONE, ErrorCode.INVALID_GROUP_ID))
-    if (error := status()) is not ErrorCode.NONE:
-        raise KafkaError(error)
     if (share_group := registry.find_share(group_id)) is not None:
         return await _share_group_state(coordinator, share_group)
     group = registry.find(group_id)
@@ -228,7 +243,7 @@ async def _group_state(
     committed = {
         (each.topic, each.partition): _Position(value.offset) for each, value in group.offsets
     }
-    return committed, {topic for topic, _ in committed}.union(group.subscribed_topics() or ())
+    return committed, set(group.subscribed_topics() or ())
 
 
 async def _share_group_state(
@@ -257,7 +272,7 @@ async def _lag(leader: "Broker", topic: str, partition: int, position: _Position
     committed = position.offset
     log = leader.replicas.partition(topic, partition).log
     # Consumers never receive transaction markers or aborted records, and may not commit past them.
-    unread = next(_read(leader, topic, partition, committed), None)
+    unread = next(read(leader, topic, partition, committed), None)
     first_unread = max(committed, log.last_stable_offset) if unread is None else unread.offset
     return max(log.high_watermark - max(first_unread, committed + position.completed), 0)
 
@@ -268,7 +283,7 @@ async def _lag(leader: "Broker", topic: str, partition: int, position: _Position
 async def delete_expired(brokers: Sequence["Broker"]) -> None:
     """Run the retention check on all brokers."""
     for broker in brokers:
-        await _on(broker, broker.logs.maintenance.check_retention())
+        await run_on(broker, broker.logs.maintenance.check_retention())
 
 
 async def delete_all_topics(brokers: Sequence["Broker"]) -> None:
@@ -283,7 +298,7 @@ async def delete_all_topics(brokers: Sequence["Broker"]) -> None:
             names.remove(SHARE_GROUP_STATE_TOPIC)
             if GROUP_METADATA_TOPIC in names:
                 names = [GROUP_METADATA_TOPIC]
-        outcomes = await broker.controller.delete_topics(names, timeout_ms=_TIMEOUT_MS)
+        outcomes = await broker.controller.delete_topics(names, timeout_ms=TIMEOUT_MS)
         for error in outcomes.values():
             if error is not None and error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
                 raise error
@@ -306,7 +321,7 @@ async def close_share_sessions(brokers: Sequence["Broker"]) -> None:
 
     for broker in brokers:
         if broker.share_partitions_if_used is not None:
-            await _on(broker, close(broker))
+            await run_on(broker, close(broker))
 
 
 async def delete_dynamic_settings(brokers: Sequence["Broker"]) -> None:
@@ -318,10 +333,10 @@ async def delete_dynamic_settings(brokers: Sequence["Broker"]) -> None:
 
     for broker in brokers:
         if broker.config.dynamic_broker:
-            await _on(broker, clear(broker, str(broker.node_id)))
+            await run_on(broker, clear(broker, str(broker.node_id)))
     if any(broker.config.dynamic_default for broker in brokers):
         await clear(brokers[0], "")
-        await _wait(lambda: not any(broker.config.dynamic_default for broker in brokers))
+        await wait_until(lambda: not any(broker.config.dynamic_default for broker in brokers))
 
 
 # -- finding leaders and waiting for them -------------------------------------------------------
@@ -334,7 +349,7 @@ def _partitions(brokers: Sequence["Broker"], topic: str) -> list[int]:
     return sorted(known.partitions)
 
 
-async def _leader(brokers: Sequence["Broker"], topic: str, partition: int) -> "Broker":
+async def find_leader(brokers: Sequence["Broker"], topic: str, partition: int) -> "Broker":
     """Return a partition's leader, waiting for an election if necessary."""
     metadata = brokers[0].metadata
     running = {broker.node_id: broker for broker in brokers}
@@ -343,7 +358,7 @@ async def _leader(brokers: Sequence["Broker"], topic: str, partition: int) -> "B
         state = metadata.partition(topic, partition)
         return state is None or state.leader in running
 
-    await metadata.wait_until(is_decided, _TIMEOUT_MS / 1000)
+    await metadata.wait_until(is_decided, TIMEOUT_MS / 1000)
     state = metadata.partition(topic, partition)
     if state is None:
         raise KafkaError(
@@ -354,7 +369,7 @@ async def _leader(brokers: Sequence["Broker"], topic: str, partition: int) -> "B
             ErrorCode.LEADER_NOT_AVAILABLE, f"partition {partition} of {topic!r} has no leader"
         )
     leader = running[state.leader]  # it may learn of its election later than the first broker
-    await _on(leader, _wait(partial(_is_leader, leader, topic, partition)))
+    await run_on(leader, wait_until(partial(_is_leader, leader, topic, partition)))
     return leader
 
 
@@ -369,7 +384,7 @@ async def _settle_transactions(brokers: Sequence["Broker"]) -> float:
     """
     deadline = real_monotonic() + _SETTLE_SECONDS
     for broker in brokers:
-        await _on(broker, _wait(partial(_has_written_markers, broker), deadline))
+        await run_on(broker, wait_until(partial(_has_written_markers, broker), deadline))
     return deadline
 
 
@@ -380,9 +395,9 @@ async def _settled_leader(
 
     The high watermark can lag behind just after an election. The wait ends at ``deadline``.
     """
-    leader = await _leader(brokers, topic, partition)
-    await _on(
-        leader, _wait(lambda: leader.replicas.partition(topic, partition).is_settled, deadline)
+    leader = await find_leader(brokers, topic, partition)
+    await run_on(
+        leader, wait_until(lambda: leader.replicas.partition(topic, partition).is_settled, deadline)
     )
     return leader
 
@@ -407,15 +422,24 @@ def _has_written_markers(broker: "Broker") -> bool:
     return not ending.transactions
 
 
-async def _wait(condition: Callable[[], bool], deadline: float | None = None) -> None:
+async def wait_until(condition: Callable[[], bool], deadline: float | None = None) -> None:
     """Poll until ``condition`` is true, or give up silently at ``deadline`` (real time)."""
     deadline = deadline or real_monotonic() + _SETTLE_SECONDS
     while not condition() and real_monotonic() < deadline:
         await asyncio.sleep(_POLL_SECONDS)
 
 
-async def _on(broker: "Broker", work: Coroutine[Any, Any, T]) -> T:
+async def run_on(broker: "Broker", work: Coroutine[Any, Any, T]) -> T:
     """Run ``work`` on a broker's own event loop."""
     if broker.loop is asyncio.get_running_loop():
         return await work
     return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, broker.loop))
+
+
+async def call_on(broker: "Broker", function: Callable[[], T]) -> T:
+    """Call ``function`` on a broker's own event loop."""
+
+    async def call() -> T:
+        return function()
+
+    return await run_on(broker, call())

@@ -16,7 +16,8 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.http_client import HttpClient, Origin
 from kavka.runtime.unpatched import green_library, shielded
 from kavka.testing import security
-from kavka.testing.fault_rules import Plan, State
+from kavka.testing.events import GroupStatus, Member
+from kavka.testing.fault_rules import ChaosState, Plan, State
 from kavka.testing.operations import GroupOffset
 from kavka.testing.patches import poll
 from kavka.testing.records import EncodedRecord, Record, record_from_json, record_to_json
@@ -88,6 +89,7 @@ class RemoteControl:
         self._origin = Origin.of(url)
         self._thread = threading.local()
         self._connections: list[HttpClient] = []
+        self._warnings: dict[int, str] = {}  # by fault id
 
     def create_topic(
         self, name: str, partitions: int, replication_factor: int, configs: Mapping[str, str]
@@ -103,12 +105,54 @@ class RemoteControl:
         return list(map(record_from_json, self._call("GET", f"/records/{quote(topic, safe='')}")))
 
     def configure_group(self, group: str, configs: Mapping[str, str]) -> None:
-        self._call("POST", f"/groups/{quote(group, safe='')}/config", dict(configs))
+        self._call("POST", f"{_group_path(group)}/config", dict(configs))
 
     def group_offsets(self, group: str, topic: str | None) -> list[GroupOffset]:
         query = "" if topic is None else f"?topic={quote(topic)}"
         found = self._call("GET", f"/offsets/{quote(group, safe='')}{query}")
         return [GroupOffset(**each) for each in found]
+
+    def group(self, group: str) -> GroupStatus:
+        found = self._call("GET", _group_path(group))
+        members = [
+            Member(
+                each["member_id"],
+                each["client_id"],
+                [(p["topic"], p["partition"]) for p in each["assignment"]],
+            )
+            for each in found["members"]
+        ]
+        return GroupStatus(found["state"], found["topics"], members)
+
+    def rebalance(self, group: str) -> None:
+        self._call("POST", f"{_group_path(group)}/rebalance")
+
+    def expel(self, group: str, member: str | None = None) -> None:
+        self._call("POST", f"{_group_path(group)}/expel", {"member": member})
+
+    def redeliver(self, group: str, topic: str | None = None, last: int | None = None) -> None:
+        self._call("POST", f"{_group_path(group)}/redeliver", {"topic": topic, "last": last})
+
+    def set_offsets(self, group: str, offsets: Mapping[tuple[str, int], int]) -> None:
+        body: dict[str, dict[int, int]] = {}
+        for (topic, partition), offset in offsets.items():
+            body.setdefault(topic, {})[partition] = offset
+        self._call("POST", f"{_group_path(group)}/offsets", body)
+
+    def fence_producer(self, transactional_id: str) -> None:
+        self._call("POST", f"/producers/{quote(transactional_id, safe='')}/fence")
+
+    def start_chaos(self, seed: int | None = None) -> int:
+        return int(self._call("POST", "/chaos", {"seed": seed})["seed"])
+
+    def stop_chaos(self) -> None:
+        self._call("DELETE", "/chaos")
+
+    def chaos(self) -> ChaosState:
+        return ChaosState(**self._call("GET", "/chaos"))
+
+    def report(self) -> dict[str, list[str]]:
+        return dict(self._call("GET", "/report"))
 
     def schema_registry_url(self) -> str:
         return str(self._call("POST", "/schema-registry")["url"])
@@ -139,7 +183,13 @@ class RemoteControl:
         self._call("POST", "/disk", {"state": state})
 
     def add_fault(self, plan: Plan) -> int:
-        return int(self._call("POST", "/faults", plan._asdict())["id"])
+        added = self._call("POST", "/faults", plan._asdict())
+        if "warning" in added:
+            self._warnings[added["id"]] = added["warning"]
+        return int(added["id"])
+
+    def fault_warning(self, fault_id: int) -> str:
+        return self._warnings.pop(fault_id, "")
 
     def fault(self, fault_id: int) -> State:
         return State(**self._call("GET", f"/faults/{fault_id}"))
@@ -178,6 +228,10 @@ class RemoteControl:
         if "code" in result:
             raise KafkaError(ErrorCode[result["code"]], result["error"])
         raise ValueError(result["error"])
+
+
+def _group_path(group: str) -> str:
+    return f"/groups/{quote(group, safe='')}"
 
 
 def _variable(setting: str) -> str:

@@ -1,14 +1,15 @@
-"""A bounded log of the requests that clients have sent to a test broker."""
+"""A bounded log of the requests that clients have sent to a test broker, and of its errors."""
 
 import threading
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kavka.protocol import codec, headers, keys
-from kavka.protocol.errors import MalformedFrame
+from kavka.protocol.errors import ErrorCode, MalformedFrame
 from kavka.protocol.schema import ZERO_UUID, Struct
+from kavka.testing.targets import decode_response, errors_in
 
 if TYPE_CHECKING:
     from kavka.replication.metadata import TopicMetadata
@@ -20,6 +21,9 @@ REQUESTS_KEPT: Final = 10_000
 BYTES_KEPT: Final = 16 << 20
 _FRAME_BYTES_MAX: Final = 1 << 16  # only the header of a larger request is kept
 _HEADER_BYTES_MAX: Final = 8 + 2 + 32767
+RESPONSE_BYTES_MAX: Final = 1 << 12  # larger responses are not searched for errors
+_RESPONSES_KEPT: Final = 4_000
+_HANDSHAKES: Final = {("JoinGroup", "MEMBER_ID_REQUIRED"), ("ApiVersions", "UNSUPPORTED_VERSION")}
 
 
 class SeenRequest(NamedTuple):
@@ -56,6 +60,7 @@ class RequestLog:
 
     def __init__(self) -> None:
         self._frames: deque[_Frame] = deque()
+        self._responses: deque[tuple[int, int, bytes]] = deque(maxlen=_RESPONSES_KEPT)
         self._bytes = 0
         self._topic_names: dict[bytes, str] = {}  # by id, including deleted topics
         self._known_topics: dict[int, object] = {}  # the metadata last seen, by broker
@@ -84,12 +89,31 @@ class RequestLog:
             while self._bytes > BYTES_KEPT or len(self._frames) > REQUESTS_KEPT:
                 self._bytes -= len(self._frames.popleft().data)
 
+    def add_response(self, key: int, version: int, frame: bytes) -> None:
+        """Record a response of at most ``RESPONSE_BYTES_MAX`` bytes."""
+        with self._lock:
+            self._responses.append((key, version, frame))
+
+    def errors(self) -> list[str]:
+        """Describe the errors in the recorded responses, newest first."""
+        with self._lock:
+            responses, names = list(self._responses), dict(self._topic_names)
+        counts: Counter[str] = Counter()
+        for key, version, frame in reversed(responses):
+            api = keys.api_name(key)
+            with suppress(KeyError, ValueError, MalformedFrame, AssertionError):  # as in _decode
+                for code, target in errors_in(decode_response(key, version, frame), names.get):
+                    if (api, name := ErrorCode(code).name) not in _HANDSHAKES:
+                        counts[f"{name} for {api} {target}".rstrip()] += 1
+        return [f"{text} ({count} times)" if count > 1 else text for text, count in counts.items()]
+
     def clear(self) -> None:
-        """Drop all requests and topic names."""
+        """Drop all requests, responses and topic names."""
         with self._lock:
             self._topic_names.clear()
             self._known_topics.clear()
             self._frames.clear()
+            self._responses.clear()
             self._bytes = 0
 
     def read(self, api: str | None = None) -> list[SeenRequest]:

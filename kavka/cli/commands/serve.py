@@ -61,6 +61,13 @@ def _expand_abbreviation(token: str) -> str:
     help="Add a listener that advertises HOST, for clients in containers; the JSON includes its "
     "address. Requires --ephemeral.",
 )
+@click.option(
+    "--chaos",
+    is_flag=True,
+    help="Cause events that a healthy Kafka also causes, such as rebalances and lost "
+    "acknowledgements; the JSON includes the seed. Requires --ephemeral.",
+)
+@click.option("--chaos-seed", type=int, metavar="N", help="Run --chaos with the plan of this seed.")
 def serve(
     path: str | None,
     assignments: tuple[str, ...],
@@ -69,6 +76,8 @@ def serve(
     ephemeral: bool,
     security: str | None,
     also_at: str | None,
+    chaos: bool,
+    chaos_seed: int | None,
 ) -> int:
     """Run a broker until it receives SIGTERM or SIGINT.
 
@@ -85,6 +94,9 @@ def serve(
                 f"{option} requires --ephemeral. For a regular broker, "
                 "configure the listeners setting instead"
             )
+    chaos = chaos or chaos_seed is not None
+    if chaos and not ephemeral:
+        raise click.UsageError("--chaos and --chaos-seed require --ephemeral")
     loaded = load.read(path, os.environ, assignments, kafka_env=kafka_env)
     if schema_registry and not loaded.config.get_str(SCHEMA_REGISTRY_SETTING):
         console = "" if ephemeral else loaded.config.get_str("management.listener")
@@ -110,7 +122,9 @@ def serve(
     ready_file = os.environ.get(variables.READY_FILE) or None
     if ephemeral:
         settings = loaded.config.static
-        return _serve_ephemeral(settings, security or "PLAINTEXT", also_at or "", ready_file)
+        return _serve_ephemeral(
+            settings, security or "PLAINTEXT", also_at or "", ready_file, chaos, chaos_seed
+        )
     from kavka.broker.server import run
 
     if not topics and not ready_file:
@@ -121,7 +135,12 @@ def serve(
 
 
 def _serve_ephemeral(
-    settings: Mapping[str, str], security: str, also_at: str, ready_file: str | None
+    settings: Mapping[str, str],
+    security: str,
+    also_at: str,
+    ready_file: str | None,
+    chaos: bool,
+    seed: int | None,
 ) -> int:
     from kavka.broker.server import StartupError
     from kavka.testing import ephemeral
@@ -132,7 +151,7 @@ def _serve_ephemeral(
 
         readiness = partial(serving.readiness, ready_file)
     try:
-        return ephemeral.serve(settings, security, also_at, readiness)
+        return ephemeral.serve(settings, security, also_at, readiness, chaos=chaos, seed=seed)
     except StartupError as error:
         _print_errors([str(error)])
         return 1
