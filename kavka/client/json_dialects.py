@@ -32,20 +32,21 @@ _LENIENT: Final = json.JSONDecoder(
 )
 
 
-def parse(text: str) -> object:
-    """Parse JSON. Raises msgspec.DecodeError, ValueError or RecursionError.
+def parse(text: str) -> tuple[object, bool]:
+    """Parse JSON, and return its value and whether it follows the standard.
 
     Beyond the standard, this accepts a byte order mark, NaN and the infinities inside a document,
-    control characters in strings, and half of a surrogate pair, which stays an escape.
+    control characters in strings, and half of a surrogate pair, which stays an escape. Raises
+    msgspec.DecodeError, ValueError or RecursionError.
     """
     text = text.removeprefix("\ufeff")
     try:
-        return _STRICT.decode(text)
+        return _STRICT.decode(text), True
     except (msgspec.DecodeError, ValueError) as error:
         if not _STRUCTURED.match(text):
             raise
         try:
-            return _LENIENT.decode(_ESCAPE.sub(_without_surrogate, text))
+            return _LENIENT.decode(_ESCAPE.sub(_without_surrogate, text)), False
         except ValueError:
             raise error from None
 

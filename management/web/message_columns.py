@@ -13,6 +13,7 @@ from kavka.client.consumer.filter_parser import parse_field
 from kavka.client.consumer.filters import Subject
 from kavka.client.json_layout import compact
 from kavka.management.problems import Problem
+from kavka.runtime.decimal_fields import DecimalFields
 from kavka.runtime.texts import tr
 
 _COLUMNS_MAX: Final = 12
@@ -31,7 +32,8 @@ class Column(NamedTuple):
 
     def values(self, subject: Subject) -> list[object]:
         """Return the field's values in a record. A path through a list can select several."""
-        return subject.select(self.path) or []
+        values = subject.select(self.path) or []
+        return [each.text if isinstance(each, DecimalFields) else each for each in values]
 
 
 def parse_columns(text: str) -> list[Column]:
@@ -86,7 +88,7 @@ def _leaves(root: object) -> Iterator[tuple[str, ...]]:
         if not queue:
             return
         path, value = queue.popleft()
-        if isinstance(value, dict):
+        if isinstance(value, dict) and not isinstance(value, DecimalFields):
             fields = islice(value.items(), _VALUES_MAX - len(queue))
             queue += (((*path, name), each) for name, each in fields)
         elif isinstance(value, list):

@@ -100,7 +100,7 @@ def _cell(text: str) -> str:
 def _preview(decoded: Decoded | None) -> Preview | None:
     if decoded is None:
         return None
-    start = decoded.text[: (_PREVIEW_CHARACTERS + 1) * _ESCAPE_CHARACTERS]
+    start = decoded.text_with_numbers[: (_PREVIEW_CHARACTERS + 1) * _ESCAPE_CHARACTERS]
     if decoded.is_json:
         start = readable(start)
     text, is_hex = start[:_PREVIEW_CHARACTERS], decoded.format in _HEX_FORMATS
@@ -132,7 +132,7 @@ def _part(data: bytes | None, decoded: Decoded | None, *, inline: bool = False) 
     if is_hex:
         body = data[:_DUMP_BYTES].hex(" ") if inline else _dump(data)
     elif decoded.is_json and is_complete and not inline:
-        body = highlighted(indented(readable(text)))
+        body = highlighted(indented(decoded.readable_text))
     else:
         start = text[:_DISPLAY_CHARACTERS]
         body = (readable(start) if decoded.is_json else start).translate(_ESCAPES_BUT_LAYOUT)

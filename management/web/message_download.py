@@ -124,6 +124,7 @@ async def _chunks(
     call: Call, topic: str, query: SearchQuery, page: Page, encoder: _Csv | _JsonLines
 ) -> AsyncIterator[bytes]:
     chunk = bytearray(encoder.start())
+    unreadable = 0
     while True:
         async for record in iterate_in_slices(page.records):
             chunk += await encoder.record(record)
@@ -133,6 +134,14 @@ async def _chunks(
         for index, reason in page.errors.items():
             partition = tr("Partition %(index)s: %(reason)s", index=index, reason=reason)
             chunk += encoder.failure(_incomplete(partition))
+        unreadable += page.unreadable
+        # In JSON Lines, a line that is no record would keep the file from being imported.
+        if unreadable and page.cursor is None and isinstance(encoder, _Csv):
+            label = tr(
+                "Messages that could not be checked, because they are not JSON or could not be "
+                "decoded:"
+            )
+            chunk += encoder.failure(f"{label} {unreadable}")
         yield bytes(chunk)
         chunk.clear()
         if page.cursor is None:

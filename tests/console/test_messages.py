@@ -252,6 +252,9 @@ def test_a_search_reads_escapes_and_counts_unreadable_records(broker, browser) -
     html = browser.get(f"{page}?{criteria}").text
     assert html.count("Müller") == 10 and re.search(r"be decoded:\s*<b>10</b>", html)
     assert "Müller" in browser.get(f"{page}/0/0").text
+    download = f"{page}:download?{criteria}"
+    assert browser.get(download).text.splitlines()[-1].endswith('be decoded: 10"')
+    assert len(browser.get(f"{download}&format=jsonl").text.splitlines()) == 10
     table = browser.get(f"{page}:table?columns=name&at=0:2,0:8,1:0,1:99").text
     assert re.findall(r'data-at="(.*?)"', table) == ["0:2", "0:8", "1:0"]
     assert table.count(">Müller</td>") == 3

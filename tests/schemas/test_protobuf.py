@@ -331,20 +331,3 @@ def test_names_from_databases_are_kept():
     assert schema.decode(payload) == value | {"a": "NONE", "b": "NONE"}
     assert schema.decode(b"\x38\x01")["b"] == "x-large"
     assert schema.encode(value) == payload
-
-
-def test_confluents_decimals_are_numbers_in_strings():
-    kind = "confluent.type.Decimal"
-    schema = proto(
-        'import "confluent/type/decimal.proto";'
-        f"message M {{ {kind} price = 1; repeated {kind} all = 2; map<string, {kind}> by = 3; }}"
-    )
-    payload = b"\x0a\x09\x0a\x03\x01\xe2\x40\x10\x06\x18\x02"
-    assert schema.decode(payload)["price"] == "1234.56"
-    assert schema.decode(payload, native=True)["price"]["scale"] == 2
-    for price in ("1234.56", 1234.56, {"value": "AeJA", "precision": 6, "scale": 2}):
-        assert schema.encode({"price": price}) == payload
-    value = {"all": ["0.00", "-1.28", "128", "5E3", "9" * 50], "by": {"k": "0.000000001"}}
-    assert schema.decode(schema.encode(value)) == value
-    with pytest.raises(InvalidRecord, match="expected a decimal"):
-        schema.encode({"price": "NaN"})

@@ -25,6 +25,7 @@ from kavka.client.json_layout import compact
 from kavka.client.registry.errors import NoRegistry, NotFound, RegistryFailure
 from kavka.protocol.errors import ErrorCode, KafkaError, MalformedFrame
 from kavka.protocol.topics import GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC
+from kavka.runtime.decimal_fields import with_numbers
 from kavka.runtime.texts import tr
 
 if TYPE_CHECKING:
@@ -73,16 +74,23 @@ class Decoded(NamedTuple):
     """A deserialized key or value."""
 
     format: str  # such as "json" or "long"; never "auto"
-    text: str  # for display
+    text: str  # for output
     value: object  # for filters: dicts, lists, strings, numbers, booleans and None
     is_json: bool = False  # whether ``text`` is a JSON document
     error: str | None = None  # why the deserializer failed; the format is then BYTES
     schema_id: int | str | None = None  # the id or GUID of the data's schema
 
     @property
+    def text_with_numbers(self) -> str:
+        """The text, with a number in place of the fields of each of Kafka Connect's decimals."""
+        if self.format in ("avro", "protobuf") and '"scale":' in self.text:
+            return compact(with_numbers(self.value))
+        return self.text
+
+    @property
     def readable_text(self) -> str:
         """The text for people, in which JSON has no needless escapes."""
-        return json_dialects.readable(self.text) if self.is_json else self.text
+        return json_dialects.readable(self.text_with_numbers) if self.is_json else self.text
 
     def as_fields(self) -> dict[str, str | int]:
         """Return this decoded key or value as a dict for JSON output."""
@@ -114,9 +122,16 @@ async def _auto(data: bytes, source: Source) -> Decoded:
     except UnicodeDecodeError:
         return _as_bytes(data)
     try:
-        return Decoded("json", text, json_dialects.parse(text), is_json=True)
+        decoded = _parsed(text)
     except (msgspec.DecodeError, ValueError, RecursionError):
-        return _as_bytes(data) if _BINARY.search(data) else Decoded("string", text, text)
+        decoded = Decoded("string", text, text)
+    return _as_bytes(data) if decoded.format == "string" and _BINARY.search(data) else decoded
+
+
+def _parsed(text: str) -> Decoded:
+    value, is_standard = json_dialects.parse(text)
+    # Programs pass the text of the format "json" to parsers that reject NaN.
+    return Decoded("json" if is_standard else "string", text, value, is_json=True)
 
 
 async def _string(data: bytes, source: Source) -> Decoded:
@@ -132,7 +147,7 @@ async def _string(data: bytes, source: Source) -> Decoded:
 async def _json(data: bytes, source: Source) -> Decoded:
     text = (await _string(data, source)).text
     try:
-        return Decoded("json", text, json_dialects.parse(text), is_json=True)
+        return _parsed(text)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise DeserializationError(tr("Invalid JSON: %(error)s", error=error)) from None
 

@@ -16,6 +16,7 @@ from kavka.client.consumer.deserializers import Decoded
 from kavka.client.consumer.found import FoundRecord
 from kavka.client.consumer.search_text import folded
 from kavka.client.json_layout import compact
+from kavka.runtime.decimal_fields import DecimalFields
 
 _NUMBER: Final = re.compile(r"[-+]?(?:\d+(?:_\d+)*(?:\.\d*)?|\.\d+)(?:[eE][-+]?\d{1,4})?", re.ASCII)
 _PADDED: Final = re.compile(r"\+|-?0\d")  # an identifier such as 007 or +4930, not a quantity
@@ -118,6 +119,8 @@ class Condition(msgspec.Struct, frozen=True):
         return fits != (self.operator[0] == "!")
 
     def _fits(self, found: object) -> bool:
+        if type(found) is DecimalFields and self._fits(found.text):
+            return True
         if self.operator in ("~", "!~"):
             text = _text(found)
             return self.caseless in folded(text) if self.caseless else self.text in text

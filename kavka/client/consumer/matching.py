@@ -129,7 +129,8 @@ class Matcher:
         assert decoded is not None
         if decoded.format == BYTES:
             return None if decoded.error else False
-        return (text.equals if text is self._key else text.occurs_in)(decoded.text.encode())
+        matches = text.equals if text is self._key else text.occurs_in
+        return any(matches(each.encode()) for each in {decoded.text, decoded.text_with_numbers})
 
     async def _passes(self, record: FoundRecord, where: Filter) -> Verdict:
         key, value = await self._decode(record, "key"), await self._decode(record, "value")

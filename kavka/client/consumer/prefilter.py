@@ -212,6 +212,12 @@ def _field_test(where: Filter, attributes: dict[str, str]) -> _FieldTest | None:
         if not _is_on_field(where):
             return None
         field, holds = attrgetter(attributes[where.path[0]]), where.holds_in_field
+        is_exact = where.operator == "=" and where.number is None and not where.caseless
+        if is_exact and len(where.path) == 1:  # the usual search for an id
+            text = where.text
+            return lambda fields: (
+                each == text if type(each := field(fields)) is str else holds(each)
+            )
         return lambda fields: holds(field(fields))
     tests = [test for each in where.operands if (test := _field_test(each, attributes))]
     if where.operator == "and" and tests:

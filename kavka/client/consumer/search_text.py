@@ -19,6 +19,7 @@ _CASED_END: Final = 0x1F000  # no later character has another case
 _SHORT_ESCAPES: Final = dict(zip('"/\b\f\n\r\t', '"/bfnrt', strict=True))
 _UNSPELLED: Final = re.compile(r"[\\\ud800-\udfff]")  # surrogates stand for invalid UTF-8
 _BETWEEN_TOKENS: Final = re.compile(r'["\\{}\[\],:\ud800-\udfff]')
+_LIKE_JSON: Final = re.compile(rb'\s*[{["]')
 _END_OF_ESCAPE: Final = re.compile(r"^(?:[nrt]|u?[01]{0,3}[\da-f]?)", re.IGNORECASE)
 
 
@@ -39,10 +40,13 @@ class SearchText:
         return self._may_differ(data) and any(self._wanted in each for each in self._readings(data))
 
     def equals(self, data: bytes) -> bool:
-        """Return whether the text is the whole of ``data``."""
+        """Return whether the text is the whole of ``data``. Only JSON has escapes."""
         if self._data == data:
             return True
-        return self._may_differ(data) and self._wanted in self._readings(data)
+        if not self._may_differ(data):
+            return False
+        readings = self._readings(data)
+        return self._wanted in (readings if _LIKE_JSON.match(data) else [next(readings)])
 
     def _may_differ(self, data: bytes) -> bool:
         return (self._ignore_case or b"\\" in data) and may_contain(data, self.needles)

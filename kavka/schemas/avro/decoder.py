@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any, Final
 
+from kavka.runtime import decimal_fields
 from kavka.schemas.avro.logical import from_stored, logical_type
 from kavka.schemas.avro.model import INTEGER_RANGES, Type
 from kavka.schemas.base import BASE64, Vocabulary
@@ -71,7 +72,9 @@ class _Decoder:
             except InvalidRecord as error:
                 error.path.insert(0, key)
                 raise
-        return list(values.values()) if avro.kind == "array" else values
+        if avro.kind == "array":
+            return list(values.values())
+        return decimal_fields.marked(avro.name, values)
 
     def convert(self, avro: Type, value: Any) -> Any:
         """Convert a decoded value according to its logical type, if it has one.

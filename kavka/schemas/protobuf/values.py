@@ -1,8 +1,8 @@
 """Conversion between Protobuf payloads and Python or JSON values.
 
-The JSON values follow Protobuf's standard JSON mapping, with four differences: fields keep their
-declared names, 64-bit integers are numbers, Confluent's decimals are strings, and fields that do
-not track presence (such as plain proto3 scalars) are included even with their default value.
+The JSON values follow Protobuf's standard JSON mapping, with three differences: fields keep their
+declared names, 64-bit integers are numbers, and fields that do not track presence (such as plain
+proto3 scalars) are included even if they have their default value.
 """
 
 import base64
@@ -10,7 +10,6 @@ import math
 import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from copy import copy
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal, InvalidOperation
 from typing import Any, Final
@@ -20,11 +19,11 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError, EncodeError, Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
+from kavka.runtime import decimal_fields
 from kavka.schemas.base import BASE64, Vocabulary
 from kavka.schemas.binary import Reader, json_float, short_float32
 from kavka.schemas.errors import InvalidRecord, shorten
 from kavka.schemas.limits import Budget, check_depth
-from kavka.schemas.protobuf import decimals
 from kavka.schemas.protobuf.descriptors import Field, is_map, is_repeated
 from kavka.schemas.protobuf.renaming import declared_name
 
@@ -55,7 +54,6 @@ class Decoder:
         self._pool = pool
         self._native = native
         self._budget = budget
-        self._shows_decimals = not native
 
     def decode(self, descriptor: Any, payload: bytes, depth: int = 1) -> Any:
         self._budget.spend(len(payload) // 1_000)  # each nested Any copies its payload
@@ -116,9 +114,6 @@ class Decoder:
                 raise InvalidRecord(
                     "the data has a different type than the field", [declared_name(field.name)]
                 )
-        if self._shows_decimals and decimals.is_decimal(descriptor):
-            self._budget.spend_on_text(text := decimals.as_text(message))
-            return text
         values = {}
         for field in descriptor.fields:
             if not field.has_presence or message.HasField(field.name):
@@ -127,7 +122,7 @@ class Decoder:
         for field, value in message.ListFields() if descriptor.extension_ranges else ():
             if field.is_extension:
                 values[f"[{field.full_name}]"] = self._field(field, value, depth)
-        return values
+        return decimal_fields.marked(descriptor.full_name, values)
 
     def _field(self, field: Any, value: Any, depth: int) -> Any:
         self._budget.spend_on_text(field.full_name if field.is_extension else field.name)
@@ -196,9 +191,7 @@ class Decoder:
             descriptor = self._pool.FindMessageTypeByName(message.type_url.rpartition("/")[2])
         except KeyError:
             return {"@type": message.type_url, "value": self._bytes(message.value)}
-        inner = copy(self)
-        inner._shows_decimals = False  # the encoder does not look for them inside an Any
-        value = inner.decode(descriptor, message.value, depth + 1)
+        value = self.decode(descriptor, message.value, depth + 1)
         fields = {"value": value} if descriptor.full_name in _SPECIAL else value
         return {"@type": message.type_url, **fields}
 
@@ -211,7 +204,7 @@ def vocabulary(messages: Iterable[Any]) -> Vocabulary | None:
         message = waiting.pop()
         if message.full_name in (_ANY, _FIELD_MASK) or message.extension_ranges:
             return None
-        if message.full_name in seen or decimals.is_decimal(message):
+        if message.full_name in seen:
             continue
         seen.add(message.full_name)
         for field in message.fields:
@@ -232,7 +225,6 @@ class StandardDecoder(Decoder):
     def __init__(self, pool: DescriptorPool, budget: Budget, declared_names: bool) -> None:
         super().__init__(pool, False, budget)
         self._declared_names = declared_names
-        self._shows_decimals = False
 
     def _message(self, message: Any, depth: int) -> Any:
         values = super()._message(message, depth)
@@ -261,7 +253,6 @@ def encode(pool: DescriptorPool, descriptor: Any, value: Any, budget: Budget) ->
         payload = value.SerializePartialToString()
         Decoder(pool, True, budget).decode(descriptor, payload)
         return payload
-    value = decimals.expanded(descriptor, value)
     if not isinstance(value, Mapping) and descriptor.full_name not in _SPECIAL:
         raise InvalidRecord(f"expected an object with the fields of {descriptor.full_name}")
     message = message_factory.GetMessageClass(descriptor)()

@@ -17,6 +17,8 @@ from kavka.client.json_layout import indented
 from kavka.client.registry.cache import SchemaCache
 from kavka.client.registry.client import RegistryClient
 from kavka.client.registry.codec import SchemaCodec
+from kavka.management.web.message_columns import parse_columns
+from kavka.management.web.message_display import detail_of, row_of
 from kavka.protocol.messages.k01_fetch import PartitionData
 from kavka.protocol.records.batch import build_batch
 from kavka.protocol.records.record import Record
@@ -44,6 +46,12 @@ AVRO_FIELDS = {
     "either": ["int", "long"],
 }
 COMMON = {"state": "SHIPPED_OUT", "at": "2026-03-01T12:00:00Z", "ratio": -1.5e-30}
+PRICE = {"scale": 2, "value": "AeJA"}
+DEBEZIUM_DECIMAL = {
+    "type": "record",
+    "name": "io.debezium.data.VariableScaleDecimal",
+    "fields": [{"name": "scale", "type": "int"}, {"name": "value", "type": "bytes"}],
+}
 BLOB = {"blob": "S2F2a2Ev+/8="}
 
 
@@ -66,11 +74,19 @@ SCHEMAS = {  # by id: the type and text, and the values of the fields other than
             "State state = 2; google.protobuf.Timestamp at = 3; double ratio = 4;"
             "confluent.type.Decimal unit-price = 5;"
         ),
-        {**COMMON, "unit-price": "-1234.56"},
+        {**COMMON, "unit-price": {"value": "AeJA", "precision": 6, "scale": 2}},
     ),
     4: (protobuf("bytes blob = 2;"), BLOB),
     5: (("JSON", "{}"), COMMON),
     6: (avro(text="string", many={"type": "array", "items": "null"}), {"many": []}),
+    7: (avro(text="string", price=["null", DEBEZIUM_DECIMAL]), {"price": PRICE}),
+    8: (
+        protobuf(
+            "VariableScaleDecimal price = 2;"
+            "message VariableScaleDecimal { int32 scale = 1; bytes value = 2; }"
+        ),
+        {"price": PRICE},
+    ),
 }
 PARSED = {id: parse_schema(*definition) for id, (definition, _) in SCHEMAS.items()}
 
@@ -119,7 +135,7 @@ def test_any_part_of_a_displayed_value_finds_its_record(rounds):
         decoded = await decoder.value(found(data)[0])
         assert decoded.value["text"] == json.loads(decoded.readable_text)["text"] == text
         records = [Record(0, 0, None, data), Record(0, 0, data, None)]
-        if decoded.format == "json":
+        if decoded.format in ("json", "string"):
             records.append(Record(0, 0, None, None, (("h", data),)))
         for shown in [text, decoded.text, decoded.readable_text] * 2:
             part, record = part_of(chance, shown), chance.choice(records)
@@ -188,3 +204,48 @@ def test_a_filter_reads_lenient_json_and_counts_the_rest(where, offsets, unreada
 def test_json_with_nan_is_indented():
     value = {"NaN": [float("nan"), float("-inf")]}
     assert indented(json.dumps(value)) == json.dumps(value, indent=2)
+
+
+@pytest.mark.parametrize(("id", "name"), [(3, "unit-price"), (7, "price"), (8, "price")])
+def test_a_decimal_is_an_object_for_programs_and_a_number_for_people(id, name):
+    decoder, records = decoder_for(None, None, codec()), found(with_schema(id, ""))
+
+    async def run():
+        output = (await decoder.value(records[0])).as_fields()
+        assert json.loads(output["text"])[name] == SCHEMAS[id][1][name]
+        for rest in (" > 100", " = 1234.560", " ~ AeJA", ".scale = 2", ".value = AeJA"):
+            assert await Matcher(decoder, where=parse(name + rest)).select(records), rest
+        for rest in (" < 100", " != 1234.56"):
+            assert not await Matcher(decoder, where=parse(name + rest)).select(records), rest
+        for text in (b"1234.56", b"AeJA", b'"scale":2'):
+            assert await Matcher(decoder, contains=text).select(records), text
+        row = await row_of(records[0], decoder, parse_columns(f"{name}, {name}.scale"))
+        assert row.cells == ["1234.56", "2"] and name in row.suggestions
+        assert "1234.56" in row.value.text
+        assert "1234.56" in (await detail_of(records[0], decoder)).value.body
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize(
+    ("data", "format"),
+    [
+        (rb'["M\u00fcller"]', "json"),
+        (b"[NaN]", "string"),
+        (b'"a\tb"', "string"),
+        (b'"\0"', "bytes"),
+    ],
+)
+def test_output_calls_only_standard_json_json(data, format):
+    decoded = asyncio.run(decoder_for(None, "auto").value(found(data)[0]))
+    text = data.hex() if format == "bytes" else data.decode()
+    assert decoded.as_fields() == {"format": format, "text": text}
+
+
+@pytest.mark.parametrize("ignore_case", [False, True])
+def test_a_key_that_is_not_json_has_no_escapes(ignore_case):
+    keys = [rb"\host", rb"\\host"]
+    records = [FoundRecord(0, 0, 0, each, None, [], "t") for each in keys]
+    key = keys[0].upper() if ignore_case else keys[0]
+    matcher = Matcher(decoder_for(None, None), key=key, ignore_case=ignore_case)
+    assert asyncio.run(matcher.select(records)) == records[:1]
