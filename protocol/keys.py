@@ -127,6 +127,8 @@ APIS: Final[Mapping[int, Api]] = {
 CONSOLE_CLIENT_ID: Final = "kavka-console"
 """The client id of all requests that the console sends or forwards."""
 
+APPEND_COPY: Final = 30_014
+
 PRIVATE: Final[Mapping[int, Api]] = {
     api.key: api
     for api in (
@@ -144,11 +146,12 @@ PRIVATE: Final[Mapping[int, Api]] = {
         Api(30_011, "ReadExport", 0, None, None, None),
         Api(30_012, "AppendSchemas", 0, None, None, None),
         Api(30_013, "CheckAccess", 0, None, None, None),
+        Api(30_014, "AppendCopy", 0, None, None, None),
     )
 }
 """Kavka's private APIs, whose keys are far above Kafka's.
 
-ApiVersions does not advertise them, and only the cluster's own principals may call them.
+ApiVersions does not advertise them, and each needs a permission on the cluster.
 """
 
 RANGES_1_1: Final[Mapping[int, VersionRange]] = {

@@ -86,6 +86,7 @@ class Partition:
         "_keep_eligible",
         "_lag_max",
         "_others",
+        "audited_copy",
         "deleted",
         "elsewhere",
         "epoch_start_offset",
@@ -141,6 +142,7 @@ class Partition:
         self.deleted = False  # the replica on this broker was stopped or deleted
         self.elsewhere = False  # if deleted: whether the partition still exists on other brokers
         self.traffic = PartitionTraffic()
+        self.audited_copy: object = None  # identifies the last audited AppendCopy request
         self._clock = clock or SystemClock()
         self._lag_max = lag_max
         self._keep_eligible = keep_eligible

@@ -51,6 +51,7 @@ _BY_KEY: Final = {
     **dict.fromkeys((1, 78), FETCH),
     **dict.fromkeys((4, 5, 6, 7, 23, 27, *range(83, 88), *keys.PRIVATE), CLUSTER),
     **dict.fromkeys((*range(8, 15), 22, 24, 25, 26, 28, 68, 76, 79), COORDINATION),
+    keys.APPEND_COPY: PRODUCE,
 }
 
 

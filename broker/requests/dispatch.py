@@ -176,8 +176,9 @@ PRIVATE_HANDLERS: Final[dict[int, HandlerEntry]] = _table(
     (30_011, "k30011_read_export", 0, 0),
     (30_012, "k30012_append_schemas", 0, 0),
     (30_013, "k30013_check_access", 0, 0),
+    (30_014, "k30014_append_copy", 0, 0),
 )
-"""The APIs that only the cluster's own principals may call.
+"""The APIs that only the cluster's own principals and its administrators may call.
 
 ApiVersions does not list them. All of them except Envelope are specific to Kavka.
 """
@@ -401,7 +402,7 @@ class Dispatcher:
                 f"{route.name} version {version} is not supported, "
                 f"{route.min_version} to {route.max_version} are"
             )
-        if size > REQUEST_BYTES_MAX and key != PRODUCE:
+        if size > REQUEST_BYTES_MAX and key not in (PRODUCE, keys.APPEND_COPY):
             raise MalformedFrame(
                 f"a {route.name} request of {size} bytes exceeds {REQUEST_BYTES_MAX}"
             )
