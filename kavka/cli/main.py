@@ -28,6 +28,7 @@ _MODULES: Final = {
     "cluster": "cluster",
     "configs": "configs",
     "consume": "consume",
+    "copy": "copy",
     "doctor": "doctor",
     "dump-log": "log_tools",
     "elect": "elect",

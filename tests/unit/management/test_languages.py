@@ -28,6 +28,7 @@ NOT_ON_PAGES = {
 # Like a broker's error messages, those of a schema registry are part of a protocol. Pages show them
 # unchanged, whether they come from the built-in registry or from an external one.
 SERVER_PACKAGES = ("registry/",)
+COMMAND_PACKAGES = ("client/copy/",)  # used only by the command line
 # A notification, a line of /etc/hosts, an internal error and a text that old releases stored.
 ENGLISH_ONLY = {
     "This is a test notification from Kavka",
@@ -106,7 +107,7 @@ def test_sentences_that_reach_pages_are_marked():
     sentences = {
         text
         for name, module in modules().items()
-        if name not in NOT_ON_PAGES and not name.startswith(SERVER_PACKAGES)
+        if name not in NOT_ON_PAGES and not name.startswith(SERVER_PACKAGES + COMMAND_PACKAGES)
         for text in unmarked_strings(module)
         if re.search(r"[A-Za-z]{2,} [a-z]{2,} [a-z]{2,}", text) and "<" not in text
     }

@@ -1,0 +1,344 @@
+"""``kavka copy``: migration, backup and restore with unchanged offsets."""
+
+import asyncio
+import math
+import re
+import time
+from contextlib import AsyncExitStack
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import click
+
+from kavka.cli.connection import COMMAND_CONFIG_ENV, ConnectionOptions
+from kavka.cli.options import JSON, grouped_options, parse_time, reject_options
+from kavka.cli.output import ProgressLine, json_line, print_json, print_table, sanitize
+from kavka.cli.signals import run_until_stopped, stop_event
+
+if TYPE_CHECKING:
+    from kavka.client.copy.copier import Copier, Options
+    from kavka.client.copy.model import Selector, Side
+    from kavka.client.copy.report import Report
+
+_FOLLOW_SECONDS: Final = 1.0  # between two passes
+_PROGRESS_SECONDS: Final = 0.5
+_LAG_LINE_SECONDS: Final = 10.0
+_MB: Final = 1_000_000
+
+
+class Sides(NamedTuple):
+    """The options that describe the source and the target."""
+
+    source: str
+    target: str
+    from_config: str | None
+    to_config: str | None
+    replication_factor: int | None
+
+
+class Selection(NamedTuple):
+    """The options that select what is copied."""
+
+    topic: tuple[str, ...]
+    exclude_topic: tuple[str, ...]
+    group: tuple[str, ...]
+    exclude_group: tuple[str, ...]
+    new_name: str | None
+    until: str | None
+    acls: bool | None
+    allow_unencrypted: bool
+
+
+@click.command()
+@click.option(
+    "--from",
+    "source",
+    required=True,
+    metavar="SOURCE",
+    help="HOST:PORT,... of a Kafka or Kavka cluster, or the path of a backup, such as ./backup.",
+)
+@click.option(
+    "--to",
+    "target",
+    required=True,
+    metavar="TARGET",
+    help="HOST:PORT,... of a Kavka cluster, or the path of a backup, such as ./backup.",
+)
+@click.option(
+    "--from-config",
+    metavar="FILE",
+    help="Client properties file with the source's TLS and SASL settings. For a backup of a "
+    f"cluster, defaults to ${COMMAND_CONFIG_ENV}.",
+)
+@click.option(
+    "--to-config",
+    metavar="FILE",
+    help=f"Client properties file for the target. Defaults to ${COMMAND_CONFIG_ENV}.",
+)
+@click.option("--topic", multiple=True, metavar="REGEX", help="Copy only these topics. Repeatable.")
+@click.option("--exclude-topic", multiple=True, metavar="REGEX", help="Leave out these topics.")
+@click.option("--group", multiple=True, metavar="REGEX", help="Copy only these groups. Repeatable.")
+@click.option("--exclude-group", multiple=True, metavar="REGEX", help="Leave out these groups.")
+@click.option("--as", "new_name", metavar="NAME", help="Name for the copy of a single --topic.")
+@click.option(
+    "--until",
+    metavar="TIME",
+    help="End each partition before its first record at or after this time, such as "
+    "2020-09-13T12:26:40. The default time zone is UTC.",
+)
+@click.option(
+    "--acls/--no-acls",
+    default=None,
+    help="Copy all ACLs and quotas. This is the default, except with --topic and when a backup "
+    "is restored to its own cluster.",
+)
+@click.option(
+    "--allow-unencrypted",
+    is_flag=True,
+    help="Write topics that are encrypted at rest to a backup, in the clear.",
+)
+@click.option(
+    "--replication-factor",
+    type=click.IntRange(1, 32767),
+    metavar="N",
+    help="Replicas of new topics. Defaults to the source's, up to the number of brokers, or to "
+    "the target's default if the source has one replica.",
+)
+@click.option(
+    "--max-rate",
+    type=click.FloatRange(0.001),
+    metavar="MB",
+    help="Copy at most this many MB per second.",
+)
+@click.option(
+    "--follow",
+    is_flag=True,
+    help="Keep copying and show the lag. Ctrl-C copies the rest and exits.",
+)
+@click.option("--dry-run", is_flag=True, help="Show the plan, and write nothing.")
+@click.option("--verify", is_flag=True, help="Compare both sides, and write nothing.")
+@JSON
+@grouped_options(sides=Sides, selection=Selection)
+def copy(
+    sides: Sides,
+    selection: Selection,
+    max_rate: float | None,
+    follow: bool,
+    dry_run: bool,
+    verify: bool,
+    as_json: bool,
+) -> int:
+    """Migrate, back up or restore topics and groups, with the same offsets.
+
+    A second run copies only what is new. The exit code is 1 if anything was refused, failed or
+    differs.
+    """
+    from kavka.client.copy.copier import Options
+    from kavka.client.copy.model import FAILURES
+    from kavka.protocol.errors import MalformedFrame
+    from kavka.protocol.topics import INTERNAL_TOPICS, topic_name_problem
+    from kavka.runtime.regexes import TooSlow
+
+    if verify:
+        reject_options("verify", {"dry-run": dry_run, "follow": follow, "max-rate": max_rate})
+    if follow:
+        reject_options("follow", {"dry-run": dry_run, "until": selection.until})
+    if _is_directory(sides.source):
+        reject_options("from DIRECTORY", {"from-config": sides.from_config, "follow": follow})
+    if _is_directory(sides.target):
+        unused = {"to-config": sides.to_config, "replication-factor": sides.replication_factor}
+        reject_options("to DIRECTORY", unused)
+    if max_rate is not None and not math.isfinite(max_rate * _MB):
+        raise click.UsageError(f"--max-rate {max_rate} is out of range")
+    name = selection.new_name
+    if name is not None and (topic_name_problem(name) or name in INTERNAL_TOPICS):
+        raise click.UsageError(f"--as {name}: {topic_name_problem(name) or 'an internal topic'}")
+    until_ms = parse_time(selection.until)
+    if until_ms is not None and not 0 <= until_ms < 2**63:
+        raise click.UsageError(f"--until {selection.until} is out of range")
+    options = Options(
+        mode="verify" if verify else "dry-run" if dry_run else "copy",
+        topics=_selector(selection.topic, selection.exclude_topic),
+        groups=_selector(selection.group, selection.exclude_group),
+        topic_patterns={each: _selector((each,), ()) for each in selection.topic},
+        group_patterns={each: _selector((each,), ()) for each in selection.group},
+        new_name=name,
+        until_ms=until_ms,
+        with_access=selection.acls,
+        allow_unencrypted=selection.allow_unencrypted,
+        bytes_per_second=max_rate and max_rate * _MB,
+    )
+    try:
+        report = asyncio.run(_run(sides, options, follow=follow, as_json=as_json))
+    except (*FAILURES, MalformedFrame, OSError, TooSlow) as error:
+        raise click.ClickException(sanitize(str(error))) from error
+    if not as_json:
+        _print_report(report, options.mode)
+    elif not follow:
+        print_json(report)
+    return 1 if report.errors else 0
+
+
+def _is_directory(text: str) -> bool:
+    """Tell a path from an address. A host without its port must not become a new directory."""
+    if "://" in text or re.fullmatch(r"[^/\\]*:\d+[, ]*", text):
+        return False
+    if re.search(r"[/\\]", text) or (text and Path(text).is_dir()):
+        return True
+    raise click.UsageError(f"Write {text}:9092 for a broker, or ./{text} for a directory")
+
+
+def _selector(included: tuple[str, ...], excluded: tuple[str, ...]) -> "Selector":
+    from kavka.runtime.regexes import Regex
+
+    try:
+        wanted, unwanted = ([Regex(each) for each in texts] for texts in (included, excluded))
+    except ValueError as error:
+        raise click.UsageError(f"Invalid regular expression: {error}") from None
+    return lambda name: (
+        (not wanted or any(each.fullmatch(name) for each in wanted))
+        and not any(each.fullmatch(name) for each in unwanted)
+    )
+
+
+async def _open(stack: AsyncExitStack, sides: Sides, mode: str) -> "tuple[Side, Side]":
+    """Return the source and the target."""
+    from kavka.client.copy.backup import read_backup, write_backup
+    from kavka.client.copy.cluster import ClusterSide
+    from kavka.client.copy.model import FAILURES
+    from kavka.client.settings import ClientSettings, open_cluster, parse_settings
+
+    async def connect(option: str, servers: str, settings: ClientSettings) -> ClusterSide:
+        client = await stack.enter_async_context(open_cluster(settings))
+        side = ClusterSide(client, sides.replication_factor)
+        try:
+            await side.connect()
+        except FAILURES as error:
+            raise click.ClickException(
+                f"Cannot connect to {servers} ({sanitize(str(error))}). Check {option}, and the "
+                f"TLS and SASL settings in {option}-config"
+            ) from error
+        return side
+
+    same = click.ClickException("The source and the target are the same")
+    source: Side
+    if _is_directory(sides.source):
+        source = read_backup(Path(sides.source))
+    elif sides.from_config or _is_directory(sides.target):
+        settings = ConnectionOptions(sides.source, sides.from_config, {}).settings()
+        source = await connect("--from", sides.source, settings)
+    else:  # the default credentials are the target's, and must not reach another cluster
+        source = await connect("--from", sides.source, parse_settings({}, sides.source))
+    if _is_directory(sides.target):
+        path = Path(sides.target)
+        if mode == "verify":
+            return source, read_backup(path)
+        if source.is_backup and path.resolve().is_relative_to(Path(sides.source).resolve()):
+            raise same
+        backup = write_backup(path, source.cluster_id, dry_run=mode == "dry-run")
+        return source, stack.enter_context(backup)
+    settings = ConnectionOptions(sides.target, sides.to_config, {}).settings()
+    target = await connect("--to", sides.target, settings)
+    if mode != "verify":
+        if isinstance(source, ClusterSide) and source.is_same(target):
+            raise same
+        await target.require_writable()
+    return source, target
+
+
+async def _run(sides: Sides, options: "Options", *, follow: bool, as_json: bool) -> "Report":
+    from kavka.client.copy.copier import Copier
+
+    async with AsyncExitStack() as stack:
+        copier = Copier(*await _open(stack, sides, options.mode), options)
+        display = _Display(copier)
+        stack.callback(display.line.end)
+        if options.mode == "copy":
+            stack.callback(asyncio.create_task(display.show_progress()).cancel)
+
+        async def run_once() -> None:
+            await copier.run(lambda reason: display.say(f"{reason} Retrying."))
+            if follow:
+                display.show_pass(as_json=as_json)
+
+        async def keep_up() -> bool:
+            while True:
+                await run_once()
+                await asyncio.sleep(_FOLLOW_SECONDS)
+
+        if follow:
+            with stop_event() as stopped:
+                await run_until_stopped(keep_up(), stopped)
+            display.say("Copying the rest. Press Ctrl-C to stop at once.")
+        await run_once()
+        return copier.report
+
+
+class _Display:
+    """The output while a copy runs."""
+
+    def __init__(self, copier: "Copier") -> None:
+        self.line = ProgressLine()
+        self._copier = copier
+        self._findings: set[str] = set()  # of the previous pass
+        self._lag: int | None = None  # as last printed
+        self._lag_due = 0.0
+
+    def say(self, text: str) -> None:
+        self.line.end()
+        click.echo(sanitize(text), err=True)
+
+    async def show_progress(self) -> None:
+        while True:
+            before, began = self._copier.copied_bytes, time.monotonic()
+            await asyncio.sleep(_PROGRESS_SECONDS)
+            copied = self._copier.copied_bytes
+            rate = (copied - before) / (time.monotonic() - began)
+            left = sum(each.lag for each in self._copier.report.topics.values())
+            self.line.update(
+                f"Copied {copied / _MB:,.1f} MB, {rate / _MB:,.1f} MB/s, {left:,} offsets to go"
+            )
+
+    def show_pass(self, *, as_json: bool) -> None:
+        """Print the lag and the new findings of a pass of ``--follow``."""
+        import msgspec
+
+        report = self._copier.report
+        if as_json:
+            self.line.end()
+            click.echo(json_line(msgspec.to_builtins(report)), nl=False)
+            return
+        findings = {*report.errors, *report.lost}
+        for each in sorted(findings - self._findings):
+            self.say(each)
+        self._findings = findings
+        is_due = not report.lag or not self._lag or time.monotonic() > self._lag_due
+        if report.lag != self._lag and is_due:
+            self._lag, self._lag_due = report.lag, time.monotonic() + _LAG_LINE_SECONDS
+            self.say(f"Lag: {report.lag:,}{', apart from the errors' if report.errors else ''}")
+
+
+def _print_report(report: "Report", mode: str) -> None:
+    topics = sorted(report.topics.items())
+    if topics and mode == "copy":
+        print_table(
+            ("TOPIC", "PARTITIONS", "NEW-RECORDS", "NEW-BYTES", "LAG"),
+            ((name, t.partitions, t.records, t.bytes, t.lag) for name, t in topics),
+        )
+    elif topics:
+        rows = ((name, each.partitions, each.lag) for name, each in topics)
+        print_table(("TOPIC", "PARTITIONS", "OFFSETS-TO-COPY"), rows)
+    click.echo(sanitize(f"Groups: {', '.join(report.groups) or 'none'}"))
+    click.echo(f"ACLs: {report.acls}, quotas: {report.quotas}")
+    for title, lines, is_error in (
+        ("Not copied", report.lost + report.not_copied, False),
+        ("Differences" if mode == "verify" else "Refused or failed", report.errors, True),
+    ):
+        if lines:
+            click.echo(f"\n{title}:", err=is_error)
+            for line in lines:
+                click.echo(f"  {sanitize(line)}", err=is_error)
+    if mode == "dry-run":
+        click.echo("\nThis was a dry run: nothing was written.")
+    elif not report.errors:
+        click.echo("\nNo differences." if mode == "verify" else "\nDone.")

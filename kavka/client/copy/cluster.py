@@ -1,0 +1,296 @@
+"""A cluster as one side of a copy: any Kafka as the source, or a Kavka as the target."""
+
+from base64 import urlsafe_b64decode
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+from kavka.client.admin import acls, groups, quotas, topics
+from kavka.client.admin.configs import (
+    Change,
+    ConfigResource,
+    alter_configs,
+    configured_groups,
+    describe_configs,
+)
+from kavka.client.admin.offsets import EARLIEST, LATEST, list_offsets
+from kavka.client.admin.share_offsets import alter_share_offsets, share_offsets
+from kavka.client.admin.users import describe_users
+from kavka.client.connection import RETRIABLE_ERRORS, ClusterClient, ResponseLost
+from kavka.client.consumer.batches import Fetched
+from kavka.client.consumer.fetcher import fetch
+from kavka.client.copy import configs
+from kavka.client.copy.batches import origin_of
+from kavka.client.copy.model import (
+    Access,
+    Commit,
+    CopyError,
+    Extent,
+    GroupState,
+    Selector,
+    TopicState,
+)
+from kavka.client.errors import raise_on_error, unwrap
+from kavka.client.routing import PRODUCE_RETRIES, send_to_coordinators, send_to_leaders
+from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages.k08_offset_commit import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+    OffsetCommitResponse,
+)
+from kavka.protocol.messages.k30014_append_copy import AppendCopyRequest, AppendCopyResponse
+from kavka.protocol.schema import ZERO_UUID
+from kavka.protocol.topics import INTERNAL_TOPICS, TopicPartition
+from kavka.wire_client import BrokerUnavailable
+
+_REPLICATION_TIMEOUT_MS: Final = 20_000
+_FETCH_WAIT_MS: Final = 500  # reads from tiered storage need some time
+
+
+class ClusterSide:
+    """The :class:`Side` of a cluster."""
+
+    is_backup = False
+
+    def __init__(self, client: ClusterClient, replication_factor: int | None = None) -> None:
+        """Create the side. ``replication_factor`` applies to the topics that it creates."""
+        self.cluster_id = ""
+        self._client = client
+        self._replication_factor = replication_factor
+        self._topic_ids: dict[str, str | None] = {}
+        self._marks: set[object] = set()  # broker addresses and topic ids
+
+    async def connect(self) -> None:
+        """Find out which cluster this is."""
+        response = await topics.metadata(self._client)
+        self.cluster_id = response.cluster_id or ""
+        self._marks = {(each.host, each.port) for each in response.brokers}
+        self._marks |= {each.id for each in topics.topics_of(response) if each.id}
+
+    def is_same(self, other: "ClusterSide") -> bool:
+        """Return whether both are one cluster. Containers often share a sample's cluster id."""
+        return self.cluster_id == other.cluster_id and bool(self._marks & other._marks)
+
+    async def require_writable(self) -> None:
+        """Raise CopyError if a broker would not accept copied records from this user."""
+        for node in list(await self._client.brokers()):
+            try:
+                response = await self._client.send(AppendCopyRequest(), AppendCopyResponse, node)
+            except ResponseLost:  # a broker disconnects when it does not know an API
+                raise CopyError(
+                    f"The target must be Kavka 0.5.0 or later, and its broker {node} is not. "
+                    "To copy to Apache Kafka, use MirrorMaker"
+                ) from None
+            except BrokerUnavailable:
+                continue  # other brokers will take over its partitions
+            if response.error_code:
+                raise CopyError("Copying needs the Alter permission on the target cluster")
+
+    # -- reading ----------------------------------------------------------------------------
+
+    async def topics(self, wanted: Selector) -> Mapping[str, TopicState | Exception]:
+        client = self._client
+        found = {
+            each.name: each
+            for each in await topics.list_topics(client)
+            if each.name not in INTERNAL_TOPICS and wanted(each.name)
+        }
+        self._topic_ids = {name: each.id for name, each in found.items()}
+        settings = await describe_configs(client, ConfigResource.TOPIC, found)
+        tps = [TopicPartition(name, p.index) for name in found for p in found[name].partitions]
+        starts = await list_offsets(client, dict.fromkeys(tps, EARLIEST))
+        # In this order, a stable offset below the end always means an open transaction.
+        ends = await list_offsets(client, dict.fromkeys(tps, LATEST))
+        stables = await list_offsets(client, dict.fromkeys(tps, LATEST), committed=True)
+
+        def extent(tp: TopicPartition) -> Extent:
+            start, stable, end = (unwrap(each, tp).offset for each in (starts, stables, ends))
+            return Extent(start, max(start, stable), max(stable, end))
+
+        states: dict[str, TopicState | Exception] = {}
+        for name, topic in found.items():
+            try:
+                states[name] = TopicState(
+                    origin_of(self.cluster_id, name, topic.id),
+                    topic.replication_factor,
+                    configs.portable(unwrap(settings, name)),
+                    [extent(TopicPartition(name, i)) for i in range(len(topic.partitions))],
+                )
+            except KafkaError as error:
+                states[name] = error
+        return states
+
+    async def groups(self, wanted: Selector) -> Mapping[str, GroupState | Exception]:
+        client = self._client
+        listed = [each for each in await groups.list_groups(client) if wanted(each.name)]
+        shared = await share_offsets(client, [g.name for g in listed if g.type == groups.SHARE])
+        committed = await groups.committed_offsets(
+            client, [each.name for each in listed if each.name not in shared]
+        )
+
+        def offsets(name: str) -> dict[TopicPartition, Commit]:
+            if name in shared:
+                starts = unwrap(shared, name).items()
+                return {tp: Commit(each.start) for tp, each in starts if each.start is not None}
+            return {tp: Commit(c.offset, c.metadata) for tp, c in unwrap(committed, name).items()}
+
+        states: dict[str, GroupState | Exception] = {}
+        for each in listed:
+            is_active = each.state in groups.STATES and each.state not in ("Empty", groups.DEAD)
+            try:
+                states[each.name] = GroupState(each.name in shared, offsets(each.name), is_active)
+            except KafkaError as error:
+                states[each.name] = error
+        return states
+
+    async def access(self) -> Access:
+        client, access = self._client, Access()
+
+        def unreadable(what: str, command: str, error: KafkaError) -> None:
+            if error.code in RETRIABLE_ERRORS:
+                raise error
+            if error.code is not ErrorCode.SECURITY_DISABLED:
+                access.notes.append(
+                    f"{what}, which the source does not give out ({str(error).rstrip('.')}). "
+                    f"Set them with kavka {command}."
+                )
+
+        try:
+            access.acls = await acls.list_acls(client)
+        except KafkaError as error:
+            unreadable("ACLs", "acls", error)
+        try:
+            access.quotas = await quotas.describe_quotas(client)
+        except KafkaError as error:
+            unreadable("Quotas", "configs", error)
+        users = ""
+        with suppress(KafkaError):  # the note then names nobody
+            users = ", ".join(sorted(await describe_users(client)))
+        access.notes += [
+            f"Passwords{users and f' (of {users})'} and delegation tokens, which brokers do not "
+            "give out. Create the users with kavka users set.",
+            "Broker and console settings. Set those that you need on the target.",
+        ]
+        if names := await configured_groups(client):
+            access.notes.append(
+                f"The configs of the groups {', '.join(names)}. Set them with kavka configs."
+            )
+        return access
+
+    async def read(self, tp: TopicPartition, start: int, stop: int, size: int) -> Fetched:
+        async def attempt() -> Fetched:
+            results = await fetch(
+                self._client,
+                {tp: start},
+                wait_ms=_FETCH_WAIT_MS,
+                committed=True,
+                stops={tp: stop},
+                partition_bytes=size,
+            )
+            result = results[tp]
+            if isinstance(result, KafkaError):
+                if result.code is not ErrorCode.REQUEST_TIMED_OUT:  # a throttled fetch is empty
+                    raise result
+            elif result.next_offset > start:
+                return result
+            raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, f"offset {start} cannot be read")
+
+        return await self._client.with_retries(attempt)
+
+    async def offset_at(self, tp: TopicPartition, timestamp: int) -> int | None:
+        offset = unwrap(await list_offsets(self._client, {tp: timestamp}), tp).offset
+        return offset if offset >= 0 else None
+
+    # -- writing ----------------------------------------------------------------------------
+
+    async def put_topic(
+        self, name: str, topic: TopicState, existing: TopicState | None, *, dry_run: bool
+    ) -> None:
+        client, count = self._client, len(topic.partitions)
+        if existing is None:
+            factor = self._replication_factor
+            if factor is None and topic.replication_factor > 1:
+                factor = min(topic.replication_factor, len(await client.brokers()))
+            new = topics.NewTopic(name, count, factor, topic.configs)
+            _raise_first(await topics.create_topics(client, [new], dry_run=dry_run))
+        else:
+            if changes := [Change(*each) for each in configs.changed(topic, existing).items()]:
+                kind = ConfigResource.TOPIC
+                _raise_first(await alter_configs(client, kind, {name: changes}, dry_run=dry_run))
+            if count == len(existing.partitions):
+                return
+            _raise_first(await topics.add_partitions(client, {name: count}, dry_run=dry_run))
+
+        async def await_metadata() -> None:
+            found = (await topics.describe_topics(client, [name]))[name]
+            if isinstance(found, KafkaError) or len(found.partitions) < count:
+                raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, "its partitions have no leaders")
+            self._topic_ids[name] = found.id
+
+        if not dry_run:
+            await client.with_retries(await_metadata)
+
+    async def append(self, tp: TopicPartition, offset: int, data: bytearray) -> None:
+        await self._send(tp, AppendCopyRequest(expected_offset=offset, records=data))
+
+    async def start_at(self, tp: TopicPartition, start: int, end: int) -> None:
+        await self._send(tp, AppendCopyRequest(expected_offset=end, log_start_offset=start))
+
+    async def _send(self, tp: TopicPartition, request: AppendCopyRequest) -> None:
+        topic_id = self._topic_ids[tp.topic]
+        request.topic, request.partition = tp
+        request.topic_id = urlsafe_b64decode(f"{topic_id}==") if topic_id else ZERO_UUID
+        request.timeout_ms = _REPLICATION_TIMEOUT_MS
+
+        async def send(node: int, _: list[TopicPartition]) -> dict[TopicPartition, None]:
+            response = await self._client.send(request, AppendCopyResponse, node)
+            raise_on_error(response.error_code, response.error_message)
+            return {tp: None}
+
+        _raise_first(await send_to_leaders(self._client, [tp], send, PRODUCE_RETRIES))
+
+    async def put_group(self, name: str, group: GroupState) -> None:
+        if group.is_share:
+            starts = {tp: each.offset for tp, each in group.offsets.items()}
+            _raise_first(await alter_share_offsets(self._client, name, starts))
+            return
+        by_topic = defaultdict(list)
+        for tp, each in group.offsets.items():  # without leader epochs, which are the source's
+            by_topic[tp.topic].append(
+                OffsetCommitRequestPartition(
+                    partition_index=tp.partition,
+                    committed_offset=each.offset,
+                    committed_metadata=each.metadata,
+                )
+            )
+        request = OffsetCommitRequest(
+            group_id=name,
+            topics=[OffsetCommitRequestTopic(name=t, partitions=p) for t, p in by_topic.items()],
+        )
+
+        async def send(node: int, _: list[str]) -> dict[str, None]:
+            response = await self._client.send(request, OffsetCommitResponse, node)
+            for topic in response.topics:
+                for partition in topic.partitions:
+                    raise_on_error(partition.error_code)
+            return {name: None}
+
+        _raise_first(await send_to_coordinators(self._client, [name], send))
+
+    async def put_access(self, access: Access) -> None:
+        if access.quotas:
+            values = {each.entity: each.values for each in access.quotas}
+            _raise_first(await quotas.alter_quotas(self._client, values))
+        if access.acls:
+            _raise_first(await acls.create_acls(self._client, access.acls))
+
+    async def finish(self, complete: Iterable[str]) -> None:
+        """Do nothing, because the brokers have acknowledged every write."""
+
+
+def _raise_first(results: Mapping[Any, object]) -> None:
+    for result in results.values():
+        if isinstance(result, KafkaError):
+            raise result

@@ -1,0 +1,88 @@
+"""The rules for which topic configs a copy gets."""
+
+from collections.abc import Iterable
+from typing import Final
+
+from kavka.client.admin.configs import Setting
+from kavka.client.copy.model import TopicState
+from kavka.config.option import ConfigError
+from kavka.config.topic import validate
+from kavka.protocol.messages.k30012_append_schemas import TOPIC as SCHEMAS_TOPIC
+
+ENCRYPTION: Final = "encryption.enable"
+
+# These decide which records a topic accepts and keeps, so even their default values are copied.
+_ALWAYS: Final = frozenset(
+    {
+        "cleanup.policy",
+        "delete.retention.ms",
+        "max.message.bytes",
+        "message.timestamp.type",
+        "min.compaction.lag.ms",
+        "retention.bytes",
+        "retention.ms",
+    }
+)
+_RESTORE_MARGIN_MS: Final = 3_600_000  # restored records must stay at least this long
+
+
+def portable(settings: Iterable[Setting]) -> dict[str, str]:
+    """Return the configs that belong to a copy of a topic with these settings."""
+    return {s.name: s.value for s in settings if s.value is not None and _is_portable(s)}
+
+
+def _is_portable(setting: Setting) -> bool:
+    if setting.name.endswith(".throttled.replicas"):  # these name the source's brokers
+        return False
+    if setting.name == ENCRYPTION:  # a copy never turns the target's encryption off
+        return setting.value == "true"
+    if (setting.name, setting.value) == ("min.insync.replicas", "1"):
+        return setting.source == "DYNAMIC_TOPIC_CONFIG"  # Kafka 4 sets it for the cluster unasked
+    return setting.name in _ALWAYS or setting.source != "DEFAULT_CONFIG"
+
+
+def is_compacted(topic: TopicState) -> bool:
+    """Return whether compaction may have removed some of a topic's records."""
+    return "compact" in topic.configs.get("cleanup.policy", "")
+
+
+def has_expired(topic: TopicState, timestamp: int, now_ms: int) -> bool:
+    """Return whether a topic's retention time has passed for a record."""
+    return _exceeds(topic, "retention.ms", now_ms - timestamp)
+
+
+def _exceeds(topic: TopicState, limit: str, value: int) -> bool:
+    deletes = "delete" in topic.configs.get("cleanup.policy", "")
+    return deletes and 0 <= int(topic.configs.get(limit, -1)) < value
+
+
+def for_cluster(name: str, topic: TopicState, now_ms: int) -> tuple[dict[str, str], list[str]]:
+    """Return the configs for a topic's copy on Kavka, and notes on those that are not kept."""
+    if name == SCHEMAS_TOPIC:  # the registry's guards reject most other configs
+        return {"cleanup.policy": "compact"}, []
+    configs, notes = {}, []
+    for key, value in topic.configs.items():
+        try:
+            validate({key: value})
+            configs[key] = value
+        except ConfigError:
+            notes.append(f"{name}: {key}={value}, which Kavka does not support.")
+    lifted = []
+    oldest = topic.oldest_timestamp
+    if oldest is not None and has_expired(topic, oldest, now_ms + _RESTORE_MARGIN_MS):
+        lifted.append("retention.ms")
+    if _exceeds(topic, "retention.bytes", topic.largest_partition_bytes):
+        lifted.append("retention.bytes")
+    if lifted:
+        original = ",".join(f"{key}={topic.configs[key]}" for key in lifted)
+        notes.append(
+            f"{name}: its retention, which would delete restored records. To turn it on again: "
+            f"kavka configs --alter --entity-type topics --entity-name {name} "
+            f"--add-config {original}"
+        )
+    return configs | dict.fromkeys(lifted, "-1"), notes
+
+
+def changed(wanted: TopicState, existing: TopicState) -> dict[str, str]:
+    """Return the configs of ``wanted`` that ``existing`` lacks."""
+    return {k: v for k, v in wanted.configs.items() if existing.configs.get(k) != v}

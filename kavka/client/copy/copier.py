@@ -1,0 +1,449 @@
+"""The passes of a copy: describe both sides, check the target, then write what it lacks.
+
+Committed offsets are read before the records and written after them, so none lies beyond its
+records. A topic or group that is refused or fails does not stop the others.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
+from typing import Final, Literal, NamedTuple, TypeVar
+
+from msgspec.structs import replace
+
+from kavka.client.connection import RETRIABLE_ERRORS
+from kavka.client.copy import configs
+from kavka.client.copy.batches import Chunk, convert
+from kavka.client.copy.model import (
+    FAILURES,
+    READ_BYTES,
+    Access,
+    Commit,
+    CopyError,
+    Extent,
+    GroupState,
+    Selector,
+    Side,
+    TopicState,
+    for_each,
+)
+from kavka.client.copy.partition import Pair, Replica
+from kavka.client.copy.report import Report, TopicReport
+from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages.k30012_append_schemas import TOPIC as SCHEMAS_TOPIC
+from kavka.protocol.topics import TopicPartition
+from kavka.runtime.backoff import backoff
+from kavka.wire_client import BrokerUnavailable
+
+T = TypeVar("T")
+
+ATTEMPTS: Final = 10  # passes in a row with a temporary failure; the pauses add up to about 45 s
+_LONG_PASS_SECONDS: Final = 300  # a failure after so much copying starts a new count
+_LARGE_BYTES: Final = 2 * READ_BYTES
+_TEMPORARY: Final = RETRIABLE_ERRORS | {
+    ErrorCode.BROKER_NOT_AVAILABLE,
+    ErrorCode.KAFKA_STORAGE_ERROR,
+    ErrorCode.NOT_ENOUGH_REPLICAS,
+    ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND,
+    ErrorCode.REQUEST_TIMED_OUT,
+    ErrorCode.THROTTLING_QUOTA_EXCEEDED,
+    # One side has changed since it was described. The next pass finds out how.
+    ErrorCode.INVALID_UPDATE_VERSION,
+    ErrorCode.OFFSET_OUT_OF_RANGE,
+    ErrorCode.TOPIC_ALREADY_EXISTS,
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+}
+
+
+class Options(NamedTuple):
+    """The user's choices."""
+
+    mode: Literal["copy", "dry-run", "verify"]
+    topics: Selector
+    groups: Selector
+    topic_patterns: Mapping[str, Selector]  # each must match something in the first pass
+    group_patterns: Mapping[str, Selector]
+    new_name: str | None  # for the only selected topic
+    until_ms: int | None
+    with_access: bool | None  # copy ACLs and quotas; None if the user has not chosen
+    allow_unencrypted: bool
+    bytes_per_second: float | None
+
+
+class Copier:
+    """One run of ``kavka copy``."""
+
+    def __init__(self, source: Side, target: Side, options: Options) -> None:
+        self.report = Report()
+        self._source, self._target, self._options = source, target, options
+        self._is_first_pass = True
+        # This run's knowledge of the target: each partition's origin and end, and group offsets.
+        self._checked: dict[TopicPartition, tuple[int, int]] = {}
+        self._committed: dict[str, dict[TopicPartition, Commit]] = {}
+        self._lost: dict[TopicPartition, tuple[int, str]] = {}  # the first offset, and a message
+        self._next_write = 0.0  # monotonic time, for the rate limit
+        self._large_reads = asyncio.Lock()
+        # The state of the current pass. Topics have their names at the source.
+        self._failed: set[str] = set()
+        self._new_starts: set[TopicPartition] = set()  # the target takes over their start offsets
+        self._temporary: str | None = None  # a failure that another pass may not have
+
+    async def run(self, on_retry: Callable[[str], None]) -> None:
+        """Make a pass, and repeat it after temporary failures. The result is in :attr:`report`.
+
+        Raises CopyError if nothing can be copied, and OSError for a backup's files.
+        """
+        attempts = 0
+        while True:
+            began, copied = time.monotonic(), self.copied_bytes
+            try:
+                await self._pass()
+            except (KafkaError, BrokerUnavailable) as error:
+                self._fail("The copy was interrupted", error)
+            was_long = time.monotonic() - began > _LONG_PASS_SECONDS and self.copied_bytes > copied
+            attempts = 1 if was_long else attempts + 1
+            if self._temporary is None or attempts >= ATTEMPTS:
+                return
+            on_retry(self._temporary)
+            await asyncio.sleep(backoff(attempts, 0.25, 10))
+
+    @property
+    def copied_bytes(self) -> int:
+        """The bytes that this run has written."""
+        return sum(each.bytes for each in self.report.topics.values())
+
+    async def _pass(self) -> None:
+        options = self._options
+        self.report = report = Report(topics=self.report.topics, lost=self.report.lost)
+        self._failed, self._new_starts, self._temporary = set(), set(), None
+        groups = await self._source.groups(options.groups)
+        topics = await self._select_topics()
+        if self._is_first_pass:
+            _require_matches("topic", options.topic_patterns, topics)
+            _require_matches("group", options.group_patterns, groups)
+            self._is_first_pass = False
+        existing = await self._target.topics({*map(self._renamed, topics)}.__contains__)
+        pairs: dict[TopicPartition, Pair] = {}
+
+        async def prepare(name: str) -> None:
+            with self._isolated(f"Topic {name}", name):
+                found = _or_raise(existing.get(self._renamed(name)))
+                prepared = await self._prepare(name, _or_raise(topics[name]), found)
+                pairs.update((each.source.tp, each) for each in prepared)
+
+        async def process(pair: Pair) -> None:
+            tp = pair.source.tp
+            if tp.topic not in self._failed:
+                with self._isolated(f"Partition {tp}", tp.topic):
+                    await (self._verify if options.mode == "verify" else self._transfer)(pair)
+
+        await for_each(topics, prepare)
+        if options.mode != "dry-run":
+            await for_each(pairs.values(), process)
+        pairs = {tp: each for tp, each in pairs.items() if tp.topic not in self._failed}
+        theirs = await self._target.groups(groups.__contains__)
+        for name, group in groups.items():
+            with self._isolated(f"Group {name}"):
+                await self._copy_group(name, _or_raise(group), _or_raise(theirs.get(name)), pairs)
+        with self._isolated("ACLs and quotas"):  # last, since they may restrict this very user
+            await self._copy_access()
+        if options.mode == "copy":
+            await self._target.finish({each.target.tp.topic for each in pairs.values()})
+        report.errors.sort()
+
+    @contextmanager
+    def _isolated(self, subject: str, topic: str | None = None) -> Iterator[None]:
+        """Report a failure of the block, and leave ``topic`` out of the rest of the pass."""
+        try:
+            yield
+        except FAILURES as error:
+            self._fail(subject, error)
+            if topic is not None:
+                self._failed.add(topic)
+
+    def _fail(self, subject: str, error: Exception) -> None:
+        message = f"{subject}: {str(error).rstrip('.')}."
+        self.report.errors.append(message)
+        is_temporary = isinstance(error, KafkaError) and error.code in _TEMPORARY
+        if is_temporary or isinstance(error, BrokerUnavailable):
+            self._temporary = message
+
+    def _note(self, text: str) -> None:
+        self.report.not_copied.append(text)
+
+    def _renamed(self, topic: str) -> str:
+        return self._options.new_name or topic
+
+    # -- topics -----------------------------------------------------------------------------
+
+    async def _select_topics(self) -> Mapping[str, TopicState | Exception]:
+        def is_wanted(name: str) -> bool:
+            wanted = self._options.topics(name)
+            if name == SCHEMAS_TOPIC and not wanted:
+                self._note(f"Schemas. To copy them, select the topic {SCHEMAS_TOPIC}.")
+            return wanted
+
+        topics = await self._source.topics(is_wanted)
+        if self._options.new_name and len(topics) > 1:
+            raise CopyError(f"--as needs exactly one topic, but {len(topics)} are selected")
+        return topics
+
+    async def _prepare(self, name: str, topic: TopicState, found: TopicState | None) -> list[Pair]:
+        """Check all partitions of a topic, and only then create or change its copy."""
+        mode, new_name, count = self._options.mode, self._renamed(name), len(topic.partitions)
+        extents = dict(enumerate(found.partitions if found else ()))
+        if len(extents) > count or (mode == "verify" and len(extents) < count):
+            raise CopyError(f"the source has {count} partitions, and the target {len(extents)}")
+        pairs = []
+        for index, extent in enumerate(topic.partitions):
+            tp = TopicPartition(name, index)
+            source = Replica(self._source, tp, await self._limited(tp, extent))
+            copy = Replica(self._target, tp._replace(topic=new_name), extents.get(index, Extent()))
+            pairs.append(Pair(topic, source, copy))
+        if mode != "verify":
+            await for_each(pairs, self._check)
+        wanted = self._adapted(new_name, topic)
+        if mode != "verify":
+            await self._target.put_topic(new_name, wanted, found, dry_run=mode == "dry-run")
+        elif found and (changed := configs.changed(wanted, found)):
+            key = min(changed)
+            self._fail(f"Topic {name}", CopyError(f"the target lacks {key}={changed[key]}"))
+        progress = self.report.topics.setdefault(new_name, TopicReport())
+        progress.partitions, progress.lag = count, 0
+        for pair in pairs:
+            tp, ours, end = pair.source.tp, pair.source.extent, pair.target.extent.end
+            progress.lag += max(ours.end - max(end, ours.start), 0)
+            if tp.partition in extents and end < ours.start:
+                self._report_lost(tp, end, ours.start)
+        self.report.lag += progress.lag
+        if held := sum(each.source.extent.end - each.source.extent.stable for each in pairs):
+            self._note(
+                f"{name}: {held} offsets in or after open transactions. Copy again when those "
+                "have ended; kavka transactions lists them."
+            )
+        return pairs
+
+    def _report_lost(self, tp: TopicPartition, start: int, stop: int) -> None:
+        """Report expired records, in one line per partition however long the run lasts."""
+        first = self._lost.get(tp, (start, ""))[0]
+        self._lost[tp] = (
+            first,
+            (
+                f"{tp}: records between offsets {first} and {stop - 1}, which the source deleted "
+                "before they were copied. Copy more often, or raise its retention."
+            ),
+        )
+        self.report.lost = [text for _, text in self._lost.values()]
+
+    async def _limited(self, tp: TopicPartition, extent: Extent) -> Extent:
+        """Return the part of a source partition that ``--until`` selects."""
+        if self._options.until_ms is not None:
+            stop = await self._source.offset_at(tp, self._options.until_ms)
+            if stop is not None and stop <= extent.stable:
+                return Extent(extent.start, stop, stop)
+        return extent
+
+    def _adapted(self, name: str, topic: TopicState) -> TopicState:
+        """Return the topic as the target should have it."""
+        options = self._options
+        if self._target.is_backup:
+            is_secret = configs.ENCRYPTION in topic.configs and not self._source.is_backup
+            if is_secret and not options.allow_unencrypted and options.mode != "verify":
+                raise CopyError(
+                    "it is encrypted at rest, and a backup is not. Pass --allow-unencrypted, or "
+                    "leave it out with --exclude-topic"
+                )
+            return topic
+        values, notes = configs.for_cluster(name, topic, _now_ms())
+        self.report.not_copied += notes
+        if name == SCHEMAS_TOPIC and self._source.cluster_id != self._target.cluster_id:
+            self._note(
+                "The right to register schemas. After the last copy, send the target's registry "
+                'PUT /mode?force=true with {"mode": "READWRITE"}.'
+            )
+        return replace(topic, configs=values)
+
+    async def _check(self, pair: Pair) -> None:
+        """Refuse a partition that cannot be continued, and report what its copy will lack."""
+        tp, ours, theirs = pair.source.tp, pair.source.extent, pair.target.extent
+        is_known = self._checked.get(tp) == (pair.topic.origin, theirs.end)
+        is_mirror = not self._source.is_backup and not self._target.is_backup
+        if is_mirror and ours.start > theirs.start:
+            self._new_starts.add(tp)
+        if is_known and (theirs.end == ours.stable or theirs.start == theirs.end < ours.stable):
+            return
+        try:
+            async with self._memory(_allows_large_batches(pair)):
+                last = await pair.require_continuable(_now_ms())
+        except CopyError as error:
+            advice = "Leave it out with --exclude-topic, or copy it under another name with --as"
+            if self._target.is_backup:
+                advice = "Back it up to a new directory"
+            elif tp.topic == SCHEMAS_TOPIC:
+                advice = "Two registries cannot be merged: leave it out with --exclude-topic"
+            raise CopyError(f"in partition {tp.partition}, {error}. {advice}") from None
+        if last is None and ours.start > theirs.start and theirs.end <= ours.start:
+            self._new_starts.add(tp)  # this deletes no record
+        if theirs.start > ours.start:
+            self._note(f"{tp}: the offsets below {theirs.start}, which the target has deleted.")
+        if (
+            last is not None
+            and not is_known
+            and not self._source.is_backup
+            and theirs.end < ours.stable
+            and configs.is_compacted(pair.topic)
+            and _now_ms() - last.max_timestamp > int(pair.topic.configs["delete.retention.ms"])
+        ):
+            self._note(
+                f"{tp}: tombstones that compaction may have removed since the last copy. "
+                "--verify shows whether the target still has deleted keys."
+            )
+
+    # -- records ----------------------------------------------------------------------------
+
+    def _memory(self, is_large: bool) -> AbstractAsyncContextManager[None]:
+        """Let only one partition at a time hold batches that are far above the read size."""
+        return self._large_reads if is_large else nullcontext()
+
+    async def _verify(self, pair: Pair) -> None:
+        async with self._memory(_allows_large_batches(pair)):
+            await pair.verify()
+
+    async def _transfer(self, pair: Pair) -> None:
+        tp, ours, theirs = pair.source.tp, pair.source.extent, pair.target.extent
+        for chunk in convert((), theirs.end, ours.start, pair.topic.origin):
+            await self._target.append(pair.target.tp, chunk.start, chunk.data)
+        offset = max(theirs.end, ours.start)
+        if tp in self._new_starts:
+            await self._target.start_at(pair.target.tp, ours.start, offset)
+        is_large = _allows_large_batches(pair)  # until a read tells
+        while offset < ours.stable:
+            async with self._memory(is_large):
+                offset, is_large = await self._transfer_some(pair, offset)
+        self._checked[tp] = pair.topic.origin, offset
+
+    async def _transfer_some(self, pair: Pair, offset: int) -> tuple[int, bool]:
+        """Copy one read. Return the next offset, and whether a batch exceeded the read size."""
+        rate = self._options.bytes_per_second
+        size = READ_BYTES if rate is None else min(READ_BYTES, int(rate / 4) + 1)
+        fetched = await self._source.read(pair.source.tp, offset, pair.source.extent.stable, size)
+        for chunk in convert(fetched.batches, offset, fetched.next_offset, pair.topic.origin):
+            await self._write(pair.target.tp, chunk)
+        return fetched.next_offset, len(fetched.data) > _LARGE_BYTES
+
+    async def _write(self, tp: TopicPartition, chunk: Chunk) -> None:
+        if rate := self._options.bytes_per_second:
+            now = time.monotonic()
+            self._next_write = max(self._next_write + len(chunk.data) / rate, now)
+            await asyncio.sleep(self._next_write - now)
+        await self._target.append(tp, chunk.start, chunk.data)
+        progress = self.report.topics[tp.topic]
+        progress.records += chunk.records
+        progress.bytes += len(chunk.data)
+        progress.lag -= chunk.stop - chunk.start
+
+    # -- groups, ACLs and quotas ------------------------------------------------------------
+
+    async def _copy_group(
+        self,
+        name: str,
+        group: GroupState,
+        found: GroupState | None,
+        pairs: Mapping[TopicPartition, Pair],
+    ) -> None:
+        wanted, is_lowered = {}, False
+        for tp, commit in group.offsets.items():
+            if pair := pairs.get(tp):
+                end = pair.source.extent.stable
+                is_lowered |= commit.offset > end
+                wanted[pair.target.tp] = Commit(end) if commit.offset > end else commit
+        if not wanted:
+            return
+        if is_lowered:
+            self._note(f"Group {name}: offsets beyond the copied records. It resumes at their end.")
+        if found and found.is_active and self._options.mode != "verify":
+            raise CopyError(
+                "it is active on the target. Stop its consumers there and copy again, or leave it "
+                "out with --exclude-group"
+            )
+        theirs, written = found.offsets if found else {}, self._committed.get(name, {})
+        changes = {tp: each for tp, each in wanted.items() if theirs.get(tp) != each}
+        for tp, commit in sorted(changes.items()):
+            old = theirs.get(tp)
+            difference = (
+                f"its offset in {tp} is {commit.offset} at the source, and "
+                f"{old.offset if old else 'missing'} on the target"
+            )
+            if self._options.mode == "verify":
+                raise CopyError(difference)
+            is_ahead = old is not None and old.offset > commit.offset and old != written.get(tp)
+            if is_ahead and not self._target.is_backup:
+                raise CopyError(
+                    f"{difference}. To move it back, delete its offsets on the target and copy "
+                    "again. Otherwise leave it out with --exclude-group"
+                )
+        if changes and self._options.mode == "copy":
+            await self._target.put_group(name, GroupState(group.is_share, changes))
+        self._committed[name] = wanted
+        self.report.groups.append(name)
+
+    def _wants_access(self) -> bool:
+        source, target = self._source, self._target
+        if self._options.with_access is not None:
+            return self._options.with_access
+        if source.is_backup and not target.is_backup and source.cluster_id == target.cluster_id:
+            return False  # this would grant again what has been revoked since the backup
+        return not self._options.topic_patterns
+
+    async def _copy_access(self) -> None:
+        ours, theirs = await self._source.access(), await self._target.access()
+        self.report.not_copied += ours.notes
+        if not self._wants_access():
+            if ours.acls or ours.quotas:
+                self._note("ACLs and quotas. To copy them, pass --acls.")
+            return
+        acls, quotas = ours.acls or [], ours.quotas or []
+        present = set(theirs.acls or ())
+        if not self._target.is_backup:
+            if acls and theirs.acls is None:
+                self._note(
+                    f"{len(acls)} ACLs, because the target has no authorizer. Set "
+                    "authorizer.class.name there and copy again."
+                )
+                acls = []
+            if acls and (extra := present.difference(acls)):
+                self._note(
+                    f"Deletions of ACLs: the target keeps {len(extra)} that the source lacks. "
+                    "Review them with kavka acls --list."
+                )
+        limits = {each.entity: each.values for each in theirs.quotas or ()}
+        missing = Access(
+            [each for each in acls if each not in present],
+            [q for q in quotas if not q.values.items() <= limits.get(q.entity, {}).items()],
+        )
+        if self._options.mode == "copy":
+            await self._target.put_access(ours if self._target.is_backup else missing)
+        elif self._options.mode == "verify" and (lacking := missing.acls or missing.quotas):
+            raise CopyError(f"the target lacks {lacking[0]}")
+        self.report.acls, self.report.quotas = len(acls), len(quotas)
+
+
+def _allows_large_batches(pair: Pair) -> bool:
+    return int(pair.topic.configs.get("max.message.bytes", 0)) > _LARGE_BYTES
+
+
+def _require_matches(kind: str, patterns: Mapping[str, Selector], names: Collection[str]) -> None:
+    for pattern, matches in patterns.items():
+        if not any(map(matches, names)):
+            raise CopyError(f"No {kind} of the source matches {pattern}")
+
+
+def _or_raise(result: T | Exception) -> T:
+    if isinstance(result, Exception):
+        raise result
+    return result
+
+
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000

@@ -1,0 +1,194 @@
+"""The comparison of a partition with its copy: whether it may be continued, and ``--verify``."""
+
+from collections import deque
+from dataclasses import dataclass
+from typing import Final
+
+from kavka.client.consumer.batches import Batch
+from kavka.client.copy import configs
+from kavka.client.copy.batches import origin_in, trimmed
+from kavka.client.copy.model import READ_BYTES, CopyError, Extent, Side, TopicState
+from kavka.config.limits import DECOMPRESSED_BATCH_BYTES_MAX
+from kavka.protocol.records.batch import (
+    HEADER_SIZE,
+    TRANSACTIONAL_MASK,
+    BatchHeader,
+    iter_records,
+    read_header,
+)
+from kavka.protocol.records.crc import Buffer
+from kavka.protocol.records.record import Record
+from kavka.protocol.topics import TopicPartition
+
+_ONE_BATCH: Final = 1  # a read returns its first batch, however large that is
+_UNMATCHED_KEYS_MAX: Final = 100_000
+_FOREIGN: Final = "the target holds records that a producer wrote"
+
+
+@dataclass
+class Replica:
+    """A partition on one side."""
+
+    side: Side
+    tp: TopicPartition
+    extent: Extent
+
+    async def header_before(self, offset: int) -> BatchHeader | None:
+        """Return the header of the committed batch of format 2 that covers ``offset - 1``."""
+        batches = (await self.side.read(self.tp, offset - 1, offset, _ONE_BATCH)).batches
+        if not batches or batches[0].magic < 2:
+            return None
+        return read_header(batches[0].data, batches[0].pos)
+
+
+@dataclass
+class Pair:
+    """A partition of the source, and its copy."""
+
+    topic: TopicState  # at the source
+    source: Replica
+    target: Replica
+
+    async def require_continuable(self, now_ms: int) -> BatchHeader | None:
+        """Raise CopyError unless the target is empty or an earlier copy of the source.
+
+        Return the header of the target's last batch that has records, if it was found.
+        """
+        ours, theirs = self.source.extent, self.target.extent
+        if theirs.stable < theirs.end:
+            raise CopyError(_FOREIGN)
+        last = await self._last_copied()
+        if theirs.end > ours.stable:
+            raise CopyError(
+                f"the target ends at offset {theirs.end}, but the source at {ours.stable}: the "
+                "source was truncated or recreated, or is an earlier state"
+            )
+        if last is not None:
+            start = max(last.base_offset, ours.start, theirs.start)
+            if difference := await self._difference(start, theirs.end, is_whole=False):
+                raise CopyError(f"the source was truncated or recreated: {difference}")
+        elif theirs.start > ours.start:
+            # No record shows who wrote to the target. Only retention is a harmless explanation.
+            deleted = await self.source.header_before(theirs.start)
+            timestamp = deleted.max_timestamp if deleted else -1
+            is_restore = self.source.side.is_backup
+            if is_restore or not configs.has_expired(self.topic, timestamp, now_ms):
+                raise CopyError(f"the target has deleted its offsets below {theirs.start}")
+        return last
+
+    async def _last_copied(self) -> BatchHeader | None:
+        offset = self.target.extent.end
+        while offset > self.target.extent.start:
+            header = await self.target.header_before(offset)
+            if header is None and offset < self.target.extent.end:
+                break  # compaction has removed the batch
+            if header is None or origin_in(header) is None:
+                raise CopyError(_FOREIGN)
+            if origin_in(header) != self.topic.origin:
+                raise CopyError("the source was recreated, or the target is another topic's copy")
+            if header.records_count:
+                return header
+            offset = header.base_offset
+        return None
+
+    async def verify(self) -> None:
+        """Compare all records, and raise CopyError for the first difference."""
+        ours, theirs = self.source.extent, self.target.extent
+        has_backup = self.source.side.is_backup or self.target.side.is_backup
+        if theirs.start > ours.start or (theirs.start < ours.start and not has_backup):
+            raise CopyError(
+                f"the source starts at offset {ours.start}, and the target at {theirs.start}"
+            )
+        stop, is_whole = min(ours.stable, theirs.stable), ours.stable == theirs.end
+        if difference := await self._difference(ours.start, stop, is_whole=is_whole):
+            raise CopyError(difference)
+        if not is_whole:
+            raise CopyError(
+                f"the records are equal below offset {stop}, but the source ends at {ours.stable} "
+                f"and the target at {theirs.end}"
+            )
+
+    async def _difference(self, start: int, stop: int, *, is_whole: bool) -> str | None:
+        """Describe the first difference in a range of offsets.
+
+        Each side compacts on its own, so one may lack a tombstone, or a record whose key appears
+        again later. That is checked only if the range ``is_whole``.
+        """
+        ours, theirs = _Reader(self.source, start, stop), _Reader(self.target, start, stop)
+        is_compacted = configs.is_compacted(self.topic)
+        unmatched: dict[int, tuple[int, str]] = {}  # offset and lacking side, by hash of the key
+        while True:
+            await ours.advance()
+            await theirs.advance()
+            if not unmatched and ours.batch and theirs.batch and ours.content == theirs.content:
+                ours.batch = theirs.batch = None
+                continue
+            left, right = ours.peek(), theirs.peek()
+            if left and right and left.offset == right.offset:
+                for field, one, other in zip(Record._fields, left, right, strict=True):
+                    if one != other:
+                        return f"the records at offset {left.offset} differ in their {field}"
+                unmatched.pop(hash(left.key), None)
+                ours.records.popleft()
+                theirs.records.popleft()
+                continue
+            if left and (not right or left.offset < right.offset):
+                record, lacking = ours.records.popleft(), "target"
+            elif right:
+                record, lacking = theirs.records.popleft(), "source"
+            else:
+                return _lacks(*min(unmatched.values())) if unmatched else None
+            if not is_compacted:
+                return _lacks(record.offset, lacking)
+            unmatched.pop(hash(record.key), None)
+            is_kept = record.key is not None and record.value is not None
+            if is_whole and is_kept and len(unmatched) < _UNMATCHED_KEYS_MAX:
+                unmatched[hash(record.key)] = record.offset, lacking
+
+
+def _lacks(offset: int, side: str) -> str:
+    return f"the {side} lacks the record at offset {offset}"
+
+
+class _Reader:
+    """A cursor over a range of a partition, which decodes a batch only on demand."""
+
+    def __init__(self, replica: Replica, start: int, stop: int) -> None:
+        self.batch: tuple[BatchHeader, Buffer] | None = None  # the current one, until it is decoded
+        self.records: deque[Record] = deque()  # the rest of the current batch after that
+        self._replica = replica
+        self._offset, self._stop = start, stop
+        self._fetched: deque[Batch] = deque()
+
+    async def advance(self) -> None:
+        """Move to the next batch with records, if the current one is used up."""
+        while not self.batch and not self.records:
+            if self._fetched:
+                self.batch = trimmed(self._fetched.popleft())
+            elif self._offset < self._stop:
+                side, tp = self._replica.side, self._replica.tp
+                fetched = await side.read(tp, self._offset, self._stop, READ_BYTES)
+                self._fetched, self._offset = fetched.batches, fetched.next_offset
+            else:
+                return
+
+    @property
+    def content(self) -> tuple[object, ...]:
+        """Everything in the current batch that determines its records."""
+        assert self.batch is not None
+        header, data = self.batch
+        return (
+            header.base_offset,
+            header.attributes & ~TRANSACTIONAL_MASK,
+            header.first_timestamp,
+            header.max_timestamp,
+            header.records_count,
+            bytes(data[HEADER_SIZE:]),
+        )
+
+    def peek(self) -> Record | None:
+        """Return the next record, or None at the end."""
+        if self.batch:
+            (header, data), self.batch = self.batch, None
+            self.records += iter_records(data, 0, header, DECOMPRESSED_BATCH_BYTES_MAX)
+        return self.records[0] if self.records else None

@@ -1,0 +1,25 @@
+"""The result of a copy, which is also the output of ``--json``."""
+
+import msgspec
+
+
+class TopicReport(msgspec.Struct):
+    """The progress of one topic."""
+
+    partitions: int = 0
+    records: int = 0  # copied by this run
+    bytes: int = 0
+    lag: int = 0  # offsets that the source had when the pass began, and the target still lacks
+
+
+class Report(msgspec.Struct):
+    """The progress of a run, and the findings of its latest pass."""
+
+    topics: dict[str, TopicReport] = {}  # by their names on the target
+    groups: list[str] = []
+    acls: int = 0
+    quotas: int = 0
+    lag: int = 0  # of all topics when the pass began
+    not_copied: list[str] = []  # each with what to do about it
+    lost: list[str] = []  # records that the source deleted too early, in any pass
+    errors: list[str] = []  # refusals, failures and differences

@@ -1,0 +1,42 @@
+"""Two brokers that the tests of a file share."""
+
+import uuid
+from collections.abc import Iterator
+
+import pytest
+
+from tests.broker_process import BrokerProcess, running_broker
+
+SETTINGS = {
+    "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer",
+    "super.users": "User:ANONYMOUS",
+    "group.initial.rebalance.delay.ms": "0",
+    "log.initial.task.delay.ms": "0",
+    "log.retention.check.interval.ms": "100",
+}
+
+
+@pytest.fixture(scope="module")
+def old(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
+    """The source, on which neither retention nor compaction runs."""
+    settings = SETTINGS | {
+        "log.retention.hours": "168",
+        "log.retention.check.interval.ms": "86400000",
+        "log.cleaner.enable": "false",
+    }
+    with running_broker(tmp_path_factory.mktemp("old") / "data", settings) as broker:
+        yield broker
+
+
+@pytest.fixture(scope="module")
+def new(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
+    """The target, on which both run all the time."""
+    settings = SETTINGS | {"log.cleaner.backoff.ms": "100"}
+    with running_broker(tmp_path_factory.mktemp("new") / "data", settings) as broker:
+        yield broker
+
+
+@pytest.fixture
+def topic() -> str:
+    """An unused name for a topic or a group."""
+    return f"t{uuid.uuid4().hex[:8]}"

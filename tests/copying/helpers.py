@@ -1,0 +1,127 @@
+"""Helpers that run ``kavka copy``, and fill and read clusters with librdkafka."""
+
+import json
+import subprocess
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
+
+from tests.broker_process import wait_for
+from tests.management.cli import HasAddress, kavka, run
+
+Side = HasAddress | Path
+CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
+
+
+def line(source: Side, target: Side, *options: str) -> list[str]:
+    one, other = (str(s) if isinstance(s, Path) else s.bootstrap for s in (source, target))
+    return ["copy", "--from", one, "--to", other, *options]
+
+
+def copy(source: Side, target: Side, *options: str) -> dict[str, Any]:
+    """Run a copy that must succeed, and return its report."""
+    done = run(*line(source, target, *options, "--json"))
+    assert done.returncode == 0, done.stdout + done.stderr
+    return json.loads(done.stdout)
+
+
+def refusal(source: Side, target: Side, *options: str) -> str:
+    """Run a copy that must fail, and return its messages."""
+    done = run(*line(source, target, *options))
+    assert done.returncode == 1, done.stdout + done.stderr
+    return done.stderr
+
+
+@contextmanager
+def copying(source: Side, target: Side, *options: str) -> Iterator[subprocess.Popen[bytes]]:
+    """Run a copy in a process, which is killed when the block ends."""
+    process = subprocess.Popen([sys.executable, "-m", "kavka", *line(source, target, *options)])
+    try:
+        yield process
+    finally:
+        process.kill()
+        process.wait()
+
+
+def must(broker: HasAddress, command: str) -> str:
+    done = kavka(broker, command)
+    assert done.returncode == 0, done
+    return done.stdout
+
+
+def create(broker: HasAddress, topic: str, *configs: str, partitions: int = 1) -> None:
+    options = "".join(f" --config {each}" for each in configs)
+    must(broker, f"topics --create --topic {topic} --partitions {partitions}{options}")
+
+
+def producer(broker: HasAddress, **settings: Any) -> Producer:
+    named = {key.replace("_", "."): value for key, value in settings.items()}
+    return Producer({"bootstrap.servers": broker.bootstrap, "log_level": 0, **named})
+
+
+def send(client: Producer, topic: str, numbers: Iterable[int], **fields: Any) -> None:
+    """Produce compressible records with ten different keys."""
+    client.list_topics(topic, 60)
+    errors = []
+    for n in numbers:
+        record = {"key": str(n % 10), "value": f"{n:0100}", "headers": {"n": str(n)}, **fields}
+        client.produce(topic, **record, on_delivery=lambda error, _: errors.append(error))
+    assert client.flush(120) == 0
+    assert not any(errors)
+
+
+def consumer(broker: HasAddress, group: str = "reader") -> closing[Consumer]:
+    settings = {
+        "bootstrap.servers": broker.bootstrap,
+        "group.id": group,
+        "enable.auto.commit": False,
+        "enable.partition.eof": True,
+        "auto.offset.reset": "earliest",
+        "check.crcs": True,
+        "fetch.wait.max.ms": 10,
+        "log_level": 0,
+    }
+    return closing(Consumer(settings))
+
+
+def drain(client: Consumer) -> list[tuple[Any, ...]]:
+    """Return the records up to the end of the consumer's only partition."""
+    records = []
+    while (each := client.poll(120)).error() is None:
+        records.append((each.offset(), each.timestamp(), each.key(), each.value(), each.headers()))
+    assert each.error().code() == KafkaError._PARTITION_EOF
+    return records
+
+
+def read(broker: HasAddress, topic: str, partition: int = 0) -> list[tuple[Any, ...]]:
+    with consumer(broker) as client:
+        client.list_topics(topic, 60)
+        client.assign([TopicPartition(topic, partition, OFFSET_BEGINNING)])
+        return drain(client)
+
+
+def bounds(broker: HasAddress, topic: str, partition: int = 0) -> tuple[int, int]:
+    """Return the start offset and the last stable offset, or zeros for an unknown topic."""
+    with consumer(broker) as client:
+        if client.list_topics(topic, 60).topics[topic].error:
+            return 0, 0
+        return client.get_watermark_offsets(TopicPartition(topic, partition), 60)
+
+
+def await_end(broker: HasAddress, topic: str, offset: int) -> None:
+    wait_for(f"offset {offset} of {topic}", lambda: bounds(broker, topic)[1] >= offset)
+
+
+def commit(broker: HasAddress, group: str, topic: str, offset: int) -> None:
+    with consumer(broker, group) as client:
+        client.commit(offsets=[TopicPartition(topic, 0, offset, "note")], asynchronous=False)
+
+
+def committed(broker: HasAddress, group: str, topic: str) -> tuple[int, str | None]:
+    with consumer(broker, group) as client:
+        [found] = client.committed([TopicPartition(topic, 0)], 60)
+        return found.offset, found.metadata
