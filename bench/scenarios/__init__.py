@@ -24,6 +24,7 @@ SCENARIOS: Final = {
     "console": 2,
     "console_pages": 0.5,
     "record_commands": 6,
+    "copy": 3,
     "schema_registry": 0.5,
     "pauses": 10,
     "change": 3,
