@@ -1,6 +1,5 @@
-"""Migrating a topic and a group with MirrorMaker, as the manual describes, loses no records."""
+"""Moving a topic and a group back with MirrorMaker, as the manual describes, loses no records."""
 
-import re
 import subprocess
 import time
 from collections.abc import Iterator
@@ -25,7 +24,6 @@ sync.group.offsets.interval.seconds=1
 refresh.groups.interval.seconds=1
 sync.topic.configs.interval.seconds=1
 """
-FREQUENT_RETENTION = {"log.retention.check.interval.ms": "100", "log.initial.task.delay.ms": "0"}
 TOPIC_SETTINGS = {
     "compression.zstd.level": "5",
     "local.retention.ms": "1000",
@@ -39,13 +37,13 @@ Broker = BrokerProcess | KafkaNode
 
 
 @pytest.fixture(params=["kavka", pytest.param("kafka", marks=pytest.mark.long)])
-def old(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Broker]:
-    """The source cluster, with Kafka's default retention."""
+def new(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Broker]:
+    """The target cluster, with Kafka's default retention."""
     if request.param == "kavka":
-        with running_broker(tmp_path / "old", {"log.retention.hours": "168"}) as broker:
+        with running_broker(tmp_path / "new", {"log.retention.hours": "168"}) as broker:
             yield broker
         return
-    node = KafkaNode(tmp_path / "old", {})
+    node = KafkaNode(tmp_path / "new", {})
     try:
         yield node.start()
     finally:
@@ -53,17 +51,16 @@ def old(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Broker]:
 
 
 @pytest.mark.long
-def test_a_topic_with_old_records_and_its_group_are_copied(old: Broker, tmp_path: Path) -> None:
-    section = MANUAL.read_text().partition("## MirrorMaker")[2].partition("\n## ")[0]
-    before, _, after = section.partition("```properties\n")
-    create_with_old_records(old, "orders", TOPIC_SETTINGS)
-    read_to(b"59", old)
-    write_aborted_record(old)
-    with running_broker(tmp_path / "new", FREQUENT_RETENTION) as new:
-        run_commands(before, new)
-        text = after.partition("```")[0].replace("127.0.0.1:9192", old.bootstrap)
+def test_a_topic_with_old_records_and_its_group_are_copied(new: Broker, tmp_path: Path) -> None:
+    section = MANUAL.read_text().partition("## Move back to Kafka")[2]
+    text = section.partition("```properties\n")[2].partition("```")[0]
+    with running_broker(tmp_path / "old", {"log.retention.hours": "168"}) as old:
+        create_with_old_records(old, "orders", TOPIC_SETTINGS)
+        read_to(b"59", old)
+        write_aborted_record(old)
+        text = text.replace("127.0.0.1:9092", old.bootstrap)
         file = tmp_path / "mirror.properties"
-        file.write_text(text.replace("127.0.0.1:9092", new.bootstrap) + SOONER)
+        file.write_text(text.replace("127.0.0.1:9192", new.bootstrap) + SOONER)
         line = command("mirror-4.3", "org.apache.kafka.connect.mirror.MirrorMaker", str(file))
         with (tmp_path / "mirror.log").open("w") as log:
             mirror = subprocess.Popen(line, stdout=log, stderr=log)
@@ -73,21 +70,10 @@ def test_a_topic_with_old_records_and_its_group_are_copied(old: Broker, tmp_path
         finally:
             mirror.terminate()
             mirror.wait(60)
-        run_commands(after, new)
-        # To be sure that retention has run since the copy, wait until it empties a topic with a
-        # three-day retention.
-        create_with_old_records(new, "short", {"retention.ms": str(3 * DAY_MS)})
-        wait_for("retention", lambda: offsets(new, "short") == (COUNT, COUNT))
         assert offsets(new, "orders") == (0, COUNT)
         rest = list(map(int, read_to(b"99", new)))
         assert rest == [*range(rest[0], COUNT)]
         assert 0 < rest[0] <= 60  # some records may be redelivered
-
-
-def run_commands(text: str, broker: BrokerProcess) -> None:
-    for line in re.findall(r"^ *kavka (.*)$", text, re.MULTILINE):
-        done = kavka(broker, *line.split())
-        assert done.returncode == 0, done
 
 
 def create_with_old_records(broker: Broker, topic: str, settings: dict[str, str]) -> None:

@@ -68,12 +68,13 @@ seq 30 | kavka produce --topic orders
 kavka consume --topic orders --group billing --from-beginning --max-messages 20 > /dev/null
 """
 
-# A running service, and the configuration of a Kafka broker.
+# A running service, the configuration of a Kafka broker, and a stand-in for that broker.
 KAFKA = """
 mkdir -p kafka/config /var/lib/kavka
 printf '%s\n' listeners=PLAINTEXT://:9292 num.io.threads=8 > kafka/config/server.properties
 printf '%s\n' log.dirs=/var/lib/kavka > server.properties
 systemctl start kavka
+kavka serve --set log.dirs=old --set port=9192 --set management.listener=
 """
 
 # A console that requires a login, with one topic and one group.
@@ -142,8 +143,8 @@ EXPECTED = {
     "docs/operations.md#backup-and-restore": Expected(
         SERVICE,
         shows={
-            "kavka topics --describe --exclude-internal"
-            " --bootstrap-server 127.0.0.1:9192": "billing "
+            "kavka copy --from ./backup --to 127.0.0.1:9092 --topic orders --as orders-restored"
+            " --until 2040-01-31T09:00": "Groups: billing"
         },
     ),
     "docs/cluster.md": Expected(
@@ -234,7 +235,11 @@ EXPECTED = {
     ),
     "docs/migration.md": Expected(
         KAFKA,
+        until_ctrl_c={"kavka copy --from 127.0.0.1:9192 --to 127.0.0.1:9092 --follow": "Lag: 0"},
+        shows={"kavka copy --from 127.0.0.1:9192 --to 127.0.0.1:9092 --verify": "orders "},
         by_hand={
+            "kavka copy --from 127.0.0.1:9192 --to 127.0.0.1:9092 --dry-run": "seq 30"
+            " | kavka produce --topic orders --bootstrap-server 127.0.0.1:9192",
             # The trial broker from the start of the page still uses port 9292.
             "kavka serve --config kafka/config/server.properties": "printf '%s\n' log.dirs=mine"
             " listeners=PLAINTEXT://:9392 > kafka/config/server.properties",
