@@ -1,5 +1,6 @@
 """The commands, links and source paths in the README and the manual are right."""
 
+import os
 import re
 import subprocess
 import sys
@@ -20,10 +21,11 @@ def has_commands_to_run(section: str) -> bool:
     return bool(COMMANDS[section] - EXPECTED.get(section, Expected()).not_run.keys())
 
 
-def run(section: str) -> "subprocess.CompletedProcess[str]":
+def run(section: str, environment: dict[str, str]) -> "subprocess.CompletedProcess[str]":
     return subprocess.run(
         [sys.executable, "-m", "tests.manual", section],
         cwd=ROOT,
+        env=environment,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
@@ -40,7 +42,8 @@ def runs(request: pytest.FixtureRequest) -> Iterator[dict[str, Future]]:
     ]
     selected = [each.callspec.params["section"] for each in items]
     pool = ThreadPoolExecutor(2)
-    yield {section: pool.submit(run, section) for section in selected}
+    # A process that inherits the environment while pytest changes it can fail with EFAULT.
+    yield {section: pool.submit(run, section, dict(os.environ)) for section in selected}
     pool.shutdown(cancel_futures=True)
 
 
