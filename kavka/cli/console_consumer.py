@@ -11,12 +11,15 @@ from kavka.cli.record_printer import RecordPrinter
 from kavka.cli.retry_warnings import RetryWarnings
 from kavka.cli.script_mode import is_script
 from kavka.cli.signals import run_until_stopped, stop_event
+from kavka.client.admin.groups import committed_offsets
 from kavka.client.admin.offset_resets import partitions_of
+from kavka.client.admin.offsets import LATEST, list_offsets
 from kavka.client.connection import ClusterClient
 from kavka.client.consumer.batches import Fetched
 from kavka.client.consumer.group import GroupReader
 from kavka.client.consumer.subscription import Subscription
 from kavka.client.consumer.tail import TailReader, take_records
+from kavka.client.errors import unwrap
 from kavka.client.properties import ConsumerProperties
 from kavka.protocol.topics import TopicPartition
 
@@ -95,6 +98,7 @@ class ConsoleConsumer:
         self, cluster: ClusterClient, options: ConsumeOptions, printer: RecordPrinter
     ) -> None:
         self._cluster = cluster
+        self._options = options
         self._printer = printer
         self._waiting = Waiting(options)
         self._reader = TailReader(
@@ -126,6 +130,8 @@ class ConsoleConsumer:
 
     async def _consume(self) -> bool:
         warn = RetryWarnings()
+        if not is_script():
+            await self._check_positions()
         await self._waiting.check_start(self._cluster)
         while not self._printer.done:
             self._printed = {}
@@ -137,6 +143,24 @@ class ConsoleConsumer:
             elif self._waiting.is_over(self._reader.outage):
                 break
         return False
+
+    async def _check_positions(self) -> None:
+        """Raise KafkaError or BrokerUnavailable if a partition's start cannot be looked up."""
+        options = self._options
+        if options.start is not None and options.start >= 0:
+            return
+        chosen = options.subscription.partitions
+        tps = {
+            TopicPartition(topic.name, each.index)
+            for topic in await options.subscription.look_up(self._cluster)
+            for each in topic.partitions
+            if chosen is None or each.index in chosen
+        }
+        if tps and (group := options.group) is not None:
+            tps -= unwrap(await committed_offsets(self._cluster, [group]), group).keys()
+        found = await list_offsets(self._cluster, dict.fromkeys(sorted(tps), LATEST))
+        for tp in found:
+            unwrap(found, tp)
 
     async def _print_all(self, batches: dict[TopicPartition, Fetched]) -> None:
         self._printed = {tp: fetched.position for tp, fetched in batches.items()}

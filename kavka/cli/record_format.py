@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 import click
 
 from kavka.cli.output import json_line, sanitize, sanitize_bytes
+from kavka.cli.script_mode import is_script
 from kavka.config.option import render
 
 if TYPE_CHECKING:
@@ -143,7 +144,7 @@ class Formatter:
             parts.append(await self._text(record, "key", record.key))
         if self._value:
             parts.append(await self._text(record, "value", record.value))
-        return self._between.join(parts) + self._end if parts else b""
+        return self._between.join(parts) + self._end if parts or not is_script() else b""
 
     async def _text(self, record: "FoundRecord", part: str, data: bytes | None) -> bytes:
         if data is None:

@@ -1,18 +1,22 @@
 """Options that the record commands share."""
 
 import functools
-from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable, Container, Mapping
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
 from kavka.cli.connection import ConnectionOptions
 from kavka.cli.options import parse_pairs
+from kavka.cli.output import sanitize
 from kavka.cli.registry_options import registry_client
 from kavka.cli.script_mode import is_script
+from kavka.config.option import ConfigError
 
 if TYPE_CHECKING:
     from kavka.client.consumer.deserializers import RecordDecoder
+
+T = TypeVar("T")
 
 _NAMES: Final = (
     "auto, schema (Avro, Protobuf or JSON Schema, through the schema registry), string, json, "
@@ -38,6 +42,25 @@ def parse_properties(texts: tuple[str, ...], option: str) -> dict[str, str]:
 def with_defaults(connection: ConnectionOptions, defaults: Mapping[str, str]) -> ConnectionOptions:
     """Return the connection options with defaults for client properties. Raises ConfigError."""
     return connection._replace(properties={**defaults, **connection.settings().values})
+
+
+def usable_properties(
+    parse: Callable[[Mapping[str, str]], T], values: Mapping[str, str], essential: Container[str]
+) -> T:
+    """Parse client properties, leaving out with a warning those that cannot be honoured.
+
+    The properties are often an application's, with classes that do not affect this command. Raises
+    ConfigError for an ``essential`` property, and under a script's name for any.
+    """
+    values = dict(values)
+    while True:
+        try:
+            return parse(values)
+        except ConfigError as error:
+            if is_script() or error.name in essential or error.name not in values:
+                raise
+            del values[error.name]
+            click.echo(sanitize(f"WARN: Ignoring {error.name}: {error.message}"), err=True)
 
 
 def chosen_decoder(

@@ -142,6 +142,9 @@ def choose_schema(
     def enabled(name: str, default: str = "false") -> bool:
         return properties.get(name, default).strip().lower() == "true"
 
+    for name in (f"{part}.metadata", f"{part}.rule.set"):
+        if properties.get(name, "").strip() not in ("", "{}"):
+            raise click.UsageError(f"{name} is not supported, because data contracts are not run")
     id_text = properties.get(f"{part}.schema.id")
     if id_text is not None and not (id_text.strip().isdecimal() and len(id_text) <= 10):
         raise click.UsageError(f"{part}.schema.id must be a number")

@@ -31,6 +31,13 @@ _ASSIGNORS: Final = {
     "CooperativeStickyAssignor": "cooperative-sticky",
     "StickyAssignor": "sticky",
 }
+_RESET_SYNONYMS: Final = {
+    "smallest": "earliest",
+    "beginning": "earliest",
+    "largest": "latest",
+    "end": "latest",
+    "error": "none",
+}
 _PARTITIONERS: Final = ("DefaultPartitioner", "RoundRobinPartitioner", "UniformStickyPartitioner")
 _TYPES: Final = {bool: ConfigType.BOOLEAN, int: ConfigType.LONG, str: ConfigType.STRING}
 _INT32: Final = Range(0, INT_MAX)
@@ -74,20 +81,26 @@ class ProducerProperties(NamedTuple):
     metadata_max_age: float
 
 
+def offset_reset(text: str) -> str:
+    """Return Java's spelling of an ``auto.offset.reset`` value, which may be librdkafka's."""
+    return _RESET_SYNONYMS.get(text.lower(), text.lower() if text.isalpha() else text)
+
+
 def consumer_properties(values: Mapping[str, str]) -> ConsumerProperties:
     """Parse the properties of a consumer. Raises ConfigError."""
     _refuse_plugins(values)
-    reset = values.get("auto.offset.reset", "latest")
+    reset = offset_reset(values.get("auto.offset.reset", "latest"))
     if reset != "none":
         OFFSET_RESETS.check("auto.offset.reset", reset)
     protocol = values.get("group.protocol", "classic").lower()
     OneOf("classic", "consumer").check("group.protocol", protocol)
-    levels = OneOf("read_committed", "read_uncommitted")
+    isolation = values.get("isolation.level", "read_uncommitted").lower()
+    OneOf("read_committed", "read_uncommitted").check("isolation.level", isolation)
     session_ms = _get(values, "session.timeout.ms", 45_000, _INT32)
     heartbeat_ms = _get(values, "heartbeat.interval.ms", 3_000, _INT32)
     return ConsumerProperties(
         offset_reset=reset,
-        committed=_get(values, "isolation.level", "", levels) == "read_committed",
+        committed=isolation == "read_committed",
         check_crcs=_get(values, "check.crcs", True),
         create_topics=_get(values, "allow.auto.create.topics", False),
         internal_topics=not _get(values, "exclude.internal.topics", True),
@@ -115,10 +128,11 @@ def producer_properties(values: Mapping[str, str]) -> ProducerProperties:
     acks = values.get("acks", "all").lower()
     OneOf("all", "-1", "0", "1").check("acks", acks)
     retries = _get(values, "retries", 3, _INT32)  # the default of Kafka's console producer
-    can_be_idempotent = acks in ("all", "-1") and retries > 0
+    # Also with retries=0, because a batch is sent again after a lost connection.
+    can_be_idempotent = acks in ("all", "-1")
     idempotent = _get(values, "enable.idempotence", can_be_idempotent)
     if idempotent and not can_be_idempotent:
-        raise invalid("enable.idempotence", "true", "It requires acks=all and retries above 0")
+        raise invalid("enable.idempotence", "true", "It requires acks=all")
     codec = _get(values, "compression.type", "none", OneOf(*CODECS))
     level = f"compression.{codec}.level"
     return ProducerProperties(

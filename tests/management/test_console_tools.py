@@ -111,7 +111,7 @@ def test_offset_reset_policies(k, topic):
     "line",
     [
         "consume enable.auto.commit=no",
-        "consume auto.offset.reset=smallest",
+        "consume auto.offset.reset=oldest",
         "consume isolation.level=committed",
         "consume partition.assignment.strategy=com.example.Assignor",
         "consume interceptor.classes=com.example.Decrypt",
@@ -123,9 +123,79 @@ def test_offset_reset_policies(k, topic):
 )
 def test_properties_that_cannot_be_honoured_are_refused(k, line):
     command, *pairs = line.split()
-    done = kavka(k, command, "--topic", "not valid", *given(*pairs))
+    with as_script():
+        done = kavka(k, command, "--topic", "not valid", *given(*pairs))
     assert done.returncode == 1
     assert pairs[0].partition("=")[0] in done.stderr
+
+
+def test_kavka_takes_an_applications_properties(k, topic):
+    shared = given("transactional.id=t", "interceptor.classes=a.Tracing", "partitioner.class=a.B")
+    shared += given("config.providers=env", "group.id=${env:GROUP}", "retries=")
+    shared += given("partition.assignment.strategy=a.C", "isolation.level=READ_UNCOMMITTED")
+    shared += given("auto.offset.reset=smallest")
+    sent = kavka(k, "produce", "--topic", topic, *shared, stdin="a\n")
+    assert (sent.returncode, "WARN: Ignoring transactional.id" in sent.stderr) == (0, True)
+    read = first(k, topic, 1, "--group", topic, *shared)
+    assert (read.stdout, "WARN: Ignoring interceptor.classes" in read.stderr) == ("a\n", True)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "consume enable.auto.commit=no group.id=g",
+        "consume auto.offset.reset=oldest",
+        "consume isolation.level=committed",
+        "consume config.providers=env group.id=${env:GROUP}",
+        "produce partitioner.class=com.example.Partitioner",
+    ],
+)
+def test_kavka_refuses_what_would_misplace_records_or_offsets(k, topic, line):
+    k.create_topic(topic, partitions=2)
+    command, *pairs = line.split()
+    limit = ("--max-messages", "0") if command == "consume" else ()
+    done = kavka(k, command, "--topic", topic, *limit, *given(*pairs))
+    assert done.returncode == 1
+    assert pairs[0].partition("=")[0] in done.stderr
+
+
+@pytest.mark.parametrize("name", ["value.metadata", "value.rule.set"])
+def test_a_data_contract_is_not_dropped(k, topic, name):
+    pairs = given('value.schema="int"', f'{name}={{"a": 1}}', option="--property")
+    url = ("--schema-registry-url", k.schema_registry_url)
+    done = kavka(k, "produce", "--topic", topic, *url, *pairs, stdin="1\n")
+    assert (done.returncode, name in done.stderr) == (2, True)
+
+
+def test_only_the_script_omits_lines_without_fields(k, topic):
+    k.seed({topic: list("ab")})
+    assert first(k, topic, 2, "--property", "print.value=false").stdout == "\n\n"
+    with as_script():
+        assert first(k, topic, 2, "--property", "print.value=false").stdout == ""
+
+
+@pytest.mark.parametrize(
+    ("api", "options"),
+    [
+        ("ListOffsets", ()),
+        ("ListOffsets", ("--group", "unread")),
+        ("FindCoordinator", ("--group", "unread")),
+        ("FindCoordinator", ("--share",)),
+    ],
+)
+def test_kavka_fails_if_it_cannot_start_reading(k, topic, api, options):
+    k.seed({topic: ["a"]})
+    fault = k.faults.on(api).error("REQUEST_TIMED_OUT").always()
+    done = kavka(k, "consume", "--topic", topic, "--timeout-ms", "2000", *options)
+    fault.remove()
+    assert (done.returncode, "Retrying" in done.stderr) == (1, False)
+
+
+def test_a_lost_response_repeats_nothing_without_retries(k, topic):
+    k.create_topic(topic)
+    k.faults.on("Produce", topic=topic).disconnect(after=True).once()
+    assert kavka(k, "produce", "--topic", topic, *given("retries=0"), stdin="a\n").returncode == 0
+    assert [each.value for each in k.records(topic)] == [b"a"]
 
 
 def test_a_corrupt_batch_ends_the_output(tmp_path):

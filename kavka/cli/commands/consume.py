@@ -20,6 +20,7 @@ from kavka.cli.record_options import (
     VALUE_DESERIALIZER,
     chosen_decoder,
     parse_properties,
+    usable_properties,
     with_defaults,
 )
 from kavka.cli.record_printer import RecordPrinter
@@ -340,18 +341,24 @@ def _options(
     """Combine the options with the client's properties. Raises UsageError and ConfigError."""
     from kavka.cli.console_consumer import ConsumeOptions
     from kavka.client.consumer.subscription import Subscription
-    from kavka.client.properties import consumer_properties
+    from kavka.client.properties import consumer_properties, offset_reset
 
     values = dict(settings)
     if selection.from_beginning or (selection.offset or "").lower() == "earliest":
-        reset = values.setdefault("auto.offset.reset", "earliest")
+        reset = offset_reset(values.setdefault("auto.offset.reset", "earliest"))
         if selection.from_beginning and reset != "earliest":
             raise click.UsageError(
                 f"Can't simultaneously specify --from-beginning and 'auto.offset.reset={reset}'"
             )
     if selection.isolation_level is not None:
         values["isolation.level"] = selection.isolation_level
-    properties = consumer_properties(values)
+    if selection.group:
+        values["group.id"] = selection.group
+    group = values.get("group.id") if selection.partition is None else None
+    essential = ["auto.offset.reset", "isolation.level"]
+    if group is not None:
+        essential += ["enable.auto.commit", "group.id"]
+    properties = usable_properties(consumer_properties, values, essential)
     try:
         topics = re.compile(selection.pattern or "") if selection.topic is None else selection.topic
     except re.error as error:
@@ -368,7 +375,7 @@ def _options(
             max_age=properties.metadata_max_age,
         ),
         start=None if offset is None else _start(offset),
-        group=(selection.group or values.get("group.id")) if partition is None else None,
+        group=group,
         properties=properties,
         idle_timeout=None if timeout_ms is None or timeout_ms < 0 else timeout_ms / 1000,
         outcomes=outcomes,

@@ -18,7 +18,12 @@ from kavka.cli.options import JSON, grouped_options
 from kavka.cli.output import ProgressLine, json_line, sanitize
 from kavka.cli.record_format import LineReader
 from kavka.cli.record_input import LineSplitter
-from kavka.cli.record_options import broker_list_option, parse_properties, with_defaults
+from kavka.cli.record_options import (
+    broker_list_option,
+    parse_properties,
+    usable_properties,
+    with_defaults,
+)
 from kavka.cli.registry_options import REGISTRY_URL, registry_client
 from kavka.cli.retry_warnings import RetryWarnings
 from kavka.cli.schema_input import READERS, RecordEncoder, choose_schema, key_serializer
@@ -80,8 +85,9 @@ class _Delivery(NamedTuple):
     metadata_max_age_ms: int | None
     retries: int | None
 
-    def properties(self, connection: ConnectionOptions) -> "ProducerProperties":
-        """Return the producer's configuration. Raises UsageError and ConfigError."""
+    def properties(self, connection: ConnectionOptions, topic: str) -> "ProducerProperties":
+        """Return the producer's configuration. Raises ClickException and ConfigError."""
+        from kavka.client.producer import partitions_to_write
         from kavka.client.properties import producer_properties
 
         values = connection.settings().values | {
@@ -93,7 +99,11 @@ class _Delivery(NamedTuple):
             raise click.UsageError(
                 f"Unsupported compression.type={codec}. Choose from: {', '.join(_CODECS)}"
             )
-        return producer_properties(values)
+        if "partitioner.class" in values and not is_script():
+            partitions = connection.run(lambda cluster: partitions_to_write(cluster, topic))
+            if len(partitions) > 1:
+                return usable_properties(producer_properties, values, ["partitioner.class"])
+        return usable_properties(producer_properties, values, ())
 
 
 @click.command()
@@ -209,7 +219,7 @@ def produce(
     )
     if is_script():
         connection = with_defaults(connection, {"client.id": "console-producer"})
-    properties = delivery.properties(connection)
+    properties = delivery.properties(connection, topic)
     producer = _ConsoleProducer(topic, reader, properties, sync, as_json)
     splitter = LineSplitter(source.input_encoding)
 

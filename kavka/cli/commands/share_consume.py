@@ -9,6 +9,7 @@ import click
 from kavka.cli.console_consumer import ConsumeOptions, Waiting
 from kavka.cli.output import sanitize
 from kavka.cli.retry_warnings import RetryWarnings
+from kavka.cli.script_mode import is_script
 from kavka.cli.signals import stop_event
 from kavka.client.consumer.found import found_record
 from kavka.client.consumer.share import AcknowledgeType, Acquired, ShareConsumer
@@ -58,6 +59,8 @@ async def consume_shared(
                 for acquired in await waiting.limited(poll()) or ():
                     await _print(consumer, acquired, outcome, printer, reject_on_error)
                     waiting.restart()
+            if outages and not has_joined and not is_script():
+                raise outages[0]
             if waiting.is_over(outages[0] if outages else None):
                 return
             if outages:
