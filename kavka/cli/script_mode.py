@@ -52,6 +52,18 @@ def item_exit_code(failed: bool) -> int:
     return 1 if failed and not is_script() else 0
 
 
+def is_cluster_unusable(error: "KafkaError") -> bool:
+    """Return whether a group tool must fail. Java's exit with 0, and would pass a health check."""
+    return error.code.name in (
+        "BROKER_NOT_AVAILABLE",
+        "COORDINATOR_NOT_AVAILABLE",
+        "NETWORK_EXCEPTION",
+        "REQUEST_TIMED_OUT",
+        "SASL_AUTHENTICATION_FAILED",
+        "UNSUPPORTED_SASL_MECHANISM",
+    )
+
+
 def error_text(error: "KafkaError") -> str:
     """Return an error's message, in a script after the name of Java's exception."""
     if not is_script():

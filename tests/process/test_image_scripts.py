@@ -12,6 +12,7 @@ from confluent_kafka import KafkaException, Producer
 from kavka.broker.embed import EmbeddedBroker
 from kavka.cli.image import layout, scripts
 from kavka.cli.main import execute
+from kavka.testing import Kavka
 from tests.broker_process import free_port, wait_for
 from tests.java import run_tool
 
@@ -78,6 +79,15 @@ def test_the_group_tool_fails_without_a_cluster(monkeypatch, capsys):
     words = ["--bootstrap-server", f"127.0.0.1:{free_port()}", "--list", "--timeout", "200"]
     assert scripts.run("kafka-consumer-groups", words) == 1
     assert "TimeoutException" in capsys.readouterr().out
+
+
+def test_the_group_tool_fails_without_its_coordinator():
+    with Kavka() as k:
+        for api in ("ConsumerGroupDescribe", "DescribeGroups", "DeleteGroups"):
+            k.faults.on(api).disconnect().always()
+        words = ["--bootstrap-server", k.bootstrap_servers, "--group", "g", "--timeout", "300"]
+        for action in ("--describe", "--delete"):
+            assert scripts.run("kafka-consumer-groups", [action, *words]) == 1
 
 
 def test_no_value_of_a_repeated_option_is_dropped_silently(address, capsys):

@@ -8,7 +8,7 @@ from kavka.cli.commands import group_offsets, group_tables
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.options import JSON, reject_options, select_action
 from kavka.cli.output import print_json, sanitize
-from kavka.cli.script_mode import error_text, is_script, item_exit_code
+from kavka.cli.script_mode import error_text, is_cluster_unusable, is_script, item_exit_code
 from kavka.protocol.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
@@ -383,4 +383,6 @@ async def _delete(cluster: "ClusterClient", names: "Sequence[str]", share: bool)
         click.echo(line, err=not is_script())
     if deleted:
         click.echo(f"\nThese {kind} groups were deleted successfully: {deleted}")
+    if any(isinstance(each, KafkaError) and is_cluster_unusable(each) for each in failed.values()):
+        return 1
     return item_exit_code(failed=True)

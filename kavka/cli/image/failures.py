@@ -5,7 +5,7 @@ from typing import Final
 import click
 
 from kavka.cli.output import sanitize
-from kavka.cli.script_mode import error_text
+from kavka.cli.script_mode import error_text, is_cluster_unusable
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.wire_client import BrokerUnavailable
 
@@ -18,15 +18,6 @@ _OUTPUT: Final = {
     "kafka-topics": "Error while executing topic command : {message}",
 }
 _EXIT_WITH_ZERO: Final = ("kafka-consumer-groups", "kafka-share-groups")
-# Java's group tools also exit with 0 when they cannot use the cluster, which would pass a health
-# check.
-_CLUSTER_UNUSABLE: Final = (
-    ErrorCode.BROKER_NOT_AVAILABLE,
-    ErrorCode.COORDINATOR_NOT_AVAILABLE,
-    ErrorCode.REQUEST_TIMED_OUT,
-    ErrorCode.SASL_AUTHENTICATION_FAILED,
-    ErrorCode.UNSUPPORTED_SASL_MECHANISM,
-)
 
 
 def report(script: str, failure: click.ClickException) -> tuple[int, str]:
@@ -39,5 +30,5 @@ def report(script: str, failure: click.ClickException) -> tuple[int, str]:
     if script in _OUTPUT:
         exception = sanitize(error_text(error))
         click.echo(_OUTPUT[script].format(exception=exception, message=sanitize(str(error))))
-    succeeds = script in _EXIT_WITH_ZERO and error.code not in _CLUSTER_UNUSABLE
+    succeeds = script in _EXIT_WITH_ZERO and not is_cluster_unusable(error)
     return 0 if succeeds else failure.exit_code, error_text(KafkaError(error.code, message))
