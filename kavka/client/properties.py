@@ -128,7 +128,7 @@ def producer_properties(values: Mapping[str, str]) -> ProducerProperties:
     acks = values.get("acks", "all").lower()
     OneOf("all", "-1", "0", "1").check("acks", acks)
     retries = _get(values, "retries", 3, _INT32)  # the default of Kafka's console producer
-    # Also with retries=0, because a batch is sent again after a lost connection.
+    # Unlike in Java, also with retries=0, so that a lost response does not fail a batch.
     can_be_idempotent = acks in ("all", "-1")
     idempotent = _get(values, "enable.idempotence", can_be_idempotent)
     if idempotent and not can_be_idempotent:

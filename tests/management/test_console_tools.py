@@ -191,10 +191,11 @@ def test_kavka_fails_if_it_cannot_start_reading(k, topic, api, options):
     assert (done.returncode, "Retrying" in done.stderr) == (1, False)
 
 
-def test_a_lost_response_repeats_nothing_without_retries(k, topic):
+@pytest.mark.parametrize(("pair", "code"), [("retries=0", 0), ("acks=1", 1)])
+def test_a_lost_response_repeats_nothing(k, topic, pair, code):
     k.create_topic(topic)
     k.faults.on("Produce", topic=topic).disconnect(after=True).once()
-    assert kavka(k, "produce", "--topic", topic, *given("retries=0"), stdin="a\n").returncode == 0
+    assert kavka(k, "produce", "--topic", topic, *given(pair), stdin="a\n").returncode == code
     assert [each.value for each in k.records(topic)] == [b"a"]
 
 

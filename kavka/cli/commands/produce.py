@@ -99,11 +99,17 @@ class _Delivery(NamedTuple):
             raise click.UsageError(
                 f"Unsupported compression.type={codec}. Choose from: {', '.join(_CODECS)}"
             )
-        if "partitioner.class" in values and not is_script():
+        if is_script():
+            return producer_properties(values)
+        essential = []
+        if "partitioner.class" in values:
             partitions = connection.run(lambda cluster: partitions_to_write(cluster, topic))
             if len(partitions) > 1:
-                return usable_properties(producer_properties, values, ["partitioner.class"])
-        return usable_properties(producer_properties, values, ())
+                essential.append("partitioner.class")
+        properties = usable_properties(producer_properties, values, essential)
+        if properties.idempotent or values.get("retries"):
+            return properties
+        return properties._replace(retries=0)  # a retry could write a record twice
 
 
 @click.command()
