@@ -3,7 +3,9 @@
 import json
 import subprocess
 import sys
+from itertools import islice
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 
@@ -12,8 +14,8 @@ from kavka.client.connection import ClusterClient as Connected
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import TopicPartition
 from tests.broker_process import wait_for
-from tests.cluster.kafka_cluster import Cluster
-from tests.cluster.zookeeper import needs_zookeeper
+from tests.cluster.kafka_cluster import Cluster, running_cluster
+from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper
 from tests.management.admin import code, produce_numbers, run_admin
 from tests.management.cli import kavka
 
@@ -134,3 +136,23 @@ def test_produce_and_consume_commands_survive_the_death_of_a_leader(cluster: Clu
     rest = reader.stdout.read()
     assert reader.wait(90) == 0
     assert sorted(read + rest.splitlines(keepends=True)) == sorted(f"{line}\n" for line in lines)
+
+
+@pytest.mark.long
+def test_the_live_tail_outlasts_its_leader(zookeeper: ZooKeeper, tmp_path: Path) -> None:
+    settings = {"management.listener": "127.0.0.1:0"}
+    with running_cluster(zookeeper, tmp_path, settings=settings) as cluster:
+        cluster.create("t", replica_assignment=[[2]])
+        url = f"{cluster[1].console.rstrip('/')}/api/v1/topics/t/records:follow"
+        with urlopen(url, timeout=120) as stream:
+            lines = islice(stream, 1000)  # keep-alive comments never end
+            offsets = (json.loads(x[5:])["offset"] for x in lines if x.startswith(b"data:"))
+            for offset, end in enumerate((cluster[2].kill, cluster[2].stop, None)):
+                sent = kavka(cluster, "produce --topic t --request-required-acks 1", stdin="a\n")
+                assert sent.returncode == 0, sent.stderr
+                assert next(offsets) == offset
+                if end is not None:
+                    end()
+                    cluster.wait_for_brokers([1, 3])
+                    cluster[2].start()
+                    cluster.wait_for_brokers([1, 2, 3])
