@@ -69,6 +69,7 @@ class AuthenticatorFactory:
         self._policies: dict[str, ListenerPolicy] = {}
         self._console_users: dict[str, str] | None = None  # read on first use
         self._jwks_caches: dict[tuple[str, Options | None], JwksCache] = {}
+        self._jwks_by_listener: dict[str, JwksCache] = {}
         self._threads: ThreadPoolExecutor | None = None
         # Separate, so that a provider that does not respond cannot delay password checks.
         self._jwks_threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="kavka-jwks")
@@ -169,6 +170,11 @@ class AuthenticatorFactory:
             name: self._mechanism_factory(listener, name)
             for name in settings.enabled_mechanisms(config, listener)
         }
+        if settings.OAUTHBEARER not in mechanisms:
+            self._jwks_by_listener.pop(listener, None)
+        for key, cache in list(self._jwks_caches.items()):
+            if cache.failure and cache not in self._jwks_by_listener.values():
+                self._jwks_caches.pop(key).stop()
         return ListenerPolicy(mechanisms, partial(settings.max_session_ms, config, listener))
 
     def _read_jaas_users(self) -> dict[str, str]:
@@ -216,10 +222,12 @@ class AuthenticatorFactory:
             )
             try:
                 keys.load()
-            except jwks.InvalidJwksSetting as error:
-                raise ConfigError("sasl.oauthbearer.jwks.endpoint.url", str(error)) from None
-            except jwks.JwksError as error:  # the other mechanisms do not need the provider
-                keys.note_failure(error)
+            except jwks.JwksError as error:
+                # A change must not replace keys that work with none.
+                previous = self._jwks_by_listener.get(listener)
+                if isinstance(error, jwks.InvalidJwksSetting) or (previous and previous.keys):
+                    raise ConfigError("sasl.oauthbearer.jwks.endpoint.url", str(error)) from None
+                keys.note_failure(error)  # the other mechanisms do not need the provider
             keys.start(self._jwks_threads)
             self._jwks_caches[oauth.jwks_url, oauth.tls] = keys
             if oauth.jwks_url.lower().startswith("http:"):
@@ -228,6 +236,7 @@ class AuthenticatorFactory:
                     "instead listener=%s",
                     listener,
                 )
+        self._jwks_by_listener[listener] = keys
         signed = oauthbearer.SignedTokenValidator(keys, oauth.rules, self._clock)
         return partial(oauthbearer.OAuthBearerMechanism, signed)
 

@@ -6,13 +6,15 @@ import ssl
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
 
 from kavka.broker.embed import EmbeddedBroker
+from kavka.broker.requests.dispatch import client_versions
+from kavka.broker.security.authentication import Authentication
 from kavka.broker.security.sasl import settings
 from kavka.broker.security.sasl.jwks import JwksCache, JwksError
 from kavka.config.broker import BrokerConfig
@@ -173,6 +175,52 @@ def test_a_broker_starts_while_the_issuer_is_down(
             outage.undo()
             wait_for("a retry that no token has triggered", lambda: "JWKS" not in doctor("PLAIN"))
             assert "authenticated with OAUTHBEARER" in doctor("OAUTHBEARER")
+
+
+@contextmanager
+def oauth_listener(url: str) -> Iterator[tuple[BrokerConfig, Authentication]]:
+    config = BrokerConfig(
+        {
+            "listeners": "SASL_PLAINTEXT://127.0.0.1:9093",
+            "sasl.enabled.mechanisms": "PLAIN,OAUTHBEARER",
+            "sasl.oauthbearer.jwks.endpoint.url": url,
+        }
+    )
+    loop, versions = asyncio.get_running_loop(), client_versions(config)
+    with closing(Authentication(config, ManualClock(), loop, versions)) as authentication:
+        authentication.prepare(config.listeners[0])
+        yield config, authentication
+
+
+def test_a_missing_jwks_is_no_problem_once_no_listener_needs_it() -> None:
+    async def scenario(url: str) -> None:
+        with oauth_listener(url) as (config, authentication):
+            name = "listener.name.sasl_plaintext.sasl.enabled.mechanisms"
+            for mechanisms, problems in (("OAUTHBEARER", 1), ("PLAIN", 0)):
+                config.set_dynamic_broker({name: mechanisms})
+                assert len(await authentication.problems()) == problems
+
+    with issuer() as url:
+        asyncio.run(scenario(f"{url}/missing"))
+
+
+def test_a_change_that_cannot_fetch_the_jwks_keeps_working_keys(
+    certificates: Certificates, caplog: pytest.LogCaptureFixture
+) -> None:
+    name = "listener.name.sasl_plaintext.oauthbearer.sasl.jaas.config"
+    trust = f'ssl.truststore.location="{certificates.directory.as_posix()}/ca.crt"'
+
+    async def scenario(url: str) -> None:
+        with oauth_listener(url) as (config, authentication):
+            assert await authentication.problems()
+            for option in (trust, ""):
+                entry = f"{LOGIN_MODULES['OAUTHBEARER']} required {option};"
+                config.set_dynamic_broker({name: entry})
+                assert not await authentication.problems()
+
+    with issuer(server_context(certificates.options()).context) as url:
+        asyncio.run(scenario(f"{url}/keys"))
+    assert "keeping the previous ones" in caplog.text
 
 
 def test_invalid_urls(tmp_path: Path) -> None:
