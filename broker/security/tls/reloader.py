@@ -102,7 +102,17 @@ class TlsReloader:
 
         found = self._clients.get(listener)
         if found is None:
-            found = self._clients[listener] = ClientContext(self._config, listener)
+            found = ClientContext(self._config, listener)
+            options = self._settings.get(listener, found).options(self._config)
+            # The upload may have removed a CA, whose certificates could then act as brokers again.
+            if options.client_auth != "none" and options.static_trust_store in found.files:
+                raise ConfigError(
+                    "ssl.truststore.location",
+                    f"Listener {listener}: the uploaded ssl.truststore.location="
+                    f"{options.trust_store} does not exist. Check that "
+                    f"{options.static_trust_store} has only CAs that you still trust",
+                )
+            self._clients[listener] = found
         return found
 
     def staging(self) -> "Staging":

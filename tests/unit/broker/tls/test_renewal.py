@@ -10,6 +10,7 @@ from kavka.broker.cluster import zookeeper
 from kavka.broker.embed import EmbeddedBroker
 from kavka.broker.security.tls.reloader import TlsReloader
 from kavka.config.broker import BrokerConfig
+from kavka.config.dynamic import with_undo_advice
 from kavka.config.option import ConfigError
 from kavka.runtime.clock import SystemClock
 from tests.broker_process import free_port
@@ -126,6 +127,24 @@ def test_a_missing_or_expired_upload_gives_way_to_the_file(start: Start) -> None
     assert subject.settles_on(uploaded)
     UPLOAD.write_text(CA.issue(-1).text)
     assert subject.settles_on(FIRST)
+
+
+def test_a_lost_trust_store_does_not_let_a_retired_ca_vouch_for_brokers(start: Start) -> None:
+    name = "listener.name.ssl.ssl.truststore.location"
+
+    async def restart(config: BrokerConfig) -> None:
+        tls = TlsReloader(config, asyncio.get_running_loop(), SystemClock())
+        await tls.prepare(config)
+        config.set_dynamic_broker({name: "tls-1.truststore.pem"})
+        await tls.settled()
+        assert tls.client("SSL").falls_back
+
+    subject = start({})
+    subject.run(restart(BrokerConfig(subject.config.static)))
+    config = BrokerConfig({**subject.config.static, "ssl.client.auth": "required"})
+    with pytest.raises(ConfigError) as raised:
+        subject.run(restart(config))
+    assert f"overrides delete brokers/1 {name}" in with_undo_advice(config, str(raised.value))
 
 
 @pytest.mark.parametrize(("client_auth", "first"), [("none", "Issuer"), ("required", "Clients")])
