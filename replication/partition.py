@@ -79,6 +79,7 @@ class Partition:
     """A partition with a replica on this broker."""
 
     __slots__ = (
+        "_adding",
         "_append_rules",
         "_append_rules_config",
         "_awaited",
@@ -135,6 +136,7 @@ class Partition:
         """The leader epoch in which this broker's current, uninterrupted leadership began."""
         self.epoch_start_offset = 0  # the log end offset when the current leader epoch began
         self.replicas: list[int] = []
+        self._adding = 0  # how many of them a reassignment is still adding
         self.isr = Isr(clock or SystemClock())
         self.under_min_isr = False  # on the leader: the high watermark cannot advance
         self.remotes: dict[int, RemoteReplica] = {}
@@ -175,12 +177,13 @@ class Partition:
         controller_epoch: int,
         partition_epoch: int,
         eligible: Sequence[int] = (),
+        adding: Sequence[int] = (),
     ) -> None:
         """Set the replicas and ISR that the controller has sent.
 
         Call this before ``become_leader`` or ``become_follower``.
         """
-        self.replicas = list(replicas)
+        self.replicas, self._adding = list(replicas), len(adding)
         self.isr.assign(isr, eligible, controller_epoch, partition_epoch)
 
     def become_leader(self, leader_epoch: int) -> None:
@@ -224,8 +227,8 @@ class Partition:
 
     @property
     def min_isr(self) -> int:
-        """The effective ``min.insync.replicas``, capped at the replication factor."""
-        return min(self.log.config.min_insync_replicas, len(self.replicas))
+        """The effective ``min.insync.replicas``, capped at the replicas before any reassignment."""
+        return min(self.log.config.min_insync_replicas, len(self.replicas) - self._adding)
 
     def config_changed(self) -> None:
         """Recompute the state that depends on the topic's config."""

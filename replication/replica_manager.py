@@ -398,6 +398,7 @@ class ReplicaManager:
             state.controller_epoch,
             state.partition_epoch,
             eligible,
+            state.adding_replicas,
         )
         if leader == self.node_id:
             partition.become_leader(state.leader_epoch)

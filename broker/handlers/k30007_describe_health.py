@@ -124,6 +124,7 @@ def _short_isrs(broker: "Broker", request: "Request") -> list[ShortIsr]:
             partition=each.index,
             leader_epoch=each.leader_epoch,
             isr=list(each.isr.members),
+            min_isr=each.min_isr,
         )
         for each in broker.replicas
         if len(each.isr.members) < len(each.replicas)

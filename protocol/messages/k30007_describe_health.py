@@ -39,6 +39,7 @@ class ShortIsr(Struct):
     partition: int = int32()
     leader_epoch: int = int32()
     isr: list[int] = array(int32)
+    min_isr: int = int32(tag=0)  # the effective min.insync.replicas; 0 if not reported
 
 
 class ExpiringCertificate(Struct):

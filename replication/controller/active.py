@@ -452,7 +452,7 @@ def _next_state(
             for replica in before.complete
             if replica in partition.replicas and replica not in choice.barred
         )
-    minimum = min(min_isr, len(partition.replicas))
+    minimum = min(min_isr, len(partition.origin))
     # Only a leader clears the ELR, and waits for its members until then. The leader that is chosen
     # here may be dead already.
     kept = tuple(r for r in before.eligible if r in complete and r not in choice.isr)

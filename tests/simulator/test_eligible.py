@@ -203,3 +203,42 @@ def test_a_leader_whose_isr_response_was_lost_does_not_acknowledge_alone(monkeyp
     assert cluster.log(2).log_end_offset == 0
     assert sending.result() != ErrorCode.NONE, "acknowledged alone"
     assert sending.result() == ErrorCode.REQUEST_TIMED_OUT
+
+
+def growing_from_one_replica() -> Cluster:
+    """Return a cluster that is adding brokers 2 and 3, which are down, to broker 1's replica."""
+    cluster = Cluster(min_insync_replicas="2")
+    assert cluster.zookeeper.reassign({TP: [1]})
+    cluster.wait(lambda: not cluster.zookeeper.is_reassigning)
+    for number in (2, 3):
+        cluster.nodes[number].kill(power=False)
+    assert cluster.zookeeper.reassign({TP: [1, 2, 3]})
+    cluster.world.run(cluster.world.now + 10)  # their sessions expire
+    for number in range(RECORDS):
+        assert cluster.produce(b"%d" % number) is ErrorCode.NONE
+    return cluster
+
+
+def test_added_replicas_raise_min_isr_when_the_reassignment_completes() -> None:
+    cluster = growing_from_one_replica()
+    for number in (2, 3):
+        cluster.nodes[number].start()
+    assert_nothing_is_lost(cluster)
+    cluster.wait(lambda: not cluster.zookeeper.is_reassigning)
+    for number in (2, 3):
+        cluster.nodes[number].kill(power=False)
+    cluster.wait(lambda: cluster.isr() == {1})
+    assert cluster.produce(b"refused") is ErrorCode.NOT_ENOUGH_REPLICAS
+
+
+def test_an_added_replica_that_missed_records_is_not_elected() -> None:
+    cluster = growing_from_one_replica()
+    cluster.nodes[2].start()
+    cluster.wait(lambda: cluster.isr() == {1, 2})
+    cluster.nodes[2].kill(power=False)
+    cluster.wait(lambda: cluster.isr() == {1})
+    assert cluster.produce(b"only on broker 1") is ErrorCode.NONE
+    cluster.nodes[1].kill(power=False)
+    cluster.nodes[2].start()
+    cluster.world.run(cluster.world.now + 15)
+    assert state(cluster).leader == -1

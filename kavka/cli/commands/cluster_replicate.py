@@ -85,7 +85,7 @@ async def _expand(cluster: "ClusterClient", expansion: "Expansion", throttle: in
 
     line, task = ProgressLine(), asyncio.current_task()
     assert task is not None
-    # Neither a signal nor a closed terminal may leave the temporary settings behind.
+    # Neither a signal nor a closed terminal may leave the throttle behind.
     for number in (signal.SIGTERM, getattr(signal, "SIGHUP", signal.SIGTERM)):
         if signal.getsignal(number) is signal.SIG_DFL:  # nohup ignores SIGHUP
             platform.add_signal_handler(task.get_loop(), number, task.cancel)
@@ -93,11 +93,9 @@ async def _expand(cluster: "ClusterClient", expansion: "Expansion", throttle: in
     def show(statuses: "list[Progress]") -> None:
         line.update(f"{sum(each.total - each.copied for each in statuses)} bytes left")
 
-    for topic, change in expansion.pinned.items():
-        click.echo(f"{topic} has {change.name}={change.value} until this command ends")
+    for topic, change in expansion.raised.items():
+        click.echo(f"{topic} gets {change.name}={change.value}, as the brokers are configured")
     try:
         await expand(cluster, expansion, throttle, show)
     finally:
         line.end()
-    for topic, change in expansion.raised.items():
-        click.echo(f"{topic} now has {change.name}={change.value}, as the brokers are configured")

@@ -6,13 +6,7 @@ from contextlib import AsyncExitStack
 from typing import Final, NamedTuple
 
 from kavka.client.admin import reassignment
-from kavka.client.admin.configs import (
-    Change,
-    ConfigResource,
-    Operation,
-    alter_configs,
-    describe_configs,
-)
+from kavka.client.admin.configs import Change, ConfigResource, alter_configs, describe_configs
 from kavka.client.connection import ClusterClient
 from kavka.client.errors import unwrap
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -40,16 +34,9 @@ _POLL_SECONDS: Final = 0.5
 
 
 class Expansion(NamedTuple):
-    """A reassignment that adds replicas, and the changes of ``min.insync.replicas`` by topic.
-
-    Brokers cap ``min.insync.replicas`` at the number of replicas, and count new replicas at once.
-    A topic that relies on the cap would reject writes until the copy ends. ``pinned`` therefore
-    sets the capped value for that time, and ``restored`` undoes it.
-    """
+    """A reassignment that adds replicas, and the changes of ``min.insync.replicas`` by topic."""
 
     plan: reassignment.Plan
-    pinned: dict[str, Change]
-    restored: dict[str, Change]
     raised: dict[str, Change]  # internal topics that were created with a lower value than today's
 
 
@@ -73,31 +60,23 @@ async def plan_expansion(cluster: ClusterClient, topics: Collection[str], factor
     current = await reassignment.current_replicas(cluster, topics)
     short = {tp: replicas for tp, replicas in current.items() if len(replicas) < factor}
     alive = await cluster.with_retries(cluster.brokers)
-    fewest: dict[str, int] = {}
     for tp, replicas in short.items():
-        fewest[tp.topic] = min(fewest.get(tp.topic, factor), len(replicas))
         if down := set(replicas).difference(alive):
             raise KafkaError(
                 ErrorCode.BROKER_NOT_AVAILABLE,
                 f"Broker {min(down)} has a replica of {tp} and is down. Start it first",
             )
-    plan = await reassignment.generate_plan(cluster, fewest, replication_factor=factor)
-    expansion = Expansion({tp: plan[tp] for tp in short}, {}, {}, {})
-    described = await describe_configs(cluster, ConfigResource.TOPIC, fewest, only=[_MIN_ISR])
+    names = sorted({tp.topic for tp in short})
+    plan = await reassignment.generate_plan(cluster, names, replication_factor=factor)
+    internal = [name for name in names if name in _MIN_ISR_SETTINGS]
+    described = await describe_configs(cluster, ConfigResource.TOPIC, internal, only=[_MIN_ISR])
     configured = await configured_values(cluster, min(alive), _MIN_ISR_SETTINGS)
-    for topic, count in fewest.items():
+    raised = {}
+    for topic in internal:
         (setting,) = unwrap(described, topic)
-        min_isr = int(setting.value or 1)
-        if min_isr > count:
-            expansion.pinned[topic] = Change(_MIN_ISR, str(count))
-            expansion.restored[topic] = (
-                Change(_MIN_ISR, setting.value)
-                if setting.source == "DYNAMIC_TOPIC_CONFIG"
-                else Change(_MIN_ISR, operation=Operation.DELETE)
-            )
-        if min_isr < configured.get(topic, 0) < factor:
-            expansion.raised[topic] = Change(_MIN_ISR, str(configured[topic]))
-    return expansion
+        if int(setting.value or 1) < configured.get(topic, 0) < factor:
+            raised[topic] = Change(_MIN_ISR, str(configured[topic]))
+    return Expansion({tp: plan[tp] for tp in short}, raised)
 
 
 async def expand(
@@ -112,13 +91,15 @@ async def expand(
     """
     plan = expansion.plan
     async with AsyncExitStack() as cleanup:
-        cleanup.push_async_callback(_alter_topics, cluster, expansion.restored)
         if throttle is not None:
             topics, brokers = {tp.topic for tp in plan}, list(await cluster.brokers())
             cleanup.push_async_callback(reassignment.clear_throttles, cluster, topics, brokers)
         cleanup.push_async_callback(_cancel_unfinished, cluster, plan)
-        await _alter_topics(cluster, expansion.pinned)
         _raise_first((await reassignment.begin_reassignment(cluster, plan, throttle)).values())
+        # Not left to the end, which this process may not reach. Until a partition's reassignment
+        # completes, its leader caps the value at the previous number of replicas.
+        changes = {topic: [change] for topic, change in expansion.raised.items()}
+        _raise_first((await alter_configs(cluster, ConfigResource.TOPIC, changes)).values())
         while True:
             await asyncio.sleep(_POLL_SECONDS)
             statuses = await reassignment.progress(cluster, plan)
@@ -131,18 +112,12 @@ async def expand(
                 ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
                 f"The reassignment of {each.topic}-{each.partition} was cancelled",
             )
-    await _alter_topics(cluster, expansion.raised)
 
 
 async def _cancel_unfinished(cluster: ClusterClient, plan: reassignment.Plan) -> None:
     if running := await reassignment.list_reassignments(cluster, plan):
         tps = [TopicPartition(each.topic, each.partition) for each in running]
         await reassignment.cancel_reassignment(cluster, tps)
-
-
-async def _alter_topics(cluster: ClusterClient, changes: Mapping[str, Change]) -> None:
-    by_topic = {topic: [change] for topic, change in changes.items()}
-    _raise_first((await alter_configs(cluster, ConfigResource.TOPIC, by_topic)).values())
 
 
 def _raise_first(results: Iterable[KafkaError | None]) -> None:

@@ -420,8 +420,14 @@ def _classify(facts: Facts, full: Collection[int]) -> _Partitions:
     """
     found = _Partitions([], [], [], [], [], [], [])
     responding = facts.reports
+    # A leader's minimum can be below the topic's while a reassignment adds replicas.
+    reported: dict[tuple[int | None, str, int], int] = {
+        (node, short.topic, short.partition): short.min_isr
+        for node, report in current_reports(responding).items()
+        for short in report.short_isrs
+    }
     for topic in facts.topics:
-        min_isr = facts.min_isr.get(topic.name)
+        configured = facts.min_isr.get(topic.name)
         for each in topic.partitions:
             in_sync = sum(node in responding and node not in each.offline for node in each.isr)
             is_offline = each.leader not in responding or each.leader in each.offline
@@ -431,6 +437,7 @@ def _classify(facts: Facts, full: Collection[int]) -> _Partitions:
             if not (is_short or is_full):
                 continue
             name = f"{topic.name}-{each.index}"
+            min_isr = reported.get((each.leader, topic.name, each.index)) or configured
             too_few = is_offline or (is_short and min_isr is not None and in_sync < min_isr)
             no_isr = each.leader is None and not each.isr
             all_present = not each.offline and all(node in responding for node in each.replicas)

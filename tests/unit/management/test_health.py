@@ -63,6 +63,12 @@ def test_a_leaders_report_outweighs_stale_metadata(leader: int, epoch: int) -> N
     }
 
 
+def test_a_leaders_lower_minimum_counts_while_replicas_are_added() -> None:
+    short = ShortIsr(topic="t", partition=0, leader_epoch=0, isr=[1], min_isr=1)
+    observed = facts({**ALL, 1: report(1, short_isrs=[short])})
+    assert not_ok(observed) == {"under_replicated": ("warning", 1)}
+
+
 def test_the_report_of_a_deposed_leader_is_ignored() -> None:
     short = ShortIsr(topic="t", partition=0, leader_epoch=0, isr=[2])
     observed = facts({**ALL, 2: report(2, short_isrs=[short])})
