@@ -141,6 +141,7 @@ def _live_group(address: str) -> Iterator[None]:
 
 def outcomes(run: Runner, directory: Path) -> Iterator[Outcome]:
     """Run all command lines, and yield the outcome of each."""
+    directory.mkdir(exist_ok=True)
     with (
         running_broker(directory / "open", _SETTINGS | {"super.users": "User:ANONYMOUS"}) as broker,
         running_broker(directory / "closed", _SETTINGS) as closed,
