@@ -77,13 +77,16 @@ if "pytest" in sys.modules:
         kavka_cluster,
         kavka_cluster_session,
         kavka_session,
-        pytest_addoption,
         pytest_collection_finish,
+        pytest_load_initial_conftests,
+    )
+    from kavka.testing.plugin_hooks import (  # noqa: F401
+        pytest_addoption,
         pytest_configure,
         pytest_generate_tests,
-        pytest_load_initial_conftests,
         pytest_runtest_call,
         pytest_runtest_makereport,
+        pytest_runtest_teardown,
         pytest_terminal_summary,
     )
 

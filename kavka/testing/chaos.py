@@ -20,7 +20,7 @@ from kavka.protocol.records import batch
 from kavka.runtime.clock import real_monotonic
 from kavka.testing import events
 from kavka.testing.expelled import ExpelledMembers
-from kavka.testing.fault_rules import ERROR, LOSE_RESPONSE, ChaosState, Plan, Rule
+from kavka.testing.fault_rules import DISCONNECT, ERROR, LOSE_RESPONSE, ChaosState, Plan, Rule
 from kavka.testing.targets import ClientRequest, Target
 
 _SUBJECTS_MAX: Final = 1_000  # of each kind, such as topics; later ones get no events
@@ -47,10 +47,12 @@ class Event(Enum):
     EXPEL = 0.3, "A member of {} lost its partitions; uncommitted records are delivered again"
     REBALANCE = 0.4, "A rebalance of {} began while it was consuming"
     STALL = 0.3, f"No records of {{}} arrived for {_STALL_SECONDS} s"
+    LOST_WRITE = 0.4, "A write to {} was not handled, because its connection closed"
 
 
 _REQUEST_FAULTS: Final = {
     Event.LOST_ACK: Plan(LOSE_RESPONSE, "Produce"),
+    Event.LOST_WRITE: Plan(DISCONNECT, "Produce"),
     Event.PRODUCE_ERROR: Plan(ERROR, "Produce", error="NOT_LEADER_OR_FOLLOWER"),
     Event.FETCH_ERROR: Plan(ERROR, "Fetch", error="NOT_LEADER_OR_FOLLOWER"),
     Event.COMMIT_ERROR: Plan(ERROR, "OffsetCommit", error="COORDINATOR_LOAD_IN_PROGRESS"),

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 from kavka.protocol.errors import ErrorCode
 from kavka.testing.error_responses import has_error_field
 from kavka.testing.request_log import FIRST_PRIVATE_KEY, api_key, suggestion
-from kavka.testing.targets import EVERYTHING, ClientRequest, Target, selectors_of
+from kavka.testing.targets import EVERYTHING, MEMBERSHIP_APIS, ClientRequest, Target, selectors_of
 
 if TYPE_CHECKING:
     from kavka.broker.requests.request import Pending
@@ -106,8 +106,16 @@ class Rule:
             (self.key == request.key if self.key is not None else request.key < FIRST_PRIVATE_KEY)
             and self.plan.client_id in (None, request.client_id)
             and self.plan.broker in (None, request.broker.node_id)
-            and (self.selector == EVERYTHING or any(map(self.selector.selects, request.targets)))
+            and (self.selector == EVERYTHING or self._selects(request))
         )
+
+    def _selects(self, request: ClientRequest) -> bool:
+        if not any(map(self.selector.selects, request.targets)):
+            return False
+        if self.key is None and self.plan.group is None and request.api in MEMBERSHIP_APIS:
+            # A heartbeat must not use up a fault that is meant for a topic's reads and writes.
+            return self.plan.topic in (getattr(request.body, "subscribed_topic_names", None) or ())
+        return True
 
     def fires(self) -> bool:
         """Count one more request that matches the fault, and return whether to inject the fault."""

@@ -56,7 +56,8 @@ class Faults:
         Args:
             api: Kafka's name for the request type, such as ``"Produce"`` or ``"OffsetCommit"``.
             client_id: The client's ``client.id``.
-            topic: A topic that the request refers to, or that a member's group subscribes to.
+            topic: A topic that the request refers to. With ``api`` or ``group``, joins and
+                heartbeats refer to the topics that their group subscribes to.
             broker: The id of the cluster member that receives the request.
             partition: A partition that the request refers to.
             group: A ``group.id`` that the request names. Fetch requests name none.

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from itertools import dropwhile
 from typing import TYPE_CHECKING, Any, Final
 
 from kavka.protocol.errors import ErrorCode, KafkaError, MalformedFrame
@@ -96,14 +95,26 @@ def _wait_for_first_fetches(
     for _ in poll(seconds):
         offsets = control.group_offsets(group, None)
         waiting -= {(each.topic, each.partition) for each in offsets if each.committed is not None}
-        bodies = (each.body or {} for each in control.requests())
-        since_join = dropwhile(lambda body: body.get("group_id") != group, bodies)
-        waiting -= {
-            (topic, each["partition"])
-            for topic, each in _partitions(body for body in since_join if "session_id" in body)
-        }
+        if waiting:
+            waiting -= _newly_fetched(control, group, {each.client_id for each in status.members})
         if not waiting:
             return
+
+
+def _newly_fetched(control: "Control", group: str, client_ids: set[str]) -> set[tuple[str, int]]:
+    """Return the partitions that a connection began to fetch after a group's first request.
+
+    A Fetch names no group, and the consumers of other groups often have the same client id.
+    """
+    joined = False
+    is_new: dict[tuple[str, str, int], bool] = {}
+    for request in control.requests():
+        if request.body and request.client_id in client_ids:
+            joined |= request.body.get("group_id") == group
+            if request.api == "Fetch":
+                for topic, each in _partitions([request.body]):
+                    is_new.setdefault((request.client, topic, each["partition"]), joined)
+    return {(topic, partition) for (_, topic, partition), new in is_new.items() if new}
 
 
 def _attempts(control: "Control", timeout: float) -> Iterator[None]:
