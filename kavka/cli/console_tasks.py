@@ -36,7 +36,11 @@ def wait_for_task(console: ConsoleClient, task: "TaskInfo") -> "TaskInfo":
             progress.update(sanitize(f"Task {task.id}: {task_progress(task)}"))
             polls += 1
             time.sleep(backoff(polls, _FIRST_PAUSE, _LAST_PAUSE))
-            task = console.get(task_path(task.id), type(task))
+            try:
+                task = console.get(task_path(task.id), type(task))
+            except ConsoleUnavailable:
+                # A task that changes settings can restart the console. New connections wait for it.
+                task = console.get(task_path(task.id), type(task))
     except ConsoleUnavailable as error:
         raise ConsoleUnavailable(f"{error.message}. {hint}") from None
     except KeyboardInterrupt:

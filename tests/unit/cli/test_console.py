@@ -115,11 +115,16 @@ def test_progress_is_shown_on_a_terminal_until_the_connection_fails(
     server: Server, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
-    server.responses = [task("executing"), task("executing", done=3), b""]
+    server.responses = [task("executing"), task("executing", done=3), b"", b""]
     assert execute(["capacity", "threshold", "90"]) == 1
     text = capsys.readouterr().err
     assert text.startswith("\rTask t1: 25 %\rTask t1: 75 %\r")
     assert text.endswith("kavka tasks wait t1\n")
+
+
+def test_a_task_is_awaited_across_a_restart_of_the_console(server: Server) -> None:
+    server.responses = [task("executing"), b"", task("success")]
+    assert run("tasks", "wait", "t1").returncode == 0
 
 
 def test_ctrl_c_reports_that_the_task_is_still_running(
