@@ -82,6 +82,19 @@ async def ready(call: Call) -> Readiness:
     return Readiness(len(led))
 
 
+@get("/readyz/in-sync", needs_login=False)
+async def in_sync(call: Call) -> Readiness:
+    """Check readiness, and that the broker is in the ISR of its partitions that have a leader."""
+    readiness = await ready(call)
+    try:
+        lagging = await _count_out_of_sync(call.app)
+    except BrokerUnavailable as error:
+        raise Problem(503, "NOT_READY", str(error)) from None
+    if lagging:
+        raise Problem(503, "NOT_READY", f"{lagging} replicas of this broker are not in the ISR")
+    return readiness
+
+
 def _check_access(call: Call) -> None:
     if call.optional_user is None and not call.app.config.get_bool("management.probes.open"):
         raise Problem(
@@ -102,6 +115,20 @@ async def _led_partitions(
         for partition in topic.partitions
         if partition.leader_id == app.broker_id
     ]
+
+
+async def _count_out_of_sync(app: "AppState") -> int:
+    """Return the number of local replicas that have a leader and are outside the ISR."""
+    response = await app.brokers.send(
+        MetadataRequest(topics=None), MetadataResponse, timeout=_TIMEOUT_SECONDS
+    )
+    return sum(
+        app.broker_id in partition.replica_nodes and app.broker_id not in partition.isr_nodes
+        for topic in response.topics
+        for partition in topic.partitions
+        # In a cold start, the only eligible leader may not be started until this broker is ready.
+        if partition.leader_id >= 0
+    )
 
 
 async def _count_unavailable(app: "AppState", partitions: list[_Partition]) -> int:

@@ -36,7 +36,9 @@ RESOURCES: Final = (
 """Modules of this package that define routes."""
 
 BASE: Final = "/api/v1"
-_ROOT_PATHS: Final = frozenset(("/livez", "/readyz", "/metrics", "/openapi.json"))
+_ROOT_PATHS: Final = frozenset(
+    ("/livez", "/readyz", "/readyz/in-sync", "/metrics", "/openapi.json")
+)
 """Paths served without the prefix, because external tools expect them at the root."""
 
 

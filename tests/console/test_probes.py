@@ -1,6 +1,7 @@
 """``/readyz`` on a broker that cannot serve all the partitions that it leads."""
 
 import asyncio
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -51,3 +52,16 @@ class FakeAppState:
 def test_unavailable_led_partitions_are_counted(error: ErrorCode, count: int) -> None:
     partitions = [("a", 0), ("a", 1), ("b", 2)]
     assert asyncio.run(probes._count_unavailable(FakeAppState(error), partitions)) == count  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize(
+    ("leader", "replicas", "isr", "count"),
+    [(1, [1, 2], [1], 1), (1, [1, 2], [1, 2], 0), (1, [1, 3], [1], 0), (-1, [1, 2], [1], 0)],
+)
+def test_own_replicas_behind_a_leader_are_counted(leader, replicas, isr, count):
+    async def send(*_, timeout):
+        partition = SimpleNamespace(leader_id=leader, replica_nodes=replicas, isr_nodes=isr)
+        return SimpleNamespace(topics=[SimpleNamespace(partitions=[partition])])
+
+    app = SimpleNamespace(broker_id=2, brokers=SimpleNamespace(send=send))
+    assert asyncio.run(probes._count_out_of_sync(app)) == count
