@@ -19,7 +19,8 @@ RUN pip install --no-cache-dir -r /tmp/requirements.txt && rm /tmp/requirements.
 COPY . /src
 RUN pip install --no-cache-dir --no-deps /src && rm -r /src \
     && python -m kavka.cli.image.layout
-USER kavka
+# Kubernetes can verify runAsNonRoot only for a numeric user.
+USER 999
 # KAVKA_DEFAULT_* ranks below every other source of settings, including a mounted file.
 ENV KAVKA_KAFKA_ENV=true \
     KAVKA_READY_FILE=/dev/shm/kavka-ready \

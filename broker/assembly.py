@@ -215,7 +215,8 @@ class Assembly:
             self.world.open_store(self.config, logs.directories[0].path, self.clock)
         )
         self._teardown.push_async_callback(_close_store, opening)
-        store = await asyncio.shield(opening)
+        # A local store must finish opening to be closed. The wait for ZooKeeper can be cancelled.
+        store = await (asyncio.shield(opening) if self.config.embedded else opening)
         if not self.config.embedded:
             from kavka.replication.rollback import require_current
 
@@ -527,6 +528,8 @@ async def _stop_serving(broker: Broker) -> None:
 
 async def _close_store(opening: "asyncio.Future[MetadataStore]") -> None:
     """Close the store, even if startup was cancelled while the store was still being opened."""
+    if opening.cancelled():
+        return
     try:
         store = await opening
     except StoreError:

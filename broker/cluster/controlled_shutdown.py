@@ -61,6 +61,7 @@ class ControlledShutdown:
         self._fence = fence
         self._connected = asyncio.Event()  # set while ZooKeeper is connected
         self._connected.set()
+        self._outage: asyncio.Timeout | None = None  # ends a request that ZooKeeper holds up
         store.on_session_event(self._on_session)
 
     def _on_session(self, event: SessionEvent) -> None:
@@ -68,6 +69,12 @@ class ControlledShutdown:
             self._connected.set()
         else:
             self._connected.clear()
+        if self._outage is None or self._outage.expired():
+            return
+        if self._connected.is_set():
+            self._outage.reschedule(None)
+        elif self._outage.when() is None:
+            self._outage.reschedule(asyncio.get_running_loop().time() + self._backoff)
 
     async def run(self) -> None:
         """Move this broker's leaderships to other replicas, as far as possible."""
@@ -81,7 +88,7 @@ class ControlledShutdown:
             try:
                 await self._require_zookeeper()
                 async with asyncio.timeout(config.get_int("controller.socket.timeout.ms") / 1000):
-                    remaining = await self._request_shutdown()
+                    remaining = await self._request_while_connected()
             except _FAILURES as error:
                 log.warning(
                     "Controlled shutdown failed attempt=%d max_attempts=%d error=%s",
@@ -133,6 +140,14 @@ class ControlledShutdown:
                 await self._connected.wait()
         except TimeoutError:
             raise StoreError("ZooKeeper cannot be reached") from None
+
+    async def _request_while_connected(self) -> int:
+        """Request the shutdown. Raises TimeoutError if ZooKeeper is lost for the retry backoff."""
+        try:
+            async with asyncio.timeout(None) as self._outage:
+                return await self._request_shutdown()
+        finally:
+            self._outage = None
 
     async def _request_shutdown(self) -> int:
         """Send a ControlledShutdown request; return how many partitions this broker still leads."""
