@@ -26,6 +26,13 @@ from kavka.broker.security.authorization import (
 )
 from kavka.config.limits import DOWN_CONVERTED_BYTES_MAX, FETCH_BYTES_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.records.batch import (
+    HEADER_SIZE,
+    MAGIC_OFFSET,
+    NO_PRODUCER_ID,
+    crc_ok,
+    read_header,
+)
 from kavka.replication.partition import (
     CONSUMER_REPLICA_ID,
     DEBUGGING_REPLICA_ID,
@@ -46,6 +53,7 @@ if TYPE_CHECKING:
 NO_ABORTED: Sequence["AbortedTxn"] = ()
 
 _RECENT_RECORDS_MAX: Final = 2_000  # the largest lag for which _read_recent is tried
+_SKIPPED_BATCHES_MAX: Final = 256  # bounds the work of one read
 
 # The permissions that consumers and followers need.
 _READ_TOPIC: Final = (Operation.READ, Resource.TOPIC)
@@ -324,10 +332,17 @@ def _read_records(
         limit = min(limit, DOWN_CONVERTED_BYTES_MAX, options.budget.allowance - total)
     if result.encrypted_size:
         limit = min(limit, options.budget.allowance - result.encrypted_size)
-    records = log.read(entry.fetch_offset, limit if limit > 0 else 0, bound, min_one)
+    offset = entry.fetch_offset
+    records = log.read(offset, limit if limit > 0 else 0, bound, min_one)
+    if (
+        (records.in_older_segment or records.size < records.available)
+        and options.replica_id == CONSUMER_REPLICA_ID
+        and limit > HEADER_SIZE  # kavka copy inspects single batches with a lower limit
+    ):
+        offset, records = _skip_empty_batches(log, offset, records, limit, bound, min_one)
     # Only a read shows whether the segment is encrypted.
     if records.__class__ is not FetchSlice and min(limit, records.size) > options.budget.allowance:
-        records = log.read(entry.fetch_offset, options.budget.allowance, bound, min_one)
+        records = log.read(offset, options.budget.allowance, bound, min_one)
     if records.size < options.min_bytes:
         if records.in_older_segment:
             read.available = options.min_bytes
@@ -335,7 +350,7 @@ def _read_records(
             read.available = min(records.available, max(entry.max_bytes, 0))
     if records.size:
         if options.isolation_level == READ_COMMITTED:
-            read.aborted = aborted_transactions(log, entry.fetch_offset, records)
+            read.aborted = aborted_transactions(log, offset, records)
         read.records = records
         read.size = records.size
         result.size = total + records.size
@@ -343,6 +358,39 @@ def _read_records(
             result.slices.append(records)
         else:
             result.encrypted_size += records.size
+
+
+def _skip_empty_batches(
+    log: Log, offset: int, records: FetchSlice, limit: int, bound: int, min_one: bool
+) -> tuple[int, FetchSlice]:
+    """Repeat a read after its leading empty batches, and return the new offset and records.
+
+    KafkaJS advances only by records. If the end of a segment or a size limit left it with nothing
+    but empty batches, it would fetch the same offset forever.
+    """
+    for _ in range(_SKIPPED_BATCHES_MAX):
+        if records.size < HEADER_SIZE:
+            break
+        with log.health.during("read"):
+            data = log.fs.pread(records.file, HEADER_SIZE, records.position)
+        if len(data) < HEADER_SIZE or data[MAGIC_OFFSET] < 2:
+            break
+        header = read_header(data)
+        if (
+            header.records_count
+            or header.producer_id != NO_PRODUCER_ID
+            or not offset < header.next_offset < bound
+        ):
+            break
+        with log.health.during("read"):
+            batch = log.read(offset, 1, bound).view()
+        if len(batch) != HEADER_SIZE or not crc_ok(batch, 0, HEADER_SIZE):
+            break  # the consumer must notice the damage
+        following = log.read(header.next_offset, limit, bound, min_one)
+        if not following.available:
+            break
+        offset, records = header.next_offset, following
+    return offset, records
 
 
 def _divergence(partition: Partition, epoch: int, offset: int) -> tuple[int, int] | None:
