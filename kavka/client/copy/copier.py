@@ -87,6 +87,7 @@ class Copier:
         # The state of the current pass. Topics have their names at the source.
         self._failed: set[str] = set()
         self._new_starts: set[TopicPartition] = set()  # the target takes over their start offsets
+        self._in_use: set[str] = set()  # by their names on the target
         self._temporary: str | None = None  # a failure that another pass may not have
 
     async def run(self, on_retry: Callable[[str], None]) -> None:
@@ -124,6 +125,7 @@ class Copier:
             _require_matches("group", options.group_patterns, groups)
             self._is_first_pass = False
         existing = await self._target.topics({*map(self._renamed, topics)}.__contains__)
+        self._in_use = await self._topics_in_use(groups) if existing else set()
         pairs: dict[TopicPartition, Pair] = {}
 
         async def prepare(name: str) -> None:
@@ -172,6 +174,10 @@ class Copier:
     def _note(self, text: str) -> None:
         self.report.not_copied.append(text)
 
+    def _is_restore_in_place(self) -> bool:
+        source, target = self._source, self._target
+        return source.is_backup and not target.is_backup and source.cluster_id == target.cluster_id
+
     def _renamed(self, topic: str) -> str:
         return self._options.new_name or topic
 
@@ -189,12 +195,35 @@ class Copier:
             raise CopyError(f"--as needs exactly one topic, but {len(topics)} are selected")
         return topics
 
+    async def _topics_in_use(self, ours: Mapping[str, GroupState | Exception]) -> set[str]:
+        """Return the target's topics that have a group which is active or further ahead there."""
+        topics: set[str] = set()
+        if self._target.is_backup or self._source.is_backup or self._options.mode == "verify":
+            return topics
+        for name, group in (await self._target.groups(lambda _: True)).items():
+            if isinstance(group, Exception):
+                raise group
+            source, written = ours.get(name), self._committed.get(name, {})
+            offsets = source.offsets if isinstance(source, GroupState) else {}
+            copied = {
+                tp._replace(topic=self._renamed(tp.topic)): commit.offset
+                for tp, commit in offsets.items()
+                if not self._options.new_name or self._options.topics(tp.topic)
+            }
+            for tp, commit in group.offsets.items():
+                is_ahead = commit.offset > copied.get(tp, -1) and commit != written.get(tp)
+                if group.is_active or is_ahead:
+                    topics.add(tp.topic)
+        return topics
+
     async def _prepare(self, name: str, topic: TopicState, found: TopicState | None) -> list[Pair]:
         """Check all partitions of a topic, and only then create or change its copy."""
         mode, new_name, count = self._options.mode, self._renamed(name), len(topic.partitions)
         extents = dict(enumerate(found.partitions if found else ()))
         if len(extents) > count or (mode == "verify" and len(extents) < count):
-            raise CopyError(f"the source has {count} partitions, and the target {len(extents)}")
+            advice = "" if mode == "verify" else self._advice(name)
+            problem = f"the source has {count} partitions, and the target {len(extents)}"
+            raise CopyError(f"{problem}. {advice}".rstrip())
         pairs = []
         for index, extent in enumerate(topic.partitions):
             tp = TopicPartition(name, index)
@@ -204,6 +233,16 @@ class Copier:
         if mode != "verify":
             await for_each(pairs, self._check)
         wanted = self._adapted(new_name, topic)
+        if found and new_name in self._in_use:  # clearing out the old cluster must not reach it
+            is_purged = any(p.source.extent.start > p.target.extent.start for p in pairs)
+            if is_purged or configs.changed(wanted, found):
+                self._note(
+                    f"{name}: deletions of records and changes of configs, because the topic is "
+                    "in use on the target. Repeat them there if you want them."
+                )
+            wanted = replace(wanted, configs={})
+        if found is None and new_name == name and self._is_restore_in_place():
+            self._note(f"{name}: its topic id. From now on, back it up to a new directory.")
         if mode != "verify":
             await self._target.put_topic(new_name, wanted, found, dry_run=mode == "dry-run")
         elif found and (changed := configs.changed(wanted, found)):
@@ -264,12 +303,20 @@ class Copier:
             )
         return replace(topic, configs=values)
 
+    def _advice(self, topic: str) -> str:
+        """Return what to do about a topic whose copy cannot be continued."""
+        if self._target.is_backup:
+            return "Back it up to a new directory"
+        if topic == SCHEMAS_TOPIC:
+            return "Two registries cannot be merged: leave it out with --exclude-topic"
+        return "Leave it out with --exclude-topic, or copy it under another name with --as"
+
     async def _check(self, pair: Pair) -> None:
         """Refuse a partition that cannot be continued, and report what its copy will lack."""
         tp, ours, theirs = pair.source.tp, pair.source.extent, pair.target.extent
         is_known = self._checked.get(tp) == (pair.topic.origin, theirs.end)
         is_mirror = not self._source.is_backup and not self._target.is_backup
-        if is_mirror and ours.start > theirs.start:
+        if is_mirror and ours.start > theirs.start and pair.target.tp.topic not in self._in_use:
             self._new_starts.add(tp)
         if is_known and (theirs.end == ours.stable or theirs.start == theirs.end < ours.stable):
             return
@@ -277,14 +324,14 @@ class Copier:
             async with self._memory(_allows_large_batches(pair)):
                 last = await pair.require_continuable(_now_ms())
         except CopyError as error:
-            advice = "Leave it out with --exclude-topic, or copy it under another name with --as"
-            if self._target.is_backup:
-                advice = "Back it up to a new directory"
-            elif tp.topic == SCHEMAS_TOPIC:
-                advice = "Two registries cannot be merged: leave it out with --exclude-topic"
+            advice = self._advice(tp.topic)
             raise CopyError(f"in partition {tp.partition}, {error}. {advice}") from None
-        if last is None and ours.start > theirs.start and theirs.end <= ours.start:
-            self._new_starts.add(tp)  # this deletes no record
+        if (
+            ours.start > theirs.start
+            and (last is None or self._source.is_backup)  # a killed broker may forget its start
+            and not await pair.target.has_records_below(ours.start)
+        ):
+            self._new_starts.add(tp)
         if theirs.start > ours.start:
             self._note(f"{tp}: the offsets below {theirs.start}, which the target has deleted.")
         if (
@@ -309,6 +356,11 @@ class Copier:
     async def _verify(self, pair: Pair) -> None:
         async with self._memory(_allows_large_batches(pair)):
             await pair.verify()
+        if pair.has_untracked_keys:
+            self._note(
+                f"{pair.source.tp}: possibly some keys, since one side has compacted too many to "
+                "check them all. Verify again when both sides have compacted."
+            )
 
     async def _transfer(self, pair: Pair) -> None:
         tp, ours, theirs = pair.source.tp, pair.source.extent, pair.target.extent
@@ -389,10 +441,9 @@ class Copier:
         self.report.groups.append(name)
 
     def _wants_access(self) -> bool:
-        source, target = self._source, self._target
         if self._options.with_access is not None:
             return self._options.with_access
-        if source.is_backup and not target.is_backup and source.cluster_id == target.cluster_id:
+        if self._is_restore_in_place():
             return False  # this would grant again what has been revoked since the backup
         return not self._options.topic_patterns
 

@@ -40,6 +40,12 @@ class Replica:
             return None
         return read_header(batches[0].data, batches[0].pos)
 
+    async def has_records_below(self, offset: int) -> bool:
+        """Return whether the partition holds more than empty batches below an offset."""
+        reader = _Reader(self, self.extent.start, min(offset, self.extent.stable))
+        await reader.advance()
+        return reader.batch is not None
+
 
 @dataclass
 class Pair:
@@ -48,6 +54,7 @@ class Pair:
     topic: TopicState  # at the source
     source: Replica
     target: Replica
+    has_untracked_keys: bool = False  # whether verify() reached its limit of keys
 
     async def require_continuable(self, now_ms: int) -> BatchHeader | None:
         """Raise CopyError unless the target is empty or an earlier copy of the source.
@@ -144,6 +151,8 @@ class Pair:
             is_kept = record.key is not None and record.value is not None
             if is_whole and is_kept and len(unmatched) < _UNMATCHED_KEYS_MAX:
                 unmatched[hash(record.key)] = record.offset, lacking
+            elif is_whole and is_kept:
+                self.has_untracked_keys = True
 
 
 def _lacks(offset: int, side: str) -> str:
