@@ -1,1 +1,1 @@
-"""The management process (web console, REST API, metrics, alarms) and its Kafka admin client."""
+"""The web console, the REST API, metrics, alarms, the schema registry and instances."""
