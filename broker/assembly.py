@@ -1,14 +1,14 @@
 """Construction of a broker's components at startup, and their teardown in reverse order.
 
 To keep startup fast, nothing is imported or compiled before it is needed. Components that only a
-cluster needs are in ``broker/cluster``.
+cluster needs are in ``broker/cluster``. The steps whose order protects data are in ``startup.py``.
 """
 
 import asyncio
 import contextlib
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from kavka.audit.log import audit_automatic_deletion
 from kavka.broker.config_admin import BrokerOverrides
@@ -20,14 +20,10 @@ from kavka.broker.requests.dispatch import client_versions
 from kavka.broker.security.authentication import Authentication
 from kavka.broker.security.authorizer_factory import enforce_allowed_principals, open_authorizer
 from kavka.broker.security.tls.reloader import TlsReloader
+from kavka.broker.startup import Startup
 from kavka.broker.topic_configs import TopicConfigs
 from kavka.protocol.schema import ZERO_UUID
-from kavka.protocol.topics import (
-    GROUP_METADATA_TOPIC,
-    SHARE_GROUP_STATE_TOPIC,
-    TRANSACTION_STATE_TOPIC,
-)
-from kavka.replication import registration
+from kavka.protocol.topics import GROUP_METADATA_TOPIC
 from kavka.replication.controller.channels import BrokerChannel, LocalChannel
 from kavka.replication.controller.controller import Controller
 from kavka.replication.controller.override_store import OverrideStore
@@ -48,7 +44,6 @@ from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.znodes import Registration
 from kavka.runtime.loggers import get_logger
 from kavka.storage.directories.capacity_guard import CapacityGuard
-from kavka.storage.directories.meta import LogDirectoryError
 from kavka.storage.manager import LogManager
 
 if TYPE_CHECKING:
@@ -61,9 +56,6 @@ if TYPE_CHECKING:
     from kavka.storage.directories.log_directory import LogDirectory
 
 log = get_logger("kavka.server")
-
-_DRAIN_SECONDS: Final = 5.0  # shutdown timeout for coroutine handlers
-_FLUSH_SECONDS: Final = 1.0  # shutdown timeout for sending the last responses
 
 
 class Assembly:
@@ -90,13 +82,14 @@ class Assembly:
         Before returning, this method waits at most ``load_seconds`` for the coordinators to load
         their state. If this method raises, the caller must call ``tear_down``.
         """
+        startup = Startup(self.config, self.world, self._teardown, self.failed)
         # The ports come first, so that a broker that cannot get them leaves the data alone.
         tls = await self._load_tls()
         authentication = self._authentication()
         network = self._bind(tls, authentication)
         logs, known_id = self._lock_directories()
         store = await self._open_store(logs)
-        cluster_id, node_id = await self._identify(store, logs, known_id)
+        cluster_id, node_id = await startup.identify(store, logs, known_id)
         metadata = MetadataCache(cluster_id)
         monitor, rollback = self._watch_store(store, logs, cluster_id, node_id)
         listeners = self._listener_registration(network, tls, logs, store, metadata, node_id)
@@ -152,9 +145,10 @@ class Assembly:
         enforce_allowed_principals(broker, self.config)
         broker.groups_on_demand.start(replicas, GROUP_METADATA_TOPIC)
         if peers is None:
-            await self._start_standalone(broker, inbox)
+            await startup.start_standalone(broker, inbox)
         else:
-            await self._join_cluster(broker, inbox, fence, peers)
+            self.membership = self._membership(broker, fence, peers)
+            await startup.join_cluster(broker, inbox, self.membership)
         await _await_coordinators(broker, load_seconds)
 
     async def tear_down(self) -> None:
@@ -216,25 +210,7 @@ class Assembly:
         )
         self._teardown.push_async_callback(_close_store, opening)
         # A local store must finish opening to be closed. The wait for ZooKeeper can be cancelled.
-        store = await (asyncio.shield(opening) if self.config.embedded else opening)
-        if not self.config.embedded:
-            from kavka.replication.rollback import require_current
-
-            await require_current(store, logs.directories)
-        await registration.prepare_store(store)
-        return store
-
-    async def _identify(
-        self, store: MetadataStore, logs: LogManager, node_id: int | None
-    ) -> tuple[str, int]:
-        """Return the cluster id and the broker id, and record both in the log directories."""
-        configured = self.config.get_optional_str("cluster.id")
-        cluster_id = await registration.cluster_id(store, self.world.chance, configured)
-        if node_id is None:
-            reserved = self.config.get_int("reserved.broker.max.id")
-            node_id = await registration.generated_broker_id(store, reserved)
-        logs.directories.claim(node_id, cluster_id)
-        return cluster_id, node_id
+        return await (asyncio.shield(opening) if self.config.embedded else opening)
 
     def _watch_store(
         self, store: MetadataStore, logs: LogManager, cluster_id: str, node_id: int
@@ -390,49 +366,6 @@ class Assembly:
         self._teardown.push_async_callback(controller.stop)
         return controller
 
-    # -- starting the complete broker -----------------------------------------------------------
-
-    async def _start_standalone(self, broker: Broker, inbox: DeletionSyncChannel) -> None:
-        """Register the broker, start its controller, and accept clients."""
-        directories, current = broker.logs.directories, broker.listeners.registration
-        if directories.lost_unsynced_writes:  # no other replica has the lost records
-            await _start_new_leader_epochs(broker)
-            await directories.clear_data_loss()
-        await registration.register(broker.store, broker.node_id, current(), self.clock.wall_ms())
-        await broker.controller.start()
-        await _start_coordinators(broker, inbox)
-        self._teardown.push_async_callback(_stop_serving, broker)
-        self._listen(broker)
-
-    async def _join_cluster(
-        self, broker: Broker, inbox: DeletionSyncChannel, fence: FencingChannel, peers: "Peers"
-    ) -> None:
-        """Register the broker, wait for the controller's metadata, and accept clients."""
-        from kavka.replication.disk_history import DiskHistory
-        from kavka.replication.stray_logs import reconcile_logs
-
-        directories = broker.logs.directories
-        membership = self.membership = self._membership(broker, fence, peers)
-        history = DiskHistory(broker.store, broker.node_id, directories)
-        self._teardown.push_async_callback(history.close)
-        await history.load()
-        # Wait before writing to the store, so that a second process with the same broker id cannot
-        # harm the one that is already running.
-        await membership.wait_for_id(has_latest_disk=history.is_latest)
-        await reconcile_logs(broker.store, broker.node_id, broker.logs, self.config)
-        await history.begin_generation()
-        if broker.rollback is not None and not self.failed.is_set():
-            await broker.rollback.start()
-        # if elected controller, this broker would drop others from the ISR
-        if self.failed.is_set():
-            raise LogDirectoryError(directories.offline_reasons())
-        self._teardown.push_async_callback(_stop_serving, broker)
-        self._teardown.push_async_callback(membership.leave)
-        broker.dispatcher.hold_clients()
-        await membership.join(partial(self._listen, broker))
-        await _start_coordinators(broker, inbox)
-        broker.dispatcher.release_clients()
-
     def _membership(self, broker: Broker, fence: FencingChannel, peers: "Peers") -> "Membership":
         from kavka.broker.cluster.membership import Membership
 
@@ -461,9 +394,6 @@ class Assembly:
         broker.logs.directories.on_stalled = membership.set_disk_stalled
         return membership
 
-    def _listen(self, broker: Broker) -> None:
-        broker.network.listen(broker.dispatcher, partial(self.world.between, broker))
-
 
 def _note_change(rollback: "RollbackGuard | None", *_: object) -> None:
     if rollback is not None:
@@ -487,25 +417,6 @@ def _controller_inbox(
     )
 
 
-async def _start_new_leader_epochs(broker: Broker) -> None:
-    """Start new leader epochs after a crash has lost records, if share groups are in use.
-
-    New records will reuse the offsets of the lost records. The higher leader epoch lets a share
-    partition tell the new records from the lost records.
-    """
-    if any(each.topic_partition.topic == SHARE_GROUP_STATE_TOPIC for each in broker.logs):
-        from kavka.replication.unclean_start import leave_isrs
-
-        await leave_isrs(broker.store, broker.node_id, broker.logs.directories.loss)
-
-
-async def _start_coordinators(broker: Broker, inbox: DeletionSyncChannel) -> None:
-    """Start the coordinators that write to other partitions, once all replicas are open."""
-    await inbox.settled()  # a large number of replicas is opened in batches
-    broker.transactions_on_demand.start(broker.replicas, TRANSACTION_STATE_TOPIC)
-    broker.share_state_on_demand.start(broker.replicas, SHARE_GROUP_STATE_TOPIC)
-
-
 async def _await_coordinators(broker: Broker, seconds: float | None) -> None:
     """Wait at most ``seconds`` for the coordinators to load the partitions that they lead."""
     with contextlib.suppress(TimeoutError):
@@ -513,17 +424,6 @@ async def _await_coordinators(broker: Broker, seconds: float | None) -> None:
             await broker.groups_on_demand.loaded()
             await broker.transactions_on_demand.loaded()
             await broker.share_state_on_demand.loaded()
-
-
-async def _stop_serving(broker: Broker) -> None:
-    """Stop accepting connections, drain running requests, and expire delayed operations."""
-    broker.network.stop_listening()
-    await broker.dispatcher.drain(_DRAIN_SECONDS)
-    broker.stop_coordinators()
-    broker.purgatory.expire_all()
-    await broker.network.manager.drain(_FLUSH_SECONDS)
-    broker.network.close()
-    await broker.dispatcher.drain(0)  # requests that started in the meantime
 
 
 async def _close_store(opening: "asyncio.Future[MetadataStore]") -> None:

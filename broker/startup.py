@@ -1,0 +1,143 @@
+"""The startup steps whose order protects acknowledged records.
+
+``Assembly`` binds the ports and locks the log directories first, and loads the logs after step 1.
+
+1. Reject an outdated ZooKeeper, before its cluster id and configs are used.
+2. Compare the log directories with their history, to find those that may have lost writes.
+3. Wait until no other process holds the broker id. The next steps would harm a running broker.
+4. Set stray logs aside, and leave the ISRs of the replicas that may have lost writes.
+5. Begin a new generation. This erases the evidence of a loss, so it must follow step 4.
+6. Start counting metadata changes, for step 1 of the next start.
+7. Listen and register. From here on the broker can be elected.
+8. Serve clients, once the controller has sent the metadata and the replicas are open.
+
+A standalone broker has no ZooKeeper and no other replicas. It too handles a loss before it erases
+the evidence, and registers afterwards.
+"""
+
+import asyncio
+import contextlib
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from kavka.broker.context import Broker
+from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC
+from kavka.replication import registration
+from kavka.replication.controller_inbox import DeletionSyncChannel
+from kavka.replication.store.base import MetadataStore
+from kavka.storage.directories.meta import LogDirectoryError
+from kavka.storage.manager import LogManager
+
+if TYPE_CHECKING:
+    from kavka.broker.cluster.membership import Membership
+    from kavka.broker.world import World
+    from kavka.config.broker import BrokerConfig
+
+_DRAIN_SECONDS: Final = 5.0  # shutdown timeout for coroutine handlers
+_FLUSH_SECONDS: Final = 1.0  # shutdown timeout for sending the last responses
+
+
+class Startup:
+    """The start of one broker. Call ``identify``, then ``start_standalone`` or ``join_cluster``."""
+
+    def __init__(
+        self,
+        config: "BrokerConfig",
+        world: "World",
+        teardown: contextlib.AsyncExitStack,
+        failed: asyncio.Event,
+    ) -> None:
+        self._config = config
+        self._world = world
+        self._teardown = teardown
+        self._failed = failed
+
+    async def identify(
+        self, store: MetadataStore, logs: LogManager, node_id: int | None
+    ) -> tuple[str, int]:
+        """Check the store, record the cluster id and the broker id on disk, and return both."""
+        if not self._config.embedded:
+            from kavka.replication.rollback import require_current
+
+            await require_current(store, logs.directories)
+        await registration.prepare_store(store)
+        configured = self._config.get_optional_str("cluster.id")
+        cluster_id = await registration.cluster_id(store, self._world.chance, configured)
+        if node_id is None:
+            reserved = self._config.get_int("reserved.broker.max.id")
+            node_id = await registration.generated_broker_id(store, reserved)
+        logs.directories.claim(node_id, cluster_id)
+        return cluster_id, node_id
+
+    async def start_standalone(self, broker: Broker, inbox: DeletionSyncChannel) -> None:
+        """Register the broker, start its controller, and accept clients."""
+        directories, current = broker.logs.directories, broker.listeners.registration
+        if directories.lost_unsynced_writes:  # no other replica has the lost records
+            await _start_new_leader_epochs(broker)
+            await directories.clear_data_loss()
+        await registration.register(broker.store, broker.node_id, current(), broker.clock.wall_ms())
+        await broker.controller.start()
+        await _start_coordinators(broker, inbox)
+        self._teardown.push_async_callback(_stop_serving, broker)
+        self._listen(broker)
+
+    async def join_cluster(
+        self, broker: Broker, inbox: DeletionSyncChannel, membership: "Membership"
+    ) -> None:
+        """Register the broker, wait for the controller's metadata, and accept clients."""
+        from kavka.replication.disk_history import DiskHistory
+        from kavka.replication.stray_logs import reconcile_logs
+
+        directories = broker.logs.directories
+        history = DiskHistory(broker.store, broker.node_id, directories)
+        self._teardown.push_async_callback(history.close)
+        await history.load()
+        # Wait before writing to the store, so that a second process with the same broker id cannot
+        # harm the one that is already running.
+        await membership.wait_for_id(has_latest_disk=history.is_latest)
+        await reconcile_logs(broker.store, broker.node_id, broker.logs, self._config)
+        await history.begin_generation()
+        if broker.rollback is not None and not self._failed.is_set():
+            await broker.rollback.start()
+        # if elected controller, this broker would drop others from the ISR
+        if self._failed.is_set():
+            raise LogDirectoryError(directories.offline_reasons())
+        self._teardown.push_async_callback(_stop_serving, broker)
+        self._teardown.push_async_callback(membership.leave)
+        broker.dispatcher.hold_clients()
+        await membership.join(partial(self._listen, broker))
+        await _start_coordinators(broker, inbox)
+        broker.dispatcher.release_clients()
+
+    def _listen(self, broker: Broker) -> None:
+        broker.network.listen(broker.dispatcher, partial(self._world.between, broker))
+
+
+async def _start_new_leader_epochs(broker: Broker) -> None:
+    """Start new leader epochs after a crash has lost records, if share groups are in use.
+
+    New records will reuse the offsets of the lost records. The higher leader epoch lets a share
+    partition tell the new records from the lost records.
+    """
+    if any(each.topic_partition.topic == SHARE_GROUP_STATE_TOPIC for each in broker.logs):
+        from kavka.replication.unclean_start import leave_isrs
+
+        await leave_isrs(broker.store, broker.node_id, broker.logs.directories.loss)
+
+
+async def _start_coordinators(broker: Broker, inbox: DeletionSyncChannel) -> None:
+    """Start the coordinators that write to other partitions, once all replicas are open."""
+    await inbox.settled()  # a large number of replicas is opened in batches
+    broker.transactions_on_demand.start(broker.replicas, TRANSACTION_STATE_TOPIC)
+    broker.share_state_on_demand.start(broker.replicas, SHARE_GROUP_STATE_TOPIC)
+
+
+async def _stop_serving(broker: Broker) -> None:
+    """Stop accepting connections, drain running requests, and expire delayed operations."""
+    broker.network.stop_listening()
+    await broker.dispatcher.drain(_DRAIN_SECONDS)
+    broker.stop_coordinators()
+    broker.purgatory.expire_all()
+    await broker.network.manager.drain(_FLUSH_SECONDS)
+    broker.network.close()
+    await broker.dispatcher.drain(0)  # requests that started in the meantime
