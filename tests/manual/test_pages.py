@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.manual import reference
 from tests.manual.__main__ import ALONE
 from tests.manual.blocks import PAGES, ROOT, anchors
 from tests.manual.expected import EXPECTED, SECTIONS, Expected
@@ -59,9 +60,21 @@ def test_expectations_refer_to_existing_blocks() -> None:
         assert named <= COMMANDS[section], section
 
 
+def test_reference_is_current() -> None:
+    pages = reference.pages()
+    outdated = [path.name for path in pages if path.read_text(encoding="utf-8") != pages[path]]
+    assert not outdated, f"run {reference.COMMAND}"
+
+
 each_page = pytest.mark.parametrize(
     "page",
-    [*PAGES, ROOT / "CHANGELOG.md", ROOT / "SECURITY.md", ROOT / "bench/RESULTS.md"],
+    [
+        *PAGES,
+        *sorted(reference.DIRECTORY.glob("*.md")),
+        ROOT / "CHANGELOG.md",
+        ROOT / "SECURITY.md",
+        ROOT / "bench/RESULTS.md",
+    ],
     ids=lambda page: str(page.relative_to(ROOT)),
 )
 
