@@ -8,6 +8,7 @@ from hypothesis import settings
 
 from kavka.runtime.loggers import RATE_LIMIT
 from tests.java import close_tools
+from tests.long_parts import PARTS, part_of
 
 LONG_TEST_TIMEOUT = 2 * 60 * 60  # seconds; pyproject.toml has the timeout of all other tests
 
@@ -26,17 +27,27 @@ def fresh_log_rate_limit() -> None:
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--long", action="store_true", help="also run the tests marked as long")
+    parser.addoption("--part", choices=list(PARTS), help="run only this part of the long tests")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if config.getoption("--part") and not config.getoption("--long"):
+        raise pytest.UsageError("--part needs --long")
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Give the long tests more time if ``--long`` is set, and otherwise deselect them."""
-    long = [item for item in items if item.get_closest_marker("long")]
-    if config.getoption("--long"):
-        for item in long:
+    """Select the tests that ``--long`` and ``--part`` ask for, and give the long ones more time."""
+    part = config.getoption("--part")
+    selected, deselected = [], []
+    for item in items:
+        if item.get_closest_marker("long"):
             item.add_marker(pytest.mark.timeout(LONG_TEST_TIMEOUT))
-        return
-    config.hook.pytest_deselected(items=long)
-    items[:] = [item for item in items if not item.get_closest_marker("long")]
+            wanted = config.getoption("--long") and part in (None, part_of(item.nodeid))
+        else:
+            wanted = part is None
+        (selected if wanted else deselected).append(item)
+    config.hook.pytest_deselected(items=deselected)
+    items[:] = selected
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -1,0 +1,42 @@
+name: Long tests
+
+on:
+  schedule:
+    - cron: "17 2 * * 0"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  parts:
+    runs-on: ubuntu-latest
+    timeout-minutes: 5
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v5
+      - id: list
+        run: |
+          python3 - >>"$GITHUB_OUTPUT" <<'SCRIPT'
+          import json
+          from tests.long_parts import PARTS
+          print(f"names={json.dumps(list(PARTS))}")
+          SCRIPT
+
+  long:
+    name: ${{ matrix.part }}
+    needs: parts
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.parts.outputs.names) }}
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11" # the oldest allowed dependencies have no wheels for later ones
+      # Without root, the tests that need namespaces, mounts or Podman would be skipped.
+      - run: sudo env "PATH=$PATH" bash .ci/run --long --part=${{ matrix.part }}

@@ -1,0 +1,26 @@
+"""The parts of the long tests, which ``--long --part=NAME`` runs one at a time."""
+
+import re
+
+# A test belongs to the first part whose pattern matches the start of its id below tests/.
+PARTS = {
+    "drills-1": r"drills/.*\[[a-c]",
+    "drills-2": r"drills/.*\[[d-p]",
+    "drills-3": "drills/",
+    "upstream": "upstream/",
+    "containers": "containers/",
+    "platforms": "platforms/|simulated_os/",
+    "cluster": "cluster/",
+    "soak": "soak/",
+    "simulator": "simulator/",
+    "differential": "differential/",
+    "clients": "clients/|copying/|fixture/",
+    "console": "chromium/|console/|instances/",
+    "other": "",
+}
+
+
+def part_of(test_id: str) -> str:
+    """Return the name of the part that a long test belongs to."""
+    below_tests = test_id.removeprefix("tests/")
+    return next(name for name, pattern in PARTS.items() if re.match(pattern, below_tests))
