@@ -52,7 +52,7 @@ def page_paths() -> list[str]:
             names = re.findall(r"{(\w+)}", route.path)
             for values in itertools.product(*(_PARAMETERS.get(name, ["1"]) for name in names)):
                 paths.append(route.path.format(**dict(zip(names, values, strict=True))))
-    return paths
+    return [f"{path}?at=0:0" if path.endswith("/messages:table") else path for path in paths]
 
 
 class Page(NamedTuple):

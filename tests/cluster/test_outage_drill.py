@@ -63,8 +63,8 @@ def check_outage(
     assert "Healthy" not in overview
     for path, page in pages.items():
         # Routes without a sample value, such as an instance's, respond with 404.
-        # One group, one record or a live tail cannot be shown without the broker that holds it.
-        is_lost = page.status == 503 and re.search(r"/group-\d|/messages(/\d|:stream)", path)
+        # One group, given records or a live tail cannot be shown without the broker that has them.
+        is_lost = page.status == 503 and re.search(r"/group-\d|/messages(/\d|:stream|:table)", path)
         assert page.status in (200, 303, 404) or is_lost, (path, page.text)
         assert not is_lost or re.search(r"Broker \d|no leader", page.text), (path, page.text)
     if drill.is_timed:
