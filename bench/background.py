@@ -1,5 +1,6 @@
 """Runs load generators in separate processes, so that they do not disturb a measurement."""
 
+import gc
 import os
 import pickle
 import signal
@@ -14,6 +15,7 @@ class Background(Generic[T]):
     """A forked process that computes one value, or runs until it is stopped."""
 
     def __init__(self, work: Callable[[], T]) -> None:
+        gc.collect()  # a child that collected a librdkafka client would crash without its threads
         reading, writing = os.pipe()
         self._pid = os.fork()
         if self._pid == 0:
@@ -35,7 +37,7 @@ class Background(Generic[T]):
         with self._pipe:
             data = self._pipe.read()
         _, status = os.waitpid(self._pid, 0)
-        assert status == 0, "a load generator failed"
+        assert status == 0, f"a load generator failed with wait status {status}"
         value: T = pickle.loads(data)
         return value
 
