@@ -66,20 +66,21 @@ class StoreMirror:
 
     async def _load(self) -> None:
         self._outdated = True  # in case this is a restart
-        try:
-            while self._outdated:
-                self._outdated = False
+        while self._outdated:  # also after a failure: a new session may have begun meanwhile
+            self._outdated = False
+            try:
                 names = await self._children(self._root)
                 self.folders = {name: await self._load_folder(name) for name in names}
-                log.debug("Copied znodes root=%s", self._root)
-            if self._is_connected:
+            except StoreError as error:  # a change or a session event triggers a retry
+                self._watched.clear()  # the znodes read in this attempt were not stored
+                log.debug("Failed to copy znodes: %s root=%s", error, self._root)
+                continue
+            except Exception:
+                self._watched.clear()
+                raise
+            log.debug("Copied znodes root=%s", self._root)
+            if self._is_connected and not self._outdated:
                 self._cut_off_at = None
-        except StoreError as error:  # the next change or session event triggers a retry
-            self._watched.clear()  # the znodes read in this attempt were not stored
-            log.debug("Failed to copy znodes: %s root=%s", error, self._root)
-        except Exception:
-            self._watched.clear()
-            raise
 
     async def _load_folder(self, folder: str) -> Nodes:
         """Return the znodes of one folder, reading only those that are new or have changed."""

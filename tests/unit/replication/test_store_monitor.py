@@ -134,3 +134,22 @@ def test_a_mirror_follows_the_changes_of_another_session() -> None:
         await other.close()
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("steps", range(8))
+def test_a_mirror_loads_again_if_its_session_expires_during_a_load(steps: int) -> None:
+    async def run() -> None:
+        tree = SharedTree()
+        store = await tree.open(SystemClock())
+        for path in ("/data", "/data/logins"):
+            await store.create(path)
+        mirror = StoreMirror(store, "/data")
+        for _ in range(steps):
+            await asyncio.sleep(0)
+        tree.expire(store)
+        for _ in range(100):  # the in-memory store needs only iterations of the event loop
+            await asyncio.sleep(0)
+        assert mirror.folders == {"logins": {}}
+        await store.close()
+
+    asyncio.run(run())
