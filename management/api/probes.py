@@ -4,6 +4,7 @@ Both check the local broker, not the cluster. They require no login unless
 ``management.probes.open`` is false, so their responses must not reveal topic names.
 """
 
+from collections.abc import Collection
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -33,6 +34,9 @@ _BATCH_SIZE: Final = 200  # partitions per request, so that a probe does not del
 _LATEST: Final = -1
 # A topic may be deleted while the probe runs.
 _HEALTHY_CODES: Final = (ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+# A new leader has no latest offset until enough followers have fetched. Old versions of ListOffsets
+# report that as LEADER_NOT_AVAILABLE.
+_AWAITING_FOLLOWERS: Final = (ErrorCode.OFFSET_NOT_AVAILABLE, ErrorCode.LEADER_NOT_AVAILABLE)
 
 _Partition = tuple[str, int]
 
@@ -64,13 +68,17 @@ class Readiness(msgspec.Struct):
 @get("/readyz", needs_login=False)
 async def ready(call: Call) -> Readiness:
     """Check readiness: returns 200 while the broker serves every partition that it leads."""
+    return await _readiness(call, _HEALTHY_CODES)
+
+
+async def _readiness(call: Call, healthy: Collection[int]) -> Readiness:
     _check_access(call)
     app = call.app
     try:
         led = await _led_partitions(app, None)
         failed = 0
         for start in range(0, len(led), _BATCH_SIZE):
-            failed += await _count_unavailable(app, led[start : start + _BATCH_SIZE])
+            failed += await _count_unavailable(app, led[start : start + _BATCH_SIZE], healthy)
     except BrokerUnavailable as error:
         raise Problem(503, "NOT_READY", str(error)) from None
     if failed:
@@ -85,7 +93,8 @@ async def ready(call: Call) -> Readiness:
 @get("/readyz/in-sync", needs_login=False)
 async def in_sync(call: Call) -> Readiness:
     """Check readiness, and that the broker is in the ISR of its partitions that have a leader."""
-    readiness = await ready(call)
+    # In a cold start, the followers may not be started until this broker is ready.
+    readiness = await _readiness(call, (*_HEALTHY_CODES, *_AWAITING_FOLLOWERS))
     try:
         lagging = await _count_out_of_sync(call.app)
     except BrokerUnavailable as error:
@@ -131,7 +140,9 @@ async def _count_out_of_sync(app: "AppState") -> int:
     )
 
 
-async def _count_unavailable(app: "AppState", partitions: list[_Partition]) -> int:
+async def _count_unavailable(
+    app: "AppState", partitions: list[_Partition], healthy: Collection[int] = _HEALTHY_CODES
+) -> int:
     """Return the number of partitions for which ListOffsets fails."""
     topics: dict[str, list[ListOffsetsPartition]] = {}
     for topic, index in partitions:
@@ -143,7 +154,7 @@ async def _count_unavailable(app: "AppState", partitions: list[_Partition]) -> i
     )
     response = await app.brokers.send(request, ListOffsetsResponse, timeout=_TIMEOUT_SECONDS)
     return sum(
-        partition.error_code not in _HEALTHY_CODES
+        partition.error_code not in healthy
         for each in response.topics
         for partition in each.partitions
     )
