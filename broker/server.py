@@ -240,9 +240,14 @@ async def _serve(config: "BrokerConfig", while_serving: WhileServing | None) -> 
         await console.bind()
     except (ConfigError, ListenError) as error:
         raise StartupError(str(error)) from None
-    if not await _run_until(stop, server.start(load_seconds=_LOAD_SECONDS)):
-        return 0
-    console.start(server.broker, server.broker.network.manager)
+    try:
+        if not await _run_until(stop, server.start(load_seconds=_LOAD_SECONDS)):
+            await console.stop()
+            return 0
+    except Exception:
+        await console.stop()
+        raise
+    console.start(server.broker)
     # The objects that exist now are long-lived, so the collector can skip them.
     gc.freeze()
     gc.set_threshold(*_GC_THRESHOLDS)

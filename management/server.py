@@ -9,10 +9,12 @@ import logging
 import os
 import socket
 import ssl
+import sys
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from starlette.responses import Response
 from uvicorn.config import Config
 
 from kavka.config.limits import (
@@ -29,6 +31,7 @@ from kavka.management.http.libraries import (
     check_uvicorn,
     warn_of_vulnerabilities,
 )
+from kavka.management.startup import StartupParams, wait_for_broker
 from kavka.runtime import platform
 from kavka.runtime.log_output import flush_log
 from kavka.runtime.loggers import get_logger
@@ -37,11 +40,11 @@ from kavka.runtime.supervision import start_restarting
 if TYPE_CHECKING:
     from concurrent.futures import Future
 
-    from starlette.types import ASGIApp
+    from starlette.types import ASGIApp, Receive, Scope, Send
 
+    from kavka.config.broker import BrokerConfig
     from kavka.config.source_rules import SourceRules
     from kavka.management.http.state import AppState
-    from kavka.management.startup import StartupParams
     from kavka.security.tls.live_context import LiveContext
 
 log = get_logger("kavka.management")
@@ -150,6 +153,23 @@ class Server:
         self._accept()
         self._sweep()
 
+    def secure(self, tls: "LiveContext | None", sources: "SourceRules | None") -> None:
+        """Replace the certificate and the IP rules for new connections."""
+        self._tls, self._sources = tls, sources
+
+    def guarded(self, application: "ASGIApp") -> "ASGIApp":
+        """Wrap ``application`` to reject connections that were accepted under laxer settings."""
+
+        async def check(scope: "Scope", receive: "Receive", send: "Send") -> None:
+            client = scope["client"]  # None if it disconnected at once
+            is_exposed = self._tls is not None and scope["scheme"] != "https"
+            if client is None or is_exposed or not self._admit(client[0]):
+                await Response(None, 403, {"connection": "close"})(scope, receive, send)
+            else:
+                await application(scope, receive, send)
+
+        return check
+
     async def shutdown(self) -> None:
         """Stop accepting connections and wait, with a timeout, for requests in progress.
 
@@ -214,11 +234,7 @@ class Server:
             self._pause()
             self._loop.call_later(_RETRY_ACCEPT_SECONDS, self._accept)
             return
-        ip = address[0].removeprefix(_V4_IN_V6)
-        if self._sources is not None and (rule := self._sources.rejecting_rule(ip)) is not None:
-            from kavka.audit.log import audit_rejected_connection
-
-            audit_rejected_connection(ip, MANAGEMENT, rule)
+        if not self._admit(address[0]):
             sock.close()
             return
         sock.setblocking(False)
@@ -226,6 +242,16 @@ class Server:
         task = self._loop.create_task(self._serve(sock))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+
+    def _admit(self, host: str) -> bool:
+        """Return whether the IP rules allow a client, and audit a rejection."""
+        ip = host.removeprefix(_V4_IN_V6)
+        if self._sources is None or (rule := self._sources.rejecting_rule(ip)) is None:
+            return True
+        from kavka.audit.log import audit_rejected_connection
+
+        audit_rejected_connection(ip, MANAGEMENT, rule)
+        return False
 
     async def _serve(self, sock: socket.socket) -> None:
         tls: dict[str, Any] = {}
@@ -269,22 +295,28 @@ class Server:
                 each.transport.abort()
 
 
-async def serve(params: "StartupParams", shutdown: "Future[None]") -> None:
+async def serve(params: StartupParams, shutdown: "Future[None]") -> None:
     """Serve the console and the schema registry until the process exits.
 
     When the ``shutdown`` future completes, wait for the requests in progress and then exit the
     process.
     """
+    from kavka.management.http.startup_gate import StartupGate
     from kavka.management.http.state import AppState
-    from kavka.management.http.tls import reload_certificates, server_context
+    from kavka.management.http.tls import reload_certificates
 
+    early = None
+    if not params.cluster_id:
+        gate = StartupGate(params.config)
+        early = Server(gate, *await _security(params.config))
+        early.start(params.listening)
+        started = await asyncio.to_thread(wait_for_broker, params, sys.stdin.buffer)
+        if started is None:
+            return
+        params = started
+        gate.broker_started.set()
     config = params.config
-    sources = None
-    if config.has_source_rules:
-        from kavka.config.source_rules import rules_of
-
-        sources = rules_of(config, MANAGEMENT, of_brokers=False)
-    tls = await asyncio.to_thread(server_context, config)
+    tls, sources = await _security(config)
     app = AppState(params, secure=tls is not None)
     binder = start_restarting(app.logins.bind_earlier_logins)
     servers = []
@@ -293,7 +325,11 @@ async def serve(params: "StartupParams", shutdown: "Future[None]") -> None:
 
         servers.append(Server(attach(app), tls, sources))
         servers[-1].start(params.registry_listening)
-    if params.listening:
+    if early is not None:
+        early.secure(tls, sources)  # the dynamic settings were unknown until now
+        gate.open(early.guarded(await _console(app)))
+        servers.append(early)
+    elif params.listening:
         servers.append(Server(await _console(app), tls, sources))
         servers[-1].start(params.listening)
     platform.lower_priority(_NICE)  # only now, because a client may be waiting for the startup
@@ -312,6 +348,18 @@ async def serve(params: "StartupParams", shutdown: "Future[None]") -> None:
         flush_log()
         os._exit(0)  # the next process resumes the tasks, as after a crash
     reloader.result()
+
+
+async def _security(config: "BrokerConfig") -> "tuple[LiveContext | None, SourceRules | None]":
+    """Return the console's certificate and IP rules."""
+    from kavka.management.http.tls import server_context
+
+    sources = None
+    if config.has_source_rules:
+        from kavka.config.source_rules import rules_of
+
+        sources = rules_of(config, MANAGEMENT, of_brokers=False)
+    return await asyncio.to_thread(server_context, config), sources
 
 
 async def _console(app: "AppState") -> "ASGIApp":

@@ -38,6 +38,7 @@ class StartupParams(NamedTuple):
     config: BrokerConfig
     broker_id: int
     cluster_id: str
+    """Empty if the broker is still starting. :func:`wait_for_broker` then supplies both ids."""
     listening: list[socket.socket]
     secret: bytes
     """Random key that the broker shares only with the management processes that it starts."""
@@ -54,12 +55,9 @@ class StartupParams(NamedTuple):
 
 def read(source: IO[bytes]) -> StartupParams:
     """Parse the startup parameters that the broker wrote to ``source``."""
-    data: dict[str, Any] = json.load(source)
-    config = BrokerConfig(data["static"])
-    config.set_dynamic_default(data["dynamic_default"])
-    config.set_dynamic_broker(data["dynamic_broker"])
+    data: dict[str, Any] = json.loads(source.readline())
     return StartupParams(
-        config,
+        _config(data),
         data["broker_id"],
         data["cluster_id"],
         [socket.socket(fileno=each) for each in data["listening"]],
@@ -68,6 +66,23 @@ def read(source: IO[bytes]) -> StartupParams:
         [socket.socket(fileno=each) for each in data["registry_listening"]],
         data["startup_token"],
     )
+
+
+def wait_for_broker(params: StartupParams, source: IO[bytes]) -> StartupParams | None:
+    """Return the parameters once the broker has started, or None if it gave up. *Blocks*."""
+    if not (line := source.readline()):
+        return None
+    data: dict[str, Any] = json.loads(line)
+    return params._replace(
+        config=_config(data), broker_id=data["broker_id"], cluster_id=data["cluster_id"]
+    )
+
+
+def _config(data: dict[str, Any]) -> BrokerConfig:
+    config = BrokerConfig(data["static"])
+    config.set_dynamic_default(data["dynamic_default"])
+    config.set_dynamic_broker(data["dynamic_broker"])
+    return config
 
 
 REQUESTS: Final = "requests"

@@ -4,6 +4,9 @@ The process reads the broker's config from standard input, so no password appear
 line or environment. To open a connection to the broker, it creates a socket pair and passes one end
 over the control socket. These connections therefore need no address that others could connect to,
 and no password that could be stolen.
+
+A process that is launched while the broker is starting gets a second line of input once the broker
+has started, with the ids and the dynamic settings.
 """
 
 import asyncio
@@ -14,6 +17,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Final
@@ -29,6 +33,7 @@ from kavka.runtime.supervision import start_restarting
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.network.manager import ConnectionManager
+    from kavka.config.broker import BrokerConfig
 
 log = get_logger("kavka.management")
 
@@ -44,6 +49,8 @@ _DRAIN: Final = b"."
 _ENDPOINT: Final = Endpoint(MANAGEMENT, "PLAINTEXT", "", 0)
 
 _secret: Final = os.urandom(32)  # shared by all management processes of this broker
+# Log recovery can occupy all of the event loop's own threads.
+_threads: Final = ThreadPoolExecutor(thread_name_prefix="kavka-console")
 
 
 class ManagementConnection(Connection):
@@ -67,61 +74,67 @@ class ManagementProcess:
 
     def __init__(
         self,
-        broker: "Broker",
-        manager: "ConnectionManager",
+        broker: "Broker | None",
         process: "subprocess.Popen[bytes]",
         control: socket.socket,
         on_end: Callable[[str], None],
     ) -> None:
         self._broker = broker
-        self._manager = manager
+        self._loop = asyncio.get_running_loop()
         self._process = process
         self._control = control
         self._on_end = on_end
         self._ending: asyncio.Task[None] | None = None
-        manager.loop.add_reader(control.fileno(), self._on_control)
+        self._loop.add_reader(control.fileno(), self._on_control)
 
     @classmethod
     async def start(
         cls,
-        broker: "Broker",
-        manager: "ConnectionManager",
+        config: "BrokerConfig",
+        broker: "Broker | None",
         listening: Mapping[str, Sequence[socket.socket]],
         on_end: Callable[[str], None],
     ) -> "ManagementProcess":
         """Start the process; ``on_end`` later receives its exit status. Raises OSError.
 
         ``listening`` holds the listening sockets that the process inherits. Each key is the name of
-        the startup parameter that passes those sockets to the process.
+        the startup parameter that passes those sockets to the process. ``broker`` is None while it
+        is starting; call :meth:`attach` later.
         """
         ours, theirs = socket.socketpair()
         try:
             inherited = {name: [s.fileno() for s in each] for name, each in listening.items()}
-            params = _startup_params(broker, inherited, theirs.fileno())
+            params = _startup_params(config, broker, **inherited, control=theirs.fileno())
             descriptors = [*chain(*inherited.values()), theirs.fileno()]
-            process = await manager.loop.run_in_executor(None, _launch, params, descriptors)
+            process = await asyncio.wrap_future(_threads.submit(_launch, params, descriptors))
         except BaseException:
             ours.close()
             raise
         finally:
             theirs.close()
         ours.setblocking(False)
-        return cls(broker, manager, process, ours, on_end)
+        return cls(broker, process, ours, on_end)
+
+    def attach(self, broker: "Broker") -> None:
+        """Tell the process that the broker has started, unless it knows."""
+        if self._broker is None and self._ending is None:
+            self._broker = broker
+            _threads.submit(_write, self._process, _startup_params(broker.config, broker))
 
     def drain(self) -> None:
         """Ask the process to exit after it has responded to the requests in progress."""
         if self._ending is None:
             with contextlib.suppress(OSError):  # the process has just died
                 self._control.send(_DRAIN)
-            self._ending = start_restarting(partial(self._wait, _DRAIN_SECONDS), self._manager.loop)
+            self._ending = start_restarting(partial(self._wait, _DRAIN_SECONDS), self._loop)
 
     def request_exit(self) -> None:
         """Close the control socket, which makes the process exit."""
         if self._control.fileno() >= 0:
-            self._manager.loop.remove_reader(self._control.fileno())
+            self._loop.remove_reader(self._control.fileno())
             self._control.close()
         if self._ending is None:
-            self._ending = start_restarting(partial(self._wait, _EXIT_SECONDS), self._manager.loop)
+            self._ending = start_restarting(partial(self._wait, _EXIT_SECONDS), self._loop)
 
     async def end(self) -> None:
         """Call :meth:`request_exit` and wait for the process to exit."""
@@ -130,7 +143,7 @@ class ManagementProcess:
         await self._ending
 
     async def _wait(self, timeout: float) -> None:
-        status = await self._manager.loop.run_in_executor(None, _reap, self._process, timeout)
+        status = await self._loop.run_in_executor(_threads, _reap, self._process, timeout)
         self.request_exit()
         self._on_end(status)
 
@@ -158,32 +171,30 @@ class ManagementProcess:
                 log.exception("Failed to accept a connection from the management process")
                 sock.close()
 
-    def _metadata_listener(self) -> str:
-        return metadata_listener(self._broker.config, self._broker.advertised_endpoints)
-
     def _connect(self, sock: socket.socket, purpose: str, host: str) -> None:
-        connection = ManagementConnection(self._manager, sock, host, self._metadata_listener())
+        broker = self._broker
+        assert broker is not None, "the process connects only to a started broker"
+        listener = metadata_listener(broker.config, broker.advertised_endpoints)
+        connection = ManagementConnection(broker.network.manager, sock, host, listener)
         if purpose == LOGIN:
             connection.max_frame = FRAME_BYTES_MAX_BEFORE_AUTHENTICATION
-            connection.service = self._broker.authentication.console_authenticator(connection)
+            connection.service = broker.authentication.console_authenticator(connection)
         else:
             connection.principal = INTERNAL_PRINCIPAL
 
 
-def _startup_params(broker: "Broker", listening: Mapping[str, list[int]], control: int) -> bytes:
+def _startup_params(config: "BrokerConfig", broker: "Broker | None", **sockets: object) -> bytes:
     """Encode the startup parameters, which :mod:`kavka.management.startup` reads."""
-    config = broker.config
     return json.dumps(
         {
             "static": config.static,
             "dynamic_default": config.dynamic_default,
             "dynamic_broker": config.dynamic_broker,
-            "broker_id": broker.node_id,
-            "cluster_id": broker.cluster_id,
+            "broker_id": -1 if broker is None else broker.node_id,
+            "cluster_id": "" if broker is None else broker.cluster_id,
             "secret": _secret.hex(),
             "startup_token": STARTUP_TOKEN,
-            **listening,
-            "control": control,
+            **sockets,
         }
     ).encode()
 
@@ -199,13 +210,15 @@ def _launch(params: bytes, descriptors: Sequence[int]) -> "subprocess.Popen[byte
         env=environment,
         pass_fds=descriptors,
     )
-    assert process.stdin is not None
-    try:
-        process.stdin.write(params)
-        process.stdin.close()
-    except BrokenPipeError:
-        pass  # the process has already died; the control socket will report it
+    _write(process, params)
     return process
+
+
+def _write(process: "subprocess.Popen[bytes]", params: bytes) -> None:
+    assert process.stdin is not None
+    with contextlib.suppress(BrokenPipeError):  # the control socket will report the process's end
+        process.stdin.write(params + b"\n")
+        process.stdin.flush()
 
 
 def _reap(process: "subprocess.Popen[bytes]", timeout: float) -> str:
@@ -215,4 +228,7 @@ def _reap(process: "subprocess.Popen[bytes]", timeout: float) -> str:
     except subprocess.TimeoutExpired:
         process.kill()
         status = process.wait()
+    assert process.stdin is not None
+    with contextlib.suppress(BrokenPipeError):
+        process.stdin.close()
     return f"killed by signal {-status}" if status < 0 else f"exit status {status}"

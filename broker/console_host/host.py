@@ -5,6 +5,8 @@ first connection starts the process, which inherits the listening socket and acc
 itself. If the process dies it is restarted, and new connections wait in the listen backlog. The
 process exits when its control socket closes, so it never outlives its broker.
 
+If the broker is slow to start, the process can run before it, to respond to health probes.
+
 Every broker loads this module, so the module imports nothing that the broker does not already need.
 The code for a running process is in :mod:`kavka.broker.console_host.child`.
 """
@@ -28,7 +30,6 @@ from kavka.runtime.supervision import start_essential, start_restarting
 if TYPE_CHECKING:
     from kavka.broker.console_host.child import ManagementProcess
     from kavka.broker.context import Broker
-    from kavka.broker.network.manager import ConnectionManager
     from kavka.config.broker import BrokerConfig
 
 log = get_logger("kavka.management")
@@ -41,6 +42,11 @@ _TRY_AGAIN_SECONDS: Final = 2.0  # between attempts to bind a port that is in us
 _PORT_RELEASE_SECONDS: Final = 1.0  # for a killed broker's management process to release the port
 _STABLE_SECONDS: Final = 5.0  # a process that dies sooner is restarted with exponential backoff
 _GRACE_SECONDS: Final = 1.0
+_SLOW_START_SECONDS: Final = 3.0
+"""The time after which a starting broker responds to health probes.
+
+Scripts take an open port or ``/livez`` as a sign of readiness, which holds for a faster start.
+"""
 _CLIENTS_FIRST_SECONDS: Final = 0.2  # lets the clients that waited for startup go first
 _JOB_CHECK_SECONDS: Final = 60.0
 _PAUSE_SECONDS_MAX: Final = 30.0
@@ -109,8 +115,8 @@ class ManagementHost:
         self._restart_timer: asyncio.TimerHandle | None = None
         self._restarting = False  # the process is exiting for a planned restart
         self._stopped = False
-        self._broker: Broker
-        self._manager: ConnectionManager
+        self._broker: Broker | None = None  # None until it has started
+        self._loop = asyncio.get_running_loop()
 
     @property
     def url(self) -> str | None:
@@ -138,7 +144,7 @@ class ManagementHost:
     async def bind(self) -> None:
         """Bind the addresses that are configured explicitly. Raises ListenError.
 
-        Connections that arrive before :meth:`start` wait in the backlog.
+        Connections that arrive before :meth:`start` wait in the backlog, unless the start is slow.
         """
         is_explicit = self._config.is_set(SETTING) and SETTING not in self._config.image_defaults
         if self._address is not None and is_explicit:
@@ -147,17 +153,21 @@ class ManagementHost:
             self._registry_sockets = await _bound_when_free(
                 self._registry_address, SCHEMA_REGISTRY_SETTING
             )
+        if self._address is not None:
+            self._bind_timer = self._loop.call_later(_SLOW_START_SECONDS, self._serve_probes)
 
-    def start(self, broker: "Broker", manager: "ConnectionManager") -> None:
+    def start(self, broker: "Broker") -> None:
         """Make the console and the schema registry available. Call once the broker serves requests.
 
-        If no address is configured for the console, its default address is bound only now, so that
+        If no address is configured for the console, its default address is bound late, so that
         the broker's own listeners get their ports first. If the port is in use, the console is
         unavailable until the port becomes free.
         """
         if self._address is None and self._registry_address is None:
             return
-        self._broker, self._manager = broker, manager
+        self._broker = broker
+        if self._bind_timer is not None:
+            self._bind_timer.cancel()
         self._config.on_change(_RESTART_SETTINGS, self._settings_changed)
         if self._address is not None and not self._sockets:
             try:
@@ -165,7 +175,9 @@ class ManagementHost:
             except ListenError as error:
                 log.warning("Console is unavailable until its port is free: %s", error)
                 self._bind_later()
-        if self._all_sockets:
+        if self._child is not None:
+            self._attach(self._child)
+        elif self._all_sockets and self._starting is None and self._timer is None:
             self._activate()
 
     async def stop(self) -> None:
@@ -186,15 +198,27 @@ class ManagementHost:
 
     # -- the port -------------------------------------------------------------------------------
 
+    def _serve_probes(self) -> None:
+        """Let a connection start the process, although the broker is still starting."""
+        assert self._address is not None
+        # Until the broker listens, the kernel would let the console take a listener's port.
+        if not self._sockets and all(e.port != self._address.port for e in self._config.listeners):
+            with contextlib.suppress(ListenError):  # start() tries again, and reports it
+                self._sockets = _bound(self._address)
+        self._watch(self._sockets)
+
+    def _watch(self, sockets: list[socket.socket]) -> None:
+        self._watched = True
+        for each in sockets:
+            self._loop.add_reader(each.fileno(), self._start_child)
+
     def _activate(self) -> None:
         if self._config.get_str("profile") != "default":
             self._start_child()
             return
-        self._watched = True
-        for each in self._all_sockets:
-            self._manager.loop.add_reader(each.fileno(), self._start_child)
+        self._watch(self._all_sockets)
         if self._sockets:
-            self._job_check = start_restarting(self._check_for_jobs, self._manager.loop)
+            self._job_check = start_restarting(self._check_for_jobs, self._loop)
 
     async def _check_for_jobs(self) -> None:
         """Start the management process if it is needed to evaluate alarms or run background tasks.
@@ -209,6 +233,7 @@ class ManagementHost:
             keep_copy,
         )
 
+        assert self._broker is not None
         keep_copy(self._broker)
         store, is_first = self._broker.store, True
         while self._watched:
@@ -229,10 +254,10 @@ class ManagementHost:
             if self._job_check is not None and self._job_check is not asyncio.current_task():
                 self._job_check.cancel()
             for each in self._all_sockets:
-                self._manager.loop.remove_reader(each.fileno())
+                self._loop.remove_reader(each.fileno())
 
     def _bind_later(self) -> None:
-        self._bind_timer = self._manager.loop.call_later(_TRY_AGAIN_SECONDS, self._try_again)
+        self._bind_timer = self._loop.call_later(_TRY_AGAIN_SECONDS, self._try_again)
 
     def _try_again(self) -> None:
         assert self._address is not None
@@ -256,19 +281,18 @@ class ManagementHost:
         self._unwatch()
         self._timer = None
         if self._starting is None and not self._stopped:
-            self._starting = start_essential(self._run_child(), self._manager.loop)
+            self._starting = start_essential(self._run_child(), self._loop)
 
     async def _run_child(self) -> None:
         from kavka.broker.console_host.child import ManagementProcess
 
         try:
-            began = self._manager.monotonic()
+            began = self._loop.time()
             listening = {"listening": self._sockets, "registry_listening": self._registry_sockets}
             self._child = await ManagementProcess.start(
-                self._broker, self._manager, listening, partial(self._child_ended, began)
+                self._config, self._broker, listening, partial(self._child_ended, began)
             )
-            # Without the console's port, the process runs only the schema registry.
-            self._broker.is_console_running = bool(self._sockets)
+            self._attach(self._child)
         except Exception as error:
             log.warning(
                 "Failed to start the management process: %s", error, exc_info=not self._failures
@@ -278,13 +302,20 @@ class ManagementHost:
         finally:
             self._starting = None
 
+    def _attach(self, child: "ManagementProcess") -> None:
+        if self._broker is not None:
+            child.attach(self._broker)
+            # Without the console's port, the process runs only the schema registry.
+            self._broker.is_console_running = bool(self._sockets)
+
     def _child_ended(self, began: float, status: str) -> None:
         self._child = None
-        self._broker.is_console_running = False
+        if self._broker is not None:
+            self._broker.is_console_running = False
         if self._stopped:
             return
         self._restarting |= status == "exit status 0"  # a user has restarted the console
-        if self._restarting or self._manager.monotonic() - began >= _STABLE_SECONDS:
+        if self._restarting or self._loop.time() - began >= _STABLE_SECONDS:
             self._failures = 0
         elif self._restart_delay() >= _REJECT_DELAY_SECONDS:
             self._reject_backlog()
@@ -309,7 +340,7 @@ class ManagementHost:
     def _start_later(self) -> None:
         if self._stopped:
             return
-        self._timer = self._manager.loop.call_later(self._restart_delay(), self._start_child)
+        self._timer = self._loop.call_later(self._restart_delay(), self._start_child)
         self._failures += 1
 
     def _restart_delay(self) -> float:
@@ -320,7 +351,7 @@ class ManagementHost:
             return
         # Delayed, so that a console request that made the change still gets its response.
         if self._restart_timer is None:
-            self._restart_timer = self._manager.loop.call_later(_GRACE_SECONDS, self._restart)
+            self._restart_timer = self._loop.call_later(_GRACE_SECONDS, self._restart)
 
     def _restart(self) -> None:
         self._restart_timer = None

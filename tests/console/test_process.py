@@ -103,7 +103,7 @@ def test_clients_get_503_if_the_process_cannot_start(
         server, host = Server(config), ManagementHost(config)
         await host.bind()
         await server.start()
-        host.start(server.broker, server.broker.network.manager)
+        host.start(server.broker)
         assert host.url
         response = await asyncio.to_thread(Browser(host.url).get, "/")
         assert (response.status, "See the broker's log" in response.text) == (503, True)
@@ -129,7 +129,7 @@ def test_the_default_port_is_bound_once_it_is_free(
                 host = ManagementHost(settings)
                 host._address = Endpoint("MANAGEMENT", "PLAINTEXT", "127.0.0.1", port)
                 await host.bind()
-                host.start(server.broker, server.broker.network.manager)
+                host.start(server.broker)
                 assert host.url is None
                 hosts.append(host)
         async with asyncio.timeout(30):
