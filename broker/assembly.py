@@ -250,6 +250,7 @@ class Assembly:
         self._teardown.callback(listeners.close)
         listeners.track_brokers(metadata)
         key_manager.on_rotated.append(listeners.changed)
+        tls.on_reloaded = listeners.certificates_changed
         return listeners
 
     async def _load_overrides(

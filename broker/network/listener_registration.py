@@ -17,6 +17,7 @@ from kavka.replication.registration import RegistrationError
 from kavka.replication.store.base import StoreError
 from kavka.replication.znodes import Registration
 from kavka.runtime import resolver
+from kavka.runtime.host_name import full_host_name
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_logged, start_restarting
 
@@ -113,6 +114,8 @@ class ListenerRegistration:
             and changed.advertised_listeners == config.advertised_listeners
         ):
             return None
+        if not all(each.host for each in changed.advertised_listeners):
+            await self._loop.run_in_executor(None, full_host_name)  # later calls do not block
         try:
             rebinding = self._network.rebind(changed, validate_only=validate_only)
         except (ListenError, UnsupportedProtocol) as error:
@@ -150,6 +153,12 @@ class ListenerRegistration:
         self._refresh()
         if self._registered and (self._publishing is None or self._publishing.done()):
             self._publishing = start_restarting(self._publish, self._loop)
+
+    def certificates_changed(self) -> None:
+        """Update the registration if a new certificate calls for another host name."""
+        advertised = self._network.advertised()  # empty during shutdown
+        if advertised and advertised != self.advertised:
+            self.changed()
 
     async def _publish(self) -> None:
         """Write the broker's registration to the metadata store until the store is up to date."""

@@ -52,6 +52,9 @@ class TlsSettings(Protocol):
     ) -> Connection:
         """Return a connection that starts with a TLS handshake."""
 
+    def choose_host(self, preferred: str, fallback: str) -> str:
+        """Return ``preferred``, unless a certificate in use is valid only for ``fallback``."""
+
 
 class ListenError(Exception):
     """A listener cannot bind or listen. The message says which setting to change."""
@@ -83,6 +86,7 @@ class Listener:
         self._admission = admission
         self._open_socket = open_socket
         self._authenticator = authenticator
+        self.tls = tls
         self._connect = Connection if tls is None else tls.connect
         self._send_buffer = send_buffer  # bytes; None leaves sizing to the kernel
         self._receive_buffer = receive_buffer

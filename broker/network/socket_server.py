@@ -34,6 +34,7 @@ from kavka.config.limits import (
     RECEIVE_BUFFER_BYTES,
 )
 from kavka.config.option import ConfigError
+from kavka.runtime.host_name import full_host_name
 from kavka.runtime.loggers import get_logger
 
 if TYPE_CHECKING:
@@ -421,6 +422,15 @@ def _bound(listener: Listener) -> "Endpoint":
     return listener.endpoint._replace(host=host, port=port)
 
 
+def _host_name(listener: Listener) -> str:
+    """Return the name that a listener on all interfaces advertises.
+
+    Releases up to 0.4.0 advertised the short name, so a certificate may lack the full one.
+    """
+    full, short = full_host_name(), socket.gethostname()
+    return full if listener.tls is None or full == short else listener.tls.choose_host(full, short)
+
+
 def _advertised(config: "BrokerConfig", listeners: Mapping[str, Listener]) -> "list[Endpoint]":
     advertised = []
     for endpoint in config.advertised_listeners:
@@ -432,6 +442,6 @@ def _advertised(config: "BrokerConfig", listeners: Mapping[str, Listener]) -> "l
         if not host:
             host = bound.host
             if host in _WILDCARDS:
-                host = socket.gethostname()
+                host = _host_name(listener)
         advertised.append(endpoint._replace(host=host, port=port))
     return advertised

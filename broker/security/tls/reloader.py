@@ -54,6 +54,7 @@ class TlsReloader:
         self._mirrors: list[LiveContext] | None = None
         self._failures: dict[LiveContext, str] = {}  # why the configured stores are not in use
         self._stopped = False
+        self.on_reloaded: Callable[[], None] = lambda: None
         config.on_replaced(self.reload)
 
     async def prepare(self, config: "BrokerConfig", opened: Collection[str] = ()) -> None:
@@ -226,6 +227,7 @@ class TlsReloader:
         self._failures.pop(live, None)
         log.info("Reloaded certificates for new connections listener=%s", live.listener)
         self._warn(live)
+        self.on_reloaded()
 
     def _register(self, settings: "TlsSettings") -> None:
         self._settings[settings.endpoint.name] = settings

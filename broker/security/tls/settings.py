@@ -14,6 +14,7 @@ from kavka.security.tls.context import (
     server_context,
     trusts,
 )
+from kavka.security.tls.host_names import dns_names, matches
 from kavka.security.tls.live_context import LiveContext, Snapshot
 from kavka.security.tls.principal import (
     PrincipalMappingError,
@@ -62,6 +63,18 @@ class TlsSettings(LiveContext):
                         "connect. While the CA changes, the trust store must have both CAs"
                     )
         return None
+
+    def choose_host(self, preferred: str, fallback: str) -> str:
+        """Return ``preferred``, unless a certificate in use is valid only for ``fallback``."""
+        for certificate in self.loaded.leaves:
+            try:
+                names = dns_names(certificate)
+            except Exception:  # OpenSSL accepts certificates that stricter parsers reject
+                return fallback
+            valid = {host for host in (preferred, fallback) for e in names if matches(e, host)}
+            if valid == {fallback}:
+                return fallback
+        return preferred
 
     def connect(
         self,

@@ -1,11 +1,12 @@
 """X.509 certificate details, host name matching and trust anchors."""
 
-import ipaddress
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import Final
 
 import msgspec
+
+from kavka.security.tls.host_names import matches
 
 _MS: Final = 1000
 
@@ -28,7 +29,7 @@ class Certificate(msgspec.Struct, frozen=True):
 
     def covers(self, host: str) -> bool:
         """Return whether the certificate passes host name verification for ``host``."""
-        return any(_matches(name, host) for name in self.names)
+        return any(matches(name, host) for name in self.names)
 
 
 def describe(der: bytes) -> Certificate:
@@ -66,17 +67,6 @@ def _is_host(name: object) -> bool:
     from cryptography import x509
 
     return isinstance(name, x509.DNSName | x509.IPAddress)
-
-
-def _matches(name: str, host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host) == ipaddress.ip_address(name)
-    except ValueError:
-        pass
-    name, host = name.lower().rstrip("."), host.lower().rstrip(".")
-    if name.startswith("*."):
-        return host.partition(".")[2] == name[2:]
-    return name == host
 
 
 def uncovered_hosts(certificates: Iterable[Certificate], hosts: Iterable[str]) -> list[str]:

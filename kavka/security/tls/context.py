@@ -98,6 +98,7 @@ class LoadedContext(NamedTuple):
     chains: tuple[bytes, ...]  # the concatenated chains of those keys
     trusted: tuple[bytes, ...]
     required: tuple[expiry.Validity, ...]  # the certificates that handshakes depend on
+    leaves: tuple[bytes, ...]  # the first certificate of each chain
 
     @property
     def expires(self) -> datetime | None:
@@ -209,6 +210,7 @@ def _loaded(
         tuple(each for chain in chains for each in chain),
         tuple(trusted),
         expiry.required(chains, trusted, verifies_clients=verifies_clients) if keys else (),
+        tuple(each for chain in chains for each in chain[:1]),
     )
 
 

@@ -43,6 +43,7 @@ SUPERVISED = {
     "kavka/runtime/supervision.py": (3, "is the mechanism"),
     "kavka/runtime/thread_pool.py": (1, "logs a failed job and continues"),
     "kavka/runtime/http_client.py": (2, "ends one request, whose caller gets the error"),
+    "kavka/runtime/host_name.py": (1, "falls back to the short name"),
     "kavka/runtime/log_output.py": (2, "catches write errors, and nothing waits long for it"),
     "kavka/runtime/resolver.py": (2, "hands a lookup's error to its callers"),
     "broker/assembly.py": (1, "awaits the task"),

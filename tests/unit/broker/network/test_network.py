@@ -44,7 +44,7 @@ def test_explicit_advertised_addresses_are_kept() -> None:
 def test_a_wildcard_is_advertised_as_the_host_name() -> None:
     network, _ = make(listeners="PLAINTEXT://:0")
     network.bind()
-    assert network.advertised()[0].host == socket.gethostname()
+    assert network.advertised()[0].host.startswith(socket.gethostname())
     network.close()
 
 
