@@ -107,7 +107,8 @@ class ControlledShutdown:
                     tries,
                     remaining,
                 )
-            if self._alone:
+            # One retry outlasts a ZooKeeper election. More would use up a container's grace period.
+            if self._alone or (number and not self._connected.is_set()):
                 break
             if number + 1 < tries and self._connected.is_set():
                 await self._before_next_try(controller_id)

@@ -13,9 +13,16 @@ from confluent_kafka.admin import (
 )
 
 from tests.broker_process import BrokerProcess, free_port, wait_for
+from tests.cluster.zookeeper import running_zookeeper
 from tests.console.browser import Browser
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long]
+
+
+@pytest.fixture
+def zookeeper(tmp_path_factory):
+    with running_zookeeper(tmp_path_factory.mktemp("zookeeper")) as server:
+        yield server
 
 
 @pytest.fixture
@@ -24,6 +31,7 @@ def brokers(zookeeper, tmp_path):
         "zookeeper.connect": zookeeper.chroot(),
         "zookeeper.session.timeout.ms": "6000",
         "min.insync.replicas": "2",
+        "controller.socket.timeout.ms": "3600000",
         "replica.high.watermark.checkpoint.interval.ms": "3600000",
     }
     brokers = [
@@ -95,3 +103,25 @@ def test_brokers_become_ready_one_by_one_after_all_were_killed(brokers):
         each.start()
         wait_for("the next broker", lambda each=each: status(each) == 200)
     produce(first, 1)
+
+
+def test_brokers_stop_together_with_zookeeper(brokers, zookeeper):
+    zookeeper.pause()  # so that it ends while requests are in progress
+    for each in brokers:
+        each.process.send_signal(signal.SIGTERM)
+    wait_for("the signals", lambda: all("stop signal" in each.log() for each in brokers))
+    zookeeper.stop()
+    for each in brokers:
+        assert each.process.wait(100) == 0
+        assert each.log().count("Controlled shutdown failed attempt=") == 2
+        assert (each.data_dir / ".kafka_cleanshutdown").exists()
+
+
+def test_a_broker_that_the_controller_cannot_reach_is_alive_and_stops(brokers):
+    third = brokers[2]
+    third.stop()
+    third.settings["advertised.listeners"] = f"PLAINTEXT://127.0.0.1:{free_port()}"
+    third.launch()
+    wait_for("the wait for the controller", lambda: "Still waiting for metadata" in third.log())
+    assert (status(third, "/livez"), status(third, "/readyz"), status(third)) == (200, 503, 503)
+    assert third.stop() == 0
