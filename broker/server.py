@@ -213,8 +213,15 @@ def run(config: "BrokerConfig", while_serving: WhileServing | None = None) -> in
 
 
 async def _serve_supervised(config: "BrokerConfig", while_serving: WhileServing | None) -> int:
-    with handling_fatal_errors(_limit_shutdown):
-        return await _serve(config, while_serving)
+    loop = asyncio.get_running_loop()
+    stop = asyncio.Event()
+    for number in platform.STOP_SIGNALS:
+        platform.add_signal_handler(loop, number, _on_signal, loop, stop, number)
+    try:
+        with handling_fatal_errors(_limit_shutdown):
+            return await _serve(config, while_serving, stop)
+    finally:  # the process may still wait for threads, such as those of a failed log recovery
+        platform.remove_signal_handler(loop, signal.SIGTERM)
 
 
 def _limit_shutdown(error: FatalError) -> None:
@@ -229,11 +236,9 @@ def _limit_shutdown(error: FatalError) -> None:
         timer.start()
 
 
-async def _serve(config: "BrokerConfig", while_serving: WhileServing | None) -> int:
-    loop = asyncio.get_running_loop()
-    stop = asyncio.Event()
-    for number in platform.STOP_SIGNALS:
-        platform.add_signal_handler(loop, number, _on_signal, loop, stop, number)
+async def _serve(
+    config: "BrokerConfig", while_serving: WhileServing | None, stop: asyncio.Event
+) -> int:
     server = Server(config)
     try:
         console = ManagementHost(config)
@@ -243,7 +248,9 @@ async def _serve(config: "BrokerConfig", while_serving: WhileServing | None) -> 
     try:
         if not await _run_until(stop, server.start(load_seconds=_LOAD_SECONDS)):
             await console.stop()
-            return 0
+            # Log recovery cannot be cancelled. As after a crash, the next start repeats it.
+            flush_log()
+            os._exit(0)
     except Exception:
         await console.stop()
         raise
@@ -253,7 +260,7 @@ async def _serve(config: "BrokerConfig", while_serving: WhileServing | None) -> 
     gc.set_threshold(*_GC_THRESHOLDS)
     gc.enable()
     collections.watch()
-    LoopWatchdog(config, loop)
+    LoopWatchdog(config, asyncio.get_running_loop())
     addresses = ", ".join(map(str, server.bound))
     facts = f"broker={server.broker.node_id} cluster={server.broker.cluster_id}"
     if server.advertised != server.bound:

@@ -471,6 +471,26 @@ def remove_signal_handler(loop: "AbstractEventLoop", number: int) -> None:
     except NotImplementedError:
         default = signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL
         signal.signal(number, default)
+    if number == signal.SIGTERM:
+        exit_on_sigterm()
+
+
+def exit_on_sigterm() -> None:
+    """Let SIGTERM end this process, until a handler is installed.
+
+    The kernel drops the signals that a container's first process has no handler for, unless they
+    are blocked. The image's scripts therefore block SIGTERM while Python starts.
+    """
+    if os.getpid() == 1:
+        signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
+    if hasattr(signal, "pthread_sigmask"):
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
+
+
+def defer_sigterm() -> None:
+    """Keep SIGTERM pending across an ``exec``, until :func:`exit_on_sigterm` is called."""
+    if hasattr(signal, "pthread_sigmask"):
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
 
 
 # -- processes ----------------------------------------------------------------------------------

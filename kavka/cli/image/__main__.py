@@ -4,7 +4,9 @@ import sys
 
 from kavka.cli.image import scripts
 from kavka.cli.main import buffer_output
+from kavka.runtime.platform import exit_on_sigterm
 
 if __name__ == "__main__":
+    exit_on_sigterm()
     buffer_output()
     sys.exit(scripts.run(sys.argv[1], sys.argv[2:]))

@@ -22,6 +22,8 @@ _SCRIPT_DIRECTORIES: Final = ("/opt/kafka/bin", "/opt/bitnami/kafka/bin", "/usr/
 
 # Scripts that start another program need bash. Debian's sh drops variables whose names have a
 # hyphen, such as KAFKA_LISTENER_NAME_A_SCRAM-SHA-256_SASL_JAAS_CONFIG.
+# As a container's first process, bash receives SIGTERM only if it has a trap. A trap on EXIT,
+# unlike one on TERM, does not wait for the running command. Python calls exit_on_sigterm().
 _ENTRYPOINT: Final = """\
 #!/bin/bash
 case "${1--}" in
@@ -33,6 +35,7 @@ esac
 _START: Final = """\
 #!/bin/bash
 # Start the broker. As in wurstmeister's image, commands can supply some of its variables.
+trap : EXIT
 set -e
 output_of() {
     local output
@@ -60,7 +63,7 @@ if [ -n "$RACK_COMMAND" ] && [ -z "$KAFKA_BROKER_RACK" ]; then
     KAFKA_BROKER_RACK=$(output_of RACK_COMMAND)
     export KAFKA_BROKER_RACK
 fi
-exec kavka serve "$@"
+exec env --block-signal=TERM kavka serve "$@"
 """
 
 _HEALTH: Final = """\
@@ -81,6 +84,7 @@ done
 _RUN: Final = """\
 #!/bin/bash
 # The arguments are variables, in the form NAME=VALUE.
+trap : EXIT
 set -e
 for assignment; do export "$assignment"; done
 """
@@ -127,7 +131,8 @@ def install(root: Path) -> None:
     files = dict(_FILES)
     python = shlex.quote(sys.executable)
     for script in (*scripts.COMMANDS, *scripts.OWN_COMMANDS):
-        text = f'#!/bin/bash\nexec {python} -P -m kavka.cli.image {script} "$@"\n'
+        command = f"env --block-signal=TERM {python} -P -m kavka.cli.image {script}"
+        text = f'#!/bin/bash\nexec {command} "$@"\n'
         for directory in _SCRIPT_DIRECTORIES:
             files[f"{directory}/{script}"] = files[f"{directory}/{script}.sh"] = text
     for name, text in files.items():

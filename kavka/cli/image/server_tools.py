@@ -14,6 +14,7 @@ import click
 from kavka.cli.commands import config_entities, users
 from kavka.cli.output import sanitize
 from kavka.config import images, load
+from kavka.runtime import platform
 
 if TYPE_CHECKING:
     from kavka.broker.security.user_admin import CredentialChange
@@ -49,6 +50,7 @@ def server_start(daemon: bool, path: str, assignments: tuple[str, ...]) -> int:
     command += [] if file is None else ["--config", file]
     command += [f"--set={each}" for each in assignments]
     if not daemon:
+        platform.defer_sigterm()
         os.execv(command[0], command)
     os.posix_spawn(command[0], command, os.environ, setsid=True)
     return 0
