@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from bench.measure import until
-from tests.broker_process import free_port
+from tests.support.broker_process import free_port
 
 DELETE_DELAY: Final = {"log.segment.delete.delay.ms": "200"}  # see erase()
 READY: Final = re.compile(r"PLAINTEXT://(\S+?:\d+)")

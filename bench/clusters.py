@@ -15,8 +15,8 @@ from bench.brokers import Broker, BrokerFactory, Kafka, await_removal
 from bench.measure import cpu_seconds
 from bench.wire import METADATA_VERSION, Client
 from kavka.protocol.messages.k03_metadata import MetadataRequest, MetadataResponse
-from tests.broker_process import free_port, wait_for
-from tests.cluster.zookeeper import is_installed, running_zookeeper
+from tests.support.broker_process import free_port, wait_for
+from tests.support.zookeeper import is_installed, running_zookeeper
 
 SIZE: Final = 3
 NO_CONSOLE: Final = {"management.listener": ""}  # the brokers would compete for its port

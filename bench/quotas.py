@@ -21,8 +21,8 @@ from kavka.protocol.messages.k49_alter_client_quotas import (
     EntryData,
     OpData,
 )
-from tests.broker_process import BrokerProcess, running_broker
-from tests.wire import WireClient
+from tests.support.broker_process import BrokerProcess, running_broker
+from tests.support.wire import WireClient
 
 SIZE = 1_000
 WINDOW = 10

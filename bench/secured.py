@@ -3,9 +3,9 @@
 from typing import Final
 
 from bench.brokers import Broker
-from tests import secured
-from tests.broker_process import free_port
-from tests.tls_broker import generate, values
+from tests.support import secured
+from tests.support.broker_process import free_port
+from tests.support.tls_broker import generate, values
 
 USER: Final = "bench"
 

@@ -19,8 +19,8 @@ from pathlib import Path
 
 from kavka.protocol.records.batch import build_batch
 from kavka.protocol.records.record import Record
-from tests.tls_broker import TlsBroker, tls_broker
-from tests.wire import WireClient
+from tests.support.tls_broker import TlsBroker, tls_broker
+from tests.support.wire import WireClient
 
 _AT_ONCE = 50
 

@@ -49,7 +49,7 @@ from kavka.protocol.messages.k20_delete_topics import (
 from kavka.protocol.records.batch import CRC_START, build_batch
 from kavka.protocol.records.crc import crc32c
 from kavka.protocol.records.record import Record
-from tests.wire import WireClient
+from tests.support.wire import WireClient
 
 PRODUCE_VERSION: Final = 7
 FETCH_VERSION: Final = 6

@@ -24,7 +24,7 @@ from kavka.protocol.messages.k10_find_coordinator import (
     FindCoordinatorRequest,
     FindCoordinatorResponse,
 )
-from tests.broker_process import free_port
+from tests.support.broker_process import free_port
 
 TOPICS: Final = 3_000
 GROUPS: Final = 500

@@ -20,7 +20,7 @@ from kavka.protocol.messages.k30000_describe_statistics import (
     DescribeStatisticsRequest,
     DescribeStatisticsResponse,
 )
-from tests.broker_process import free_port
+from tests.support.broker_process import free_port
 
 SIZES: Final = {"16 KB": 16 << 10, "one record": 1100}
 DEPTHS: Final = (5, 1)  # requests in flight: the clients' default, and the worst case

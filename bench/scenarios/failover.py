@@ -18,7 +18,7 @@ from bench.clients import Load, checked, java_clients
 from bench.clusters import Cluster, running_cluster
 from bench.run import Run
 from bench.workload import Target, Workload, driving
-from tests.broker_process import wait_for
+from tests.support.broker_process import wait_for
 
 LOAD: Final = Load(6, 200, 600)
 CONFIG: Final = {"min.insync.replicas": "2"}

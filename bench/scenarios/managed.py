@@ -13,7 +13,7 @@ from bench.brokers import Broker, Kavka, erase, running
 from bench.measure import cpu_seconds, pinned_apart
 from bench.run import Run
 from bench.wire import Client, batch_of, fetch_frame, produce_frame, pump, times
-from tests import secured
+from tests.support import secured
 
 SETTINGS: Final = {
     "instance.bandwidth.bytes": str(10**10),

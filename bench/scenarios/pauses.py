@@ -34,7 +34,7 @@ from kavka.protocol.messages.k02_list_offsets import (
     ListOffsetsTopic,
 )
 from kavka.protocol.messages.k03_metadata import MetadataRequest, MetadataResponse
-from tests.broker_process import free_port
+from tests.support.broker_process import free_port
 
 SECONDS: Final = 75.0  # for each of the eight loads
 BOUND_MS: Final = 1  # shorter pauses are not logged

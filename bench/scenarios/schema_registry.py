@@ -20,7 +20,7 @@ from kavka.management.registry.model import Content, Version
 from kavka.management.registry.records import version_record
 from kavka.protocol.records.batch import build_batch
 from kavka.protocol.records.record import Record
-from tests.broker_process import free_port
+from tests.support.broker_process import free_port
 
 SCHEMAS: Final = 10_000
 VERSIONS: Final = 5

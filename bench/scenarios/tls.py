@@ -11,9 +11,9 @@ from bench.measure import cpu_seconds
 from bench.run import Run
 from bench.table import OURS
 from bench.wire import Client, batch_of, fetch_frame, produce_frame
-from tests import secured
-from tests.broker_process import free_port
-from tests.tls_broker import generate, values
+from tests.support import secured
+from tests.support.broker_process import free_port
+from tests.support.tls_broker import generate, values
 
 KB: Final = 1 << 10
 USER: Final = "bench"

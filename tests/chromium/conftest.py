@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.prerequisites import require_programs, unavailable
+from tests.support.prerequisites import require_programs, unavailable
 
 try:
     from playwright.sync_api import Browser, expect

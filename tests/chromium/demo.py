@@ -21,8 +21,8 @@ from kavka.management.instances import operations
 from kavka.management.instances.home import Folder, Home
 from kavka.management.instances.security import Login
 from tests.chromium.session import PASSWORD, client_settings
-from tests.console.browser import Browser
 from tests.instances.conftest import end_all, finish, free_ports
+from tests.support.browser import Browser
 
 WEEK_MS = str(7 * 86_400_000)
 TOPICS = {  # partitions, messages per second, settings

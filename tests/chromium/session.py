@@ -9,7 +9,7 @@ from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import APIResponse, Browser, Locator, Page, sync_playwright
 
 from kavka.management.instances.home import Folder
-from tests.broker_process import wait_for
+from tests.support.broker_process import wait_for
 
 PASSWORD = "Nests-in-9-chimneys"
 TIMEOUT_MS = 120_000  # only ends a hanging test

@@ -5,9 +5,9 @@ import re
 import pytest
 from playwright.sync_api import expect
 
-from tests.broker_process import running_broker
 from tests.chromium.session import UserSession, accessibility_faults, is_too_wide
-from tests.console.browser import Browser
+from tests.support.broker_process import running_broker
+from tests.support.browser import Browser
 
 MARKUP = "<img src=x id=planted>"
 

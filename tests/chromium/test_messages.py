@@ -7,9 +7,9 @@ from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Browser, Page, expect
 
 from kavka.client.producer import ProducerRecord
-from tests.broker_process import BrokerProcess, running_broker
 from tests.chromium.session import UserSession
-from tests.record_samples import AWKWARD, content, finished_transaction, read, write
+from tests.support.broker_process import BrokerProcess, running_broker
+from tests.support.record_samples import AWKWARD, content, finished_transaction, read, write
 
 pytestmark = pytest.mark.long
 

@@ -7,9 +7,9 @@ import pytest
 from confluent_kafka import KafkaException, Producer
 
 from tests import java
-from tests.broker_process import free_port, wait_for
 from tests.chromium.session import PASSWORD
 from tests.instances.conftest import finish
+from tests.support.broker_process import free_port, wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.parametrize("way", ["page", "api"])]
 

@@ -7,9 +7,9 @@ import pytest
 from confluent_kafka import Producer
 from playwright.sync_api import Browser, Page, Route, expect
 
-from tests.broker_process import BrokerProcess, running_broker
 from tests.chromium.session import UserSession, accessibility_faults, is_too_wide
-from tests.record_samples import write
+from tests.support.broker_process import BrokerProcess, running_broker
+from tests.support.record_samples import write
 
 pytestmark = pytest.mark.long
 

@@ -16,8 +16,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from playwright.sync_api import expect
 
 from kavka.management.instances.process import find
-from tests.broker_process import free_port, wait_for
 from tests.chromium.session import PASSWORD, accessibility_faults, is_too_wide
+from tests.support.broker_process import free_port, wait_for
 
 pytestmark = pytest.mark.long
 

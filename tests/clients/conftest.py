@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.broker_process import BrokerProcess, running_broker
+from tests.support.broker_process import BrokerProcess, running_broker
 
 _NUMBERS = itertools.count(1)
 

@@ -17,9 +17,9 @@ from confluent_kafka.admin import (
     ResourceType,
 )
 
-from tests.broker_process import BrokerProcess, running_broker, wait_for
 from tests.java import lines, run_tool
-from tests.secured import ADMIN, client_file, client_settings, sasl_address, settings
+from tests.support.broker_process import BrokerProcess, running_broker, wait_for
+from tests.support.secured import ADMIN, client_file, client_settings, sasl_address, settings
 
 USERS = ("alice", "bob")
 ANY_ACL = AclBindingFilter(

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 
-from tests.broker_process import BrokerProcess
-from tests.clients.messages import CODECS, Message, sample
+from tests.support.broker_process import BrokerProcess
+from tests.support.sample_messages import CODECS, Message, sample
 
 
 async def produce(broker: BrokerProcess, topic: str, codec: str, idempotent: bool) -> None:

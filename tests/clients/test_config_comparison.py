@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.broker_process import running_broker, wait_for
-from tests.clients.kafka_node import KafkaNode
-from tests.config_client import APPEND, BROKER, DELETE, GROUP, SET, TOPIC, ConfigClient
+from tests.support.broker_process import running_broker, wait_for
+from tests.support.config_client import APPEND, BROKER, DELETE, GROUP, SET, TOPIC, ConfigClient
+from tests.support.kafka_node import KafkaNode
 
 pytestmark = [pytest.mark.java, pytest.mark.long]
 

@@ -6,8 +6,8 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
 
-from tests.broker_process import BrokerProcess
-from tests.clients.messages import CODECS, Message, sample
+from tests.support.broker_process import BrokerProcess
+from tests.support.sample_messages import CODECS, Message, sample
 
 
 def create(broker: BrokerProcess, topic: str, partitions: int = 1, **config: str) -> None:

@@ -13,12 +13,12 @@ from confluent_kafka.admin import AdminClient, MemberDescription
 from kavka.storage.inspect.decoders import decode_offsets_record
 from kavka.storage.inspect.dump import DumpOptions
 from kavka.storage.inspect.dump_log import LogDumpOptions
-from tests.broker_process import BrokerProcess, running_broker, wait_for
-from tests.clients.messages import sample
 from tests.clients.test_confluent import create, produce
 from tests.clients.test_java_tools import CONSOLE_CONSUMER, GROUPS, NEW, TOOLS, server
-from tests.dump_tools import assert_kafka_says_the_same
 from tests.java import lines, run_tool
+from tests.support.broker_process import BrokerProcess, running_broker, wait_for
+from tests.support.dump_tools import assert_kafka_says_the_same
+from tests.support.sample_messages import sample
 
 QUICK = {"group.consumer.heartbeat.interval.ms": "200"}
 

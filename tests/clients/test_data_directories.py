@@ -16,10 +16,10 @@ from kavka.storage.inspect.check import check_directory
 from kavka.storage.inspect.decoders import decode_offsets_record, decode_transaction_record
 from kavka.storage.inspect.dump import DumpOptions
 from kavka.storage.inspect.dump_log import LogDumpOptions
-from tests.broker_process import BrokerProcess, wait_for
-from tests.clients.kafka_node import KafkaNode
-from tests.clients.messages import CODECS, Message, sample
-from tests.dump_tools import assert_kafka_says_the_same, dump
+from tests.support.broker_process import BrokerProcess, wait_for
+from tests.support.dump_tools import assert_kafka_says_the_same, dump
+from tests.support.kafka_node import KafkaNode
+from tests.support.sample_messages import CODECS, Message, sample
 
 pytestmark = pytest.mark.java
 

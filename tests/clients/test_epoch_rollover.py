@@ -16,8 +16,8 @@ from kavka.protocol.records.batch import Record, build_batch
 from kavka.protocol.topics import TRANSACTION_STATE_TOPIC
 from kavka.runtime.clock import SystemClock
 from tests import java
-from tests.broker_process import running_broker
-from tests.unit.broker.transactions.wire_producer import TransactionClient, batches, fetch_committed
+from tests.support.broker_process import running_broker
+from tests.support.wire_producer import TransactionClient, batches, fetch_committed
 
 pytestmark = pytest.mark.java
 

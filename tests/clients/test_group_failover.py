@@ -8,8 +8,8 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from tests.broker_process import BrokerProcess, running_broker, wait_for
 from tests.clients.test_confluent import create
+from tests.support.broker_process import BrokerProcess, running_broker, wait_for
 
 TOPIC = "work"
 GROUP = "workers"

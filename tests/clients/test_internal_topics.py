@@ -19,8 +19,8 @@ from kavka.broker.groups.offsets.committed import CommittedOffset
 from kavka.protocol import topics
 from kavka.protocol.records.batch import build_batch
 from kavka.protocol.records.record import Record
-from tests.broker_process import running_broker, wait_for
-from tests.wire import WireClient
+from tests.support.broker_process import running_broker, wait_for
+from tests.support.wire import WireClient
 
 OFFSETS, STATE = "__consumer_offsets", "__transaction_state"
 KEY = "d"  # maps to partition 1 of 3, but to partition 0 of 5

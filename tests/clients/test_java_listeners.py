@@ -5,8 +5,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.broker_process import BrokerProcess, free_port
 from tests.java import run_tool
+from tests.support.broker_process import BrokerProcess, free_port
 
 pytestmark = pytest.mark.java
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from tests.broker_process import BrokerProcess
-from tests.clients.messages import Message
 from tests.clients.test_confluent import create, produce
 from tests.java import RELEASES, lines, run_tool
+from tests.support.broker_process import BrokerProcess
+from tests.support.sample_messages import Message
 
 pytestmark = pytest.mark.java
 

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 
-from tests.broker_process import BrokerProcess, running_broker, wait_for
-from tests.clients.messages import sample
 from tests.clients.test_confluent import create, produce
 from tests.java import lines, run_tool
 from tests.java.tools import rows
+from tests.support.broker_process import BrokerProcess, running_broker, wait_for
+from tests.support.sample_messages import sample
 
 pytestmark = pytest.mark.java
 

@@ -6,8 +6,8 @@ import pytest
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import KafkaAdminClient
 
-from tests.broker_process import BrokerProcess
-from tests.clients.messages import CODECS, Message, sample
+from tests.support.broker_process import BrokerProcess
+from tests.support.sample_messages import CODECS, Message, sample
 
 
 def produce(broker: BrokerProcess, topic: str, messages: list[Message], **config: Any) -> None:

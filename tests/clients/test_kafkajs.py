@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.broker_process import BrokerProcess
-from tests.prerequisites import needs_programs
+from tests.support.broker_process import BrokerProcess
+from tests.support.prerequisites import needs_programs
 
 SCRIPT = Path(__file__).with_name("kafkajs.js")
 RELEASE = "kafkajs@2.2.4"

@@ -4,9 +4,9 @@ import subprocess
 
 import pytest
 
-from tests.broker_process import BrokerProcess
-from tests.clients.messages import CODECS
-from tests.prerequisites import require_programs
+from tests.support.broker_process import BrokerProcess
+from tests.support.prerequisites import require_programs
+from tests.support.sample_messages import CODECS
 
 
 def kcat(broker: BrokerProcess, *arguments: str, stdin: str | None = None) -> str:

@@ -18,7 +18,7 @@ from kavka.config.profiles import (
     PUBLIC_SASL_SSL,
     REPLICATION,
 )
-from tests.broker_process import BrokerProcess, free_port, wait_for
+from tests.support.broker_process import BrokerProcess, free_port, wait_for
 
 USER, PASSWORD = "access_user", "secret-1"
 JAAS = f'org.apache.kafka.common.security.plain.PlainLoginModule required user_{USER}="{PASSWORD}";'

@@ -9,10 +9,10 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from tests.broker_process import BrokerProcess, running_broker, wait_for
-from tests.clients.kafka_node import KafkaNode
 from tests.java import command
-from tests.management.cli import kavka
+from tests.support.broker_process import BrokerProcess, running_broker, wait_for
+from tests.support.cli import kavka
+from tests.support.kafka_node import KafkaNode
 
 pytestmark = pytest.mark.java
 

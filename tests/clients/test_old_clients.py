@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.broker_process import BrokerProcess
-from tests.clients.messages import Message, plain, sample
 from tests.clients.test_confluent import consume, create, produce
+from tests.support.broker_process import BrokerProcess
+from tests.support.sample_messages import Message, plain, sample
 
 SCRIPT = Path(__file__).with_name("old_kafka_python.py")
 API_VERSIONS = ("0.10.0", "0.10.1", "0.11.0", "1.0.0")

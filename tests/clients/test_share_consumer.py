@@ -6,8 +6,8 @@ from contextlib import ExitStack, closing
 
 from confluent_kafka import AcknowledgeType, Producer, ShareConsumer
 
-from tests.broker_process import wait_for
-from tests.unit.broker.share.fetch.harness import Queue
+from tests.support.broker_process import wait_for
+from tests.support.wire_share_consumer import Queue
 
 
 def fill(broker, count, partitions):

@@ -18,11 +18,11 @@ from kavka.storage.inspect.decoders import decode_offsets_record
 from kavka.storage.inspect.dump import DumpOptions
 from kavka.storage.inspect.dump_log import LogDumpOptions
 from tests import java
-from tests.broker_process import BrokerProcess, wait_for
-from tests.clients.kafka_node import RELEASE, KafkaNode
-from tests.clients.share_dialogue import ShareAdmin, dialogue
-from tests.dump_tools import assert_kafka_says_the_same, dump
-from tests.wire import WireClient
+from tests.support.broker_process import BrokerProcess, wait_for
+from tests.support.dump_tools import assert_kafka_says_the_same, dump
+from tests.support.kafka_node import RELEASE, KafkaNode
+from tests.support.share_dialogue import ShareAdmin, dialogue
+from tests.support.wire import WireClient
 
 pytestmark = [pytest.mark.java, pytest.mark.long]
 

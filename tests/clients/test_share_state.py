@@ -20,10 +20,10 @@ from kavka.protocol.messages import k10_find_coordinator as k10
 from kavka.storage.inspect.decoders import decode_share_state_record
 from kavka.storage.inspect.dump import DumpOptions
 from kavka.storage.inspect.dump_log import LogDumpOptions
-from tests.broker_process import running_broker, wait_for
-from tests.clients.kafka_node import KafkaNode
-from tests.dump_tools import assert_kafka_says_the_same
-from tests.wire import WireClient
+from tests.support.broker_process import running_broker, wait_for
+from tests.support.dump_tools import assert_kafka_says_the_same
+from tests.support.kafka_node import KafkaNode
+from tests.support.wire import WireClient
 
 pytestmark = [pytest.mark.java, pytest.mark.long]
 

@@ -11,9 +11,9 @@ from types import MappingProxyType
 import pytest
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
 
-from tests.broker_process import BrokerProcess, running_broker, wait_for
 from tests.clients.test_confluent import create
 from tests.java import command
+from tests.support.broker_process import BrokerProcess, running_broker, wait_for
 
 pytestmark = pytest.mark.java
 

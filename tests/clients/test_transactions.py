@@ -24,11 +24,11 @@ from confluent_kafka import (
 )
 from confluent_kafka.admin import AdminClient
 
-from tests.broker_process import BrokerProcess, running_broker, wait_for
 from tests.clients.test_confluent import create
 from tests.java import lines, run_tool
-from tests.management.cli import kavka
-from tests.prerequisites import require_module
+from tests.support.broker_process import BrokerProcess, running_broker, wait_for
+from tests.support.cli import kavka
+from tests.support.prerequisites import require_module
 
 TIMEOUT = 30.0
 LASTING = {

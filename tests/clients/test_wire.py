@@ -20,9 +20,9 @@ from kavka.protocol.records.batch import (
     iter_records,
     read_header,
 )
-from tests.broker_process import BrokerProcess, running_broker
 from tests.clients.test_confluent import create
-from tests.wire import WireClient, fetch_request, produce_request
+from tests.support.broker_process import BrokerProcess, running_broker
+from tests.support.wire import WireClient, fetch_request, produce_request
 
 MAX_MESSAGE_BYTES = 10_485_760
 CODECS = {

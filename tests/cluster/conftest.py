@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.kafka_cluster import Cluster, running_cluster
-from tests.cluster.zookeeper import ZooKeeper, running_zookeeper
+from tests.support.zookeeper import ZooKeeper, running_zookeeper
 
 
 @pytest.fixture(scope="session")

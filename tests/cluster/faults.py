@@ -21,12 +21,12 @@ from kavka.protocol.messages.k43_elect_leaders import (
     ElectLeadersResponse,
 )
 from kavka.replication.controller.operations import ElectionType
-from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import SETTINGS, Cluster, Member
 from tests.cluster.proxy import Proxies
 from tests.cluster.verifiable_writer import Writer, compare_replicas, verify_records
-from tests.cluster.zookeeper import ZooKeeper, running_zookeeper
-from tests.wire import WireClient
+from tests.support.broker_process import wait_for
+from tests.support.wire import WireClient
+from tests.support.zookeeper import ZooKeeper, running_zookeeper
 
 TOPIC = "faulty"
 PARTITIONS = 6

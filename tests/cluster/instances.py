@@ -24,8 +24,8 @@ from kavka.management.instances.home import Folder, Home
 from kavka.management.instances.instance import Instance
 from kavka.management.instances.process import find
 from kavka.management.instances.states import Operation
-from tests.broker_process import wait_for
 from tests.instances.conftest import created, end_all, free_ports
+from tests.support.broker_process import wait_for
 
 TOPIC = "orders"
 PARTITIONS = 6

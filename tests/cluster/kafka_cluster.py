@@ -15,9 +15,9 @@ from kavka.protocol.messages.k10_find_coordinator import (
     FindCoordinatorRequest,
     FindCoordinatorResponse,
 )
-from tests.broker_process import BrokerProcess, free_port, wait_for
-from tests.cluster.zookeeper import Ensemble, ZooKeeper
-from tests.wire import WireClient
+from tests.support.broker_process import BrokerProcess, free_port, wait_for
+from tests.support.wire import WireClient
+from tests.support.zookeeper import Ensemble, ZooKeeper
 
 # Small internal topics and short timeouts, to keep the tests fast.
 SETTINGS: Mapping[str, str] = {

@@ -26,13 +26,13 @@ from kavka.protocol.messages.k01_fetch import FetchResponse
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
 from kavka.protocol.records.batch import Record, build_batch, iter_batches, read_header
 from kavka.protocol.schema import Message
-from tests.broker_process import free_port, wait_for
 from tests.cluster.kafka_cluster import Cluster, running_cluster
 from tests.cluster.verifiable_writer import log_bytes, log_directory
-from tests.cluster.zookeeper import ZooKeeper, running_zookeeper
-from tests.console.browser import Browser
-from tests.console.series import Series, scrape
-from tests.wire import WireClient, fetch_request, produce_request
+from tests.support.broker_process import free_port, wait_for
+from tests.support.browser import Browser
+from tests.support.metric_series import Series, scrape
+from tests.support.wire import WireClient, fetch_request, produce_request
+from tests.support.zookeeper import ZooKeeper, running_zookeeper
 
 PARTITIONS = 3
 PER_SECOND = {"known": 600, "public": 200}  # messages, by topic

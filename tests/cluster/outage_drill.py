@@ -16,11 +16,11 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from kazoo.client import KazooClient
 
 from kavka.management.application import page_routes
-from tests.broker_process import free_port, wait_for
 from tests.cluster.kafka_cluster import Cluster, Member
-from tests.cluster.zookeeper import ZooKeeper, running_zookeeper
-from tests.console.browser import Browser
-from tests.management.cli import kavka
+from tests.support.broker_process import free_port, wait_for
+from tests.support.browser import Browser
+from tests.support.cli import kavka
+from tests.support.zookeeper import ZooKeeper, running_zookeeper
 
 T = TypeVar("T")
 

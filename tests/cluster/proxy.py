@@ -6,7 +6,7 @@ import threading
 from collections.abc import Mapping
 from functools import partial
 
-from tests.broker_process import free_port
+from tests.support.broker_process import free_port
 
 
 class Proxies:

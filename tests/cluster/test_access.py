@@ -9,14 +9,14 @@ import pytest
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient
 
-from tests.broker_process import free_port, wait_for
 from tests.cluster.kafka_cluster import Cluster
-from tests.cluster.zookeeper import ZooKeeper
-from tests.console.browser import Browser
 from tests.console.test_certificates import API, upload
 from tests.console.test_listeners import task_of
-from tests.forwarder import Forwarder
-from tests.tls_broker import generate, values
+from tests.support.broker_process import free_port, wait_for
+from tests.support.browser import Browser
+from tests.support.forwarder import Forwarder
+from tests.support.tls_broker import generate, values
+from tests.support.zookeeper import ZooKeeper
 
 MEMBERS = (1, 2, 3)
 SETTINGS = {

@@ -26,14 +26,14 @@ from kavka.replication import registration
 from kavka.replication.store.zookeeper import ZooKeeperStore
 from kavka.replication.store.zookeeper_client import ZooKeeperSettings
 from kavka.runtime.clock import SystemClock
-from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import Cluster, Member
-from tests.cluster.kafka_process import zookeeper_tool
-from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper
-from tests.secured import ADMIN, log_in, settings
-from tests.unit.broker.security.acl import store_scenarios as scenarios
-from tests.unit.broker.security.acl.store_scenarios import Member as AclMember
-from tests.wire import WireClient
+from tests.support import acl_store_scenarios as scenarios
+from tests.support.acl_store_scenarios import Member as AclMember
+from tests.support.broker_process import wait_for
+from tests.support.kafka_process import zookeeper_tool
+from tests.support.secured import ADMIN, log_in, settings
+from tests.support.wire import WireClient
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
 

@@ -15,10 +15,6 @@ from kavka.protocol.messages.k10_find_coordinator import (
     FindCoordinatorResponse,
 )
 from kavka.protocol.schema import ZERO_UUID, Message
-from tests.broker_process import wait_for
-from tests.cluster.kafka_process import running_kafka
-from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper
-from tests.process.acl_cases import CASES, GROUP, TOPIC, Case, Permission
 from tests.process.test_acl_table import (
     DESCRIBE_ALL,
     USERS,
@@ -29,7 +25,11 @@ from tests.process.test_acl_table import (
     revoke_all,
     send_case,
 )
-from tests.secured import ADMIN, settings
+from tests.support.acl_cases import CASES, GROUP, TOPIC, Case, Permission
+from tests.support.broker_process import wait_for
+from tests.support.kafka_process import running_kafka
+from tests.support.secured import ADMIN, settings
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.java, needs_zookeeper]
 

@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.broker_process import free_port, wait_for
 from tests.cluster.kafka_cluster import Cluster
-from tests.cluster.zookeeper import needs_zookeeper, running_zookeeper
-from tests.console.browser import Browser
-from tests.receivers import running_hook
+from tests.support.broker_process import free_port, wait_for
+from tests.support.browser import Browser
+from tests.support.receivers import running_hook
+from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, needs_zookeeper]
 

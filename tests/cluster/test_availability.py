@@ -12,11 +12,11 @@ from kavka.protocol.messages.k43_elect_leaders import (
     TopicPartitions,
 )
 from kavka.protocol.records.batch import Record, build_batch
-from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import Cluster, running_cluster
 from tests.cluster.verifiable_writer import Writer, compare_replicas, verify_records
-from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper
-from tests.wire import WireClient
+from tests.support.broker_process import wait_for
+from tests.support.wire import WireClient
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
 

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from confluent_kafka.admin import AdminClient
 
-from tests.broker_process import free_port, wait_for
-from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper
-from tests.management.cli import kavka
-from tests.registry.client import RegistryClient
+from tests.support.broker_process import free_port, wait_for
+from tests.support.cli import kavka
+from tests.support.registry_client import RegistryClient
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
 

@@ -20,8 +20,8 @@ from kavka.security.tls.generate import (
     certificate_pem,
     key_pem,
 )
-from tests.broker_process import free_port, wait_for
-from tests.image import image_environment
+from tests.support.broker_process import free_port, wait_for
+from tests.support.image import image_environment
 
 COMPOSE = tomllib.loads(Path(__file__).with_name("compose_environments.toml").read_text())
 STORE_PASSWORD = "store-secret"

@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 from confluent_kafka.admin import AdminClient
 
-from tests.broker_process import free_port, running_broker, wait_for
-from tests.cluster.zookeeper import needs_zookeeper, running_zookeeper
-from tests.console.browser import Browser
-from tests.registry.client import RegistryClient, avro
+from tests.support.broker_process import free_port, running_broker, wait_for
+from tests.support.browser import Browser
+from tests.support.registry_client import RegistryClient, avro
+from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 
 pytestmark = [pytest.mark.long, needs_zookeeper]
 

@@ -4,9 +4,7 @@ import time
 
 import pytest
 
-from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import Cluster
-from tests.cluster.zookeeper import needs_zookeeper
 from tests.process.test_coordinator_loading import (
     GROUP,
     MIB,
@@ -15,7 +13,9 @@ from tests.process.test_coordinator_loading import (
     committed,
     log_bytes,
 )
-from tests.wire import WireClient
+from tests.support.broker_process import wait_for
+from tests.support.wire import WireClient
+from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
 

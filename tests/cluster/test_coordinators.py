@@ -6,9 +6,9 @@ from collections import Counter
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import Cluster
-from tests.cluster.zookeeper import needs_zookeeper
+from tests.support.broker_process import wait_for
+from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
 

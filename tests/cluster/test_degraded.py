@@ -12,15 +12,15 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from kavka.management.instances import zookeeper as servers
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.records.batch import Record, build_batch
-from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import Cluster, running_cluster
 from tests.cluster.test_cli import free_row, up
-from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper
-from tests.console.browser import Browser
 from tests.console.conftest import ANYWHERE
 from tests.console.test_page_contents import table
 from tests.console.test_pages import submit
-from tests.wire import WireClient
+from tests.support.broker_process import wait_for
+from tests.support.browser import Browser
+from tests.support.wire import WireClient
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, needs_zookeeper]
 

@@ -8,8 +8,8 @@ import pytest
 
 from tests.cluster.kafka_cluster import Cluster
 from tests.cluster.verifiable_writer import Writer, verify_records
-from tests.cluster.zookeeper import needs_zookeeper, running_zookeeper
-from tests.volumes import mounted, remount, shut_down
+from tests.support.volumes import mounted, remount, shut_down
+from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 
 
 @pytest.mark.parametrize(

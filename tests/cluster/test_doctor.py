@@ -5,15 +5,15 @@ from pathlib import Path
 import pytest
 
 from kavka.protocol.records.batch import Record, build_batch
-from tests.broker_process import free_port, wait_for
 from tests.cluster.kafka_cluster import LASTING_SESSIONS, Cluster, running_cluster
 from tests.cluster.proxy import Proxies
-from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper, running_ensemble
-from tests.console.browser import Browser
 from tests.console.conftest import ANYWHERE
-from tests.management.admin import produce_numbers
-from tests.management.cli import kavka
-from tests.wire import WireClient
+from tests.support.admin import produce_numbers
+from tests.support.broker_process import free_port, wait_for
+from tests.support.browser import Browser
+from tests.support.cli import kavka
+from tests.support.wire import WireClient
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper, running_ensemble
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
 

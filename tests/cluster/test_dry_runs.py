@@ -5,13 +5,13 @@ from collections.abc import Iterator
 import pytest
 
 from kavka.protocol.records.batch import Record, build_batch
-from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import running_cluster
-from tests.cluster.zookeeper import needs_zookeeper
-from tests.console.browser import Browser
 from tests.console.conftest import ANYWHERE
-from tests.console.dry_runs import API, Change, check_routes
-from tests.wire import WireClient
+from tests.support.broker_process import wait_for
+from tests.support.browser import Browser
+from tests.support.dry_runs import API, Change, check_routes
+from tests.support.wire import WireClient
+from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, needs_zookeeper]
 

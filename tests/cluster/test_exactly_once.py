@@ -15,7 +15,7 @@ from tests.clients.test_transactions import (
     read_all,
 )
 from tests.cluster.kafka_cluster import Cluster, running_cluster
-from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.crash, needs_zookeeper]
 

@@ -5,14 +5,14 @@ from pathlib import Path
 import pytest
 
 from kavka.config.limits import EXPORT_CHUNK_BYTES
-from tests import secured
-from tests.broker_process import BrokerProcess, wait_for
 from tests.cluster.kafka_cluster import SETTINGS, Cluster
-from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper
-from tests.console.browser import Browser
 from tests.console.test_pages import submit
 from tests.console.test_task_pages import ended
-from tests.management.admin import produce_numbers
+from tests.support import secured
+from tests.support.admin import produce_numbers
+from tests.support.broker_process import BrokerProcess, wait_for
+from tests.support.browser import Browser
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
 

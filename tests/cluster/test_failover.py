@@ -11,10 +11,10 @@ import pytest
 from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import NewTopic
 
-from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import Cluster, running_cluster
 from tests.cluster.verifiable_writer import Writer, compare_replicas, verify_records
-from tests.cluster.zookeeper import (
+from tests.support.broker_process import wait_for
+from tests.support.zookeeper import (
     ZooKeeper,
     needs_zookeeper,
     running_ensemble,

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.faults import run
-from tests.cluster.zookeeper import needs_zookeeper, running_zookeeper
+from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
 

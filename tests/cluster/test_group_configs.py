@@ -2,9 +2,9 @@
 
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.broker_process import running_broker, wait_for
 from tests.cluster.kafka_cluster import running_cluster
-from tests.config_client import GROUP, ConfigClient
+from tests.support.broker_process import running_broker, wait_for
+from tests.support.config_client import GROUP, ConfigClient
 
 CONFIGS = {
     "consumer.heartbeat.interval.ms": "7000",

@@ -6,10 +6,10 @@ from collections.abc import Callable
 import pytest
 
 from tests.cluster.kafka_cluster import Cluster, Member
-from tests.cluster.zookeeper import needs_zookeeper
 from tests.histories.check import check
 from tests.histories.history import Outcome
 from tests.histories.workload import Workload
+from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.crash, needs_zookeeper]
 

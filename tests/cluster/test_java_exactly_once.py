@@ -15,7 +15,6 @@ from pathlib import Path
 import pytest
 from confluent_kafka import KafkaError, Message, Producer, TopicPartition
 
-from tests.broker_process import wait_for
 from tests.clients import test_streams as streams
 from tests.clients.test_transactions import assert_nothing_hangs, transactions_tool
 from tests.cluster.copier import (
@@ -31,9 +30,10 @@ from tests.cluster.copier import (
     original,
 )
 from tests.cluster.kafka_cluster import Cluster, Member, timed
-from tests.cluster.zookeeper import needs_zookeeper
 from tests.histories.check import check
 from tests.histories.history import Outcome, Send
+from tests.support.broker_process import wait_for
+from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.java, pytest.mark.crash, needs_zookeeper]
 

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import Cluster
-from tests.cluster.kafka_process import zookeeper_tool
 from tests.cluster.verifiable_writer import Writer, verify_records
-from tests.cluster.zookeeper import needs_zookeeper
 from tests.java import lines, run_tool
+from tests.support.broker_process import wait_for
+from tests.support.kafka_process import zookeeper_tool
+from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.java, needs_zookeeper]
 

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 from confluent_kafka.admin import AdminClient
 
-from tests.broker_process import BrokerProcess, free_port, running_broker
 from tests.clients import test_data_directories as content
-from tests.cluster.kafka_process import KafkaProcess, running_kafka
-from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper
+from tests.support.broker_process import BrokerProcess, free_port, running_broker
+from tests.support.kafka_process import KafkaProcess, running_kafka
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.java, needs_zookeeper]
 

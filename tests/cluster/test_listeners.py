@@ -21,10 +21,10 @@ from kavka.protocol.messages.k44_incremental_alter_configs import (
     IncrementalAlterConfigsResponse,
 )
 from kavka.protocol.records.batch import Record, build_batch
-from tests.broker_process import free_port, wait_for
 from tests.cluster.kafka_cluster import Cluster, Member
-from tests.cluster.zookeeper import ZooKeeper
-from tests.wire import WireClient
+from tests.support.broker_process import free_port, wait_for
+from tests.support.wire import WireClient
+from tests.support.zookeeper import ZooKeeper
 
 BROKER = 4
 SETTINGS = {

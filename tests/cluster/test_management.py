@@ -13,11 +13,11 @@ from kavka.client.admin import brokers, groups, offsets, reassignment, topics
 from kavka.client.connection import ClusterClient as Connected
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import TopicPartition
-from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import Cluster, running_cluster
-from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper
-from tests.management.admin import code, produce_numbers, run_admin
-from tests.management.cli import kavka
+from tests.support.admin import code, produce_numbers, run_admin
+from tests.support.broker_process import wait_for
+from tests.support.cli import kavka
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
 

@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 
-from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import Cluster, running_cluster
-from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper
-from tests.console.browser import Browser
+from tests.support.broker_process import wait_for
+from tests.support.browser import Browser
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
 

@@ -12,13 +12,13 @@ from kazoo.client import KazooClient
 from kavka.protocol.messages import k10_find_coordinator as k10
 from kavka.protocol.messages import k43_elect_leaders as k43
 from tests import encryption
-from tests.broker_process import free_port, wait_for
 from tests.cluster.kafka_cluster import Cluster
-from tests.cluster.kafka_process import running_kafka
 from tests.cluster.verifiable_writer import Writer, log_bytes, verify_records
-from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper
 from tests.java import class_path
-from tests.wire import WireClient
+from tests.support.broker_process import free_port, wait_for
+from tests.support.kafka_process import running_kafka
+from tests.support.wire import WireClient
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.java, needs_zookeeper]
 

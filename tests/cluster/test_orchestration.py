@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from tests.broker_process import BrokerProcess, free_port, wait_for
-from tests.console.browser import Browser
+from tests.support.broker_process import BrokerProcess, free_port, wait_for
+from tests.support.browser import Browser
 
 pytestmark = pytest.mark.cluster
 

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from tests import secured
-from tests.broker_process import free_port, running_broker, wait_for
 from tests.cluster.outage_drill import GROUPS, TOTAL_LAG, Drill, page_paths, running_drill
-from tests.cluster.zookeeper import needs_zookeeper, running_zookeeper
-from tests.console.browser import Browser
+from tests.support import secured
+from tests.support.broker_process import free_port, running_broker, wait_for
+from tests.support.browser import Browser
+from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
 

@@ -14,11 +14,11 @@ from kavka.protocol.messages.k49_alter_client_quotas import (
     OpData,
 )
 from kavka.protocol.records.batch import Record, build_batch
-from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import Cluster, Member
-from tests.cluster.kafka_process import zookeeper_tool
-from tests.cluster.zookeeper import needs_zookeeper
-from tests.wire import WireClient
+from tests.support.broker_process import wait_for
+from tests.support.kafka_process import zookeeper_tool
+from tests.support.wire import WireClient
+from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
 

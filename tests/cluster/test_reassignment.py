@@ -18,13 +18,13 @@ from kavka.protocol.messages.k35_describe_log_dirs import (
     DescribeLogDirsRequest,
     DescribeLogDirsResponse,
 )
-from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import Cluster, Member
 from tests.cluster.test_java_tools import NEW, REASSIGN, replicas, server
 from tests.cluster.verifiable_writer import Writer, compare_replicas, log_directory, verify_records
-from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper
 from tests.java import run_tool
-from tests.wire import WireClient
+from tests.support.broker_process import wait_for
+from tests.support.wire import WireClient
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.java, needs_zookeeper]
 

@@ -7,10 +7,10 @@ import sys
 import pytest
 from confluent_kafka import Producer
 
-from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import LASTING_SESSIONS, running_cluster
-from tests.cluster.zookeeper import needs_zookeeper
-from tests.management.cli import kavka
+from tests.support.broker_process import wait_for
+from tests.support.cli import kavka
+from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
 

@@ -21,10 +21,10 @@ from kavka.protocol.messages.k21_delete_records import (
     DeleteRecordsTopic,
 )
 from kavka.replication.partition import DEBUGGING_REPLICA_ID
-from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import LASTING_SESSIONS, Cluster, Member, running_cluster
-from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper
-from tests.wire import WireClient
+from tests.support.broker_process import wait_for
+from tests.support.wire import WireClient
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
 

@@ -13,9 +13,9 @@ from confluent_kafka.admin import NewPartitions
 from kazoo.client import KazooClient
 
 from kavka.replication.znodes import PRODUCER_ID_BLOCK, decode_producer_id_block
-from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import Cluster, Member, running_cluster
-from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper, running_zookeeper
+from tests.support.broker_process import wait_for
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper, running_zookeeper
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, needs_zookeeper]
 

@@ -4,13 +4,13 @@ import pytest
 
 from kavka.client.admin.users import delete_user, set_password
 from kavka.protocol.records.batch import Record, build_batch
-from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import LASTING_SESSIONS, running_cluster
-from tests.cluster.zookeeper import needs_zookeeper
-from tests.console.browser import Browser
-from tests.management.admin import run_admin
-from tests.secured import AUTHORIZER
-from tests.wire import WireClient
+from tests.support.admin import run_admin
+from tests.support.broker_process import wait_for
+from tests.support.browser import Browser
+from tests.support.secured import AUTHORIZER
+from tests.support.wire import WireClient
+from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, needs_zookeeper]
 

@@ -15,14 +15,14 @@ import pytest
 from confluent_kafka import Producer
 
 from kavka.config.jaas import LOGIN_MODULES
-from tests.broker_process import free_port, wait_for
 from tests.cluster.kafka_cluster import Cluster, Member
 from tests.cluster.verifiable_writer import Writer, compare_replicas, verify_records
-from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper
-from tests.console.browser import Browser
-from tests.management.cli import run
 from tests.manual.blocks import PAGES, ROOT
-from tests.pem_files import DAY, Ca, Pair, served
+from tests.support.broker_process import free_port, wait_for
+from tests.support.browser import Browser
+from tests.support.cli import run
+from tests.support.pem_files import DAY, Ca, Pair, served
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, needs_zookeeper]
 

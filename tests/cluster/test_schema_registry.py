@@ -8,9 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.broker_process import free_port, wait_for
 from tests.cluster.kafka_cluster import Cluster
-from tests.registry.client import RegistryClient, avro, versions
+from tests.support.broker_process import free_port, wait_for
+from tests.support.registry_client import RegistryClient, avro, versions
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long]
 

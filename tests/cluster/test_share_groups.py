@@ -2,11 +2,11 @@
 
 import pytest
 
-from tests.broker_process import wait_for
-from tests.clients.share_dialogue import ShareAdmin
 from tests.cluster.test_coordinators import produce
-from tests.cluster.zookeeper import needs_zookeeper
-from tests.wire import WireClient
+from tests.support.broker_process import wait_for
+from tests.support.share_dialogue import ShareAdmin
+from tests.support.wire import WireClient
+from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
 

@@ -8,12 +8,12 @@ import pytest
 
 from kavka.protocol.messages import k45_alter_partition_reassignments as k45
 from kavka.storage.directories.meta import BOOT
-from tests.broker_process import running_broker, wait_for
 from tests.cluster.kafka_cluster import running_cluster
-from tests.cluster.zookeeper import needs_zookeeper
 from tests.java import own_command
-from tests.unit.broker.share.fetch.harness import Queue
-from tests.wire import WireClient
+from tests.support.broker_process import running_broker, wait_for
+from tests.support.wire import WireClient
+from tests.support.wire_share_consumer import Queue
+from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.java, pytest.mark.long, needs_zookeeper]
 

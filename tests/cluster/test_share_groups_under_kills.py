@@ -17,12 +17,12 @@ import pytest
 from confluent_kafka import Producer
 
 from kavka.protocol.messages import k90_describe_share_group_offsets as k90
-from tests import secured
-from tests.broker_process import free_port, wait_for
 from tests.cluster.kafka_cluster import Cluster
 from tests.cluster.share_worker import POISON
-from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper
-from tests.wire import WireClient
+from tests.support import secured
+from tests.support.broker_process import free_port, wait_for
+from tests.support.wire import WireClient
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, needs_zookeeper]
 

@@ -7,12 +7,12 @@ import pytest
 
 from kavka.replication.store.zookeeper import ZooKeeperStore
 from kavka.replication.store.zookeeper_client import ZooKeeperSettings
-from tests.broker_process import free_port, wait_for
 from tests.cluster.kafka_cluster import Cluster
-from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper
-from tests.console.browser import Browser
-from tests.name_server import NameServer
-from tests.receivers import running_hook
+from tests.support.broker_process import free_port, wait_for
+from tests.support.browser import Browser
+from tests.support.name_server import NameServer
+from tests.support.receivers import running_hook
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, needs_zookeeper]
 

@@ -38,10 +38,10 @@ from kavka.replication.store.zookeeper_client import (
     Request,
     ZooKeeperSettings,
 )
-from tests.broker_process import free_port
 from tests.cluster.proxy import Proxies
-from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper
-from tests.tls_broker import generate, values
+from tests.support.broker_process import free_port
+from tests.support.tls_broker import generate, values
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 from tests.unit.replication import test_local_store as contract
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]

@@ -17,10 +17,10 @@ from kavka.replication import znodes
 from kavka.replication.store.base import Create, SessionEvent, StoreError
 from kavka.replication.store.local import LocalStore
 from kavka.runtime.clock import ManualClock
-from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import running_cluster
 from tests.cluster.test_store import in_store, store_settings
-from tests.cluster.zookeeper import needs_zookeeper, running_zookeeper
+from tests.support.broker_process import wait_for
+from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
 

@@ -9,8 +9,8 @@ from pathlib import Path
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from kavka.protocol.records.batch import iter_batches, iter_records, read_header
-from tests.broker_process import wait_for
 from tests.cluster.kafka_cluster import Cluster, Member
+from tests.support.broker_process import wait_for
 
 
 class Writer:

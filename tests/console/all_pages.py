@@ -5,7 +5,7 @@ import re
 from kavka.management.api.resources import all_routes, path_of
 from kavka.management.application import page_routes
 from kavka.management.http.routes import Route
-from tests.console.browser import Browser
+from tests.support.browser import Browser
 
 NAME = "all-pages"
 MISSING = "missing"

@@ -5,9 +5,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests import secured
-from tests.broker_process import BrokerProcess, running_broker
-from tests.console.browser import Browser
+from tests.support import secured
+from tests.support.broker_process import BrokerProcess, running_broker
+from tests.support.browser import Browser
 
 ANYWHERE = {"management.listener": "127.0.0.1:0"}
 if release := os.environ.get("KAVKA_TEST_COMPATIBILITY"):  # see test_compatibility.py

@@ -10,14 +10,14 @@ from confluent_kafka import Producer
 from kavka import __version__
 from kavka.client.admin.listeners import Address, Listener, host_lines
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
-from tests import secured
-from tests.broker_process import BrokerProcess, running_broker, wait_for
 from tests.console.all_pages import NAME, create_samples
-from tests.console.browser import Browser
 from tests.console.conftest import ANYWHERE
 from tests.console.test_pages import submit
 from tests.console.test_process import consoles
-from tests.wire import WireClient
+from tests.support import secured
+from tests.support.broker_process import BrokerProcess, running_broker, wait_for
+from tests.support.browser import Browser
+from tests.support.wire import WireClient
 
 
 def assert_versions_agree(broker: BrokerProcess, compatibility: str) -> dict[int, int]:

@@ -8,9 +8,9 @@ import pytest
 from openapi_spec_validator import validate
 
 from kavka.management.api.resources import RESOURCES
-from tests import secured
-from tests.broker_process import BrokerProcess, wait_for
-from tests.console.browser import Browser
+from tests.support import secured
+from tests.support.broker_process import BrokerProcess, wait_for
+from tests.support.browser import Browser
 
 _NUMBERS = count()
 

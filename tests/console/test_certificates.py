@@ -23,12 +23,12 @@ from kavka.security.tls.generate import (
 )
 from kavka.security.tls.seal import DecryptionError, Seal, seal
 from kavka.security.tls.stores import read_store
-from tests.broker_process import BrokerProcess, wait_for
-from tests.console.browser import Browser, HttpResponse
 from tests.console.conftest import ANYWHERE
 from tests.console.test_listeners import task_of
-from tests.prerequisites import needs_programs
-from tests.tls_broker import TlsBroker, generate, tls_broker, values
+from tests.support.broker_process import BrokerProcess, wait_for
+from tests.support.browser import Browser, HttpResponse
+from tests.support.prerequisites import needs_programs
+from tests.support.tls_broker import TlsBroker, generate, tls_broker, values
 
 API = "/api/v1/certificates"
 PAGE = "/access/certificates"

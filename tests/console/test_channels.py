@@ -16,10 +16,10 @@ from msgspec.structs import replace
 
 from kavka.management.alarms.channels import Channel, Mail, Notification, Webhook
 from kavka.management.alarms.sending import DeliveryError, send
-from tests.broker_process import free_port
-from tests.console.browser import Browser
 from tests.console.test_pages import submit
-from tests.receivers import running_hook, running_mailbox
+from tests.support.broker_process import free_port
+from tests.support.browser import Browser
+from tests.support.receivers import running_hook, running_mailbox
 
 MARKUP = "<!channel> <https://example.com|x> & [a](https://example.com) {{DATE(x)}}"
 RAISED = Notification(

@@ -12,11 +12,11 @@ import pytest
 
 from kavka.protocol.keys import RANGES_1_1, RANGES_2_3
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
-from tests.broker_process import running_broker
 from tests.console.all_pages import MISSING, api_paths, create_samples, page_paths
-from tests.console.browser import Browser
 from tests.console.conftest import ANYWHERE
-from tests.wire import WireClient
+from tests.support.broker_process import running_broker
+from tests.support.browser import Browser
+from tests.support.wire import WireClient
 
 RELEASES = {"2.3.0": RANGES_2_3, "1.1.0": RANGES_1_1}
 

@@ -9,15 +9,15 @@ from html import unescape
 import pytest
 from confluent_kafka import Consumer
 
-from tests import secured
-from tests.broker_process import free_port, running_broker, wait_for
-from tests.console.browser import Browser
 from tests.console.conftest import ANYWHERE
-from tests.console.dry_runs import API, Change, changing_routes, check_routes
 from tests.console.test_pages import submit
 from tests.console.test_resource_pages import commit, fill, log_in
 from tests.console.test_transactions import write_hanging_transaction
-from tests.tls_broker import TlsBroker, tls_broker
+from tests.support import secured
+from tests.support.broker_process import free_port, running_broker, wait_for
+from tests.support.browser import Browser
+from tests.support.dry_runs import API, Change, changing_routes, check_routes
+from tests.support.tls_broker import TlsBroker, tls_broker
 
 PASSWORD = "Gooseberry-7"
 ACL = {"resource": "TOPIC", "name": "a", "principal": "User:bob", "operation": "READ"}

@@ -27,7 +27,7 @@ from kavka.protocol.messages.k49_alter_client_quotas import (
 from kavka.protocol.messages.k58_envelope import EnvelopeRequest, EnvelopeResponse, PrincipalData
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.protocol.schema import Message
-from tests.wire import WireClient, fetch_request, produce_request
+from tests.support.wire import WireClient, fetch_request, produce_request
 
 Response = TypeVar("Response", bound=Message)
 

@@ -13,7 +13,7 @@ from schemathesis.specs.openapi.checks import (
     status_code_conformance,
 )
 
-from tests.broker_process import BrokerProcess
+from tests.support.broker_process import BrokerProcess
 
 EXAMPLES = int(os.environ.get("KAVKA_API_EXAMPLES", "5"))
 EXCLUDED = ("records:follow", "/channels", "console:restart")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.console.browser import Browser
+from tests.support.browser import Browser
 
 
 @pytest.mark.parametrize("host", ["evil.example", "evil.example:80", "127.0.0.1.evil.example", ""])

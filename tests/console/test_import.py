@@ -11,10 +11,10 @@ import pytest
 
 from kavka.client.admin import topics
 from kavka.client.producer import ProducerRecord
-from tests.broker_process import BrokerProcess
-from tests.management.admin import run_admin
-from tests.management.cli import kavka, run
-from tests.record_samples import (
+from tests.support.admin import run_admin
+from tests.support.broker_process import BrokerProcess
+from tests.support.cli import kavka, run
+from tests.support.record_samples import (
     AWKWARD,
     START,
     content,

@@ -10,11 +10,11 @@ from kavka.protocol.messages.k10_find_coordinator import (
     FindCoordinatorRequest,
     FindCoordinatorResponse,
 )
-from tests.broker_process import free_port, running_broker, wait_for
-from tests.console.browser import Browser
 from tests.console.conftest import ANYWHERE
-from tests.management.cli import kavka
-from tests.wire import WireClient
+from tests.support.broker_process import free_port, running_broker, wait_for
+from tests.support.browser import Browser
+from tests.support.cli import kavka
+from tests.support.wire import WireClient
 
 OFFSETS, STATE = "__consumer_offsets", "__transaction_state"
 REJECTED = "is an internal topic: "

@@ -11,11 +11,11 @@ from kafka import KafkaProducer
 
 from kavka.protocol.headers import API_VERSIONS, encode_request
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest
-from tests import secured
-from tests.broker_process import BrokerProcess, free_port, wait_for
-from tests.console.browser import Browser
 from tests.console.test_pages import MARKUP, submit
-from tests.wire import CLIENT_ID
+from tests.support import secured
+from tests.support.broker_process import BrokerProcess, free_port, wait_for
+from tests.support.browser import Browser
+from tests.support.wire import CLIENT_ID
 
 API = "/api/v1"
 PAGE = "/access/listeners"

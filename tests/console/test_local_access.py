@@ -16,8 +16,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.broker_process import free_port, wait_for
-from tests.prerequisites import require_module, unavailable
+from tests.support.broker_process import free_port, wait_for
+from tests.support.prerequisites import require_module, unavailable
 
 pytestmark = [
     pytest.mark.long,

@@ -7,10 +7,10 @@ import pytest
 from confluent_kafka import Producer
 
 from kavka.client.admin.acls import Acl, create_acls
-from tests import secured
-from tests.broker_process import BrokerProcess
-from tests.console.browser import Browser
-from tests.management.admin import run_admin
+from tests.support import secured
+from tests.support.admin import run_admin
+from tests.support.broker_process import BrokerProcess
+from tests.support.browser import Browser
 
 API = "/api/v1"
 

@@ -13,10 +13,10 @@ from google.protobuf.wrappers_pb2 import Int64Value
 
 from kavka.client.consumer.search import LIMIT_MAX
 from kavka.client.producer import ProducerRecord
-from tests.broker_process import BrokerProcess, wait_for
-from tests.console.browser import Browser
-from tests.management.cli import kavka
-from tests.record_samples import AWKWARD, content, finished_transaction, read, write
+from tests.support.broker_process import BrokerProcess, wait_for
+from tests.support.browser import Browser
+from tests.support.cli import kavka
+from tests.support.record_samples import AWKWARD, content, finished_transaction, read, write
 
 
 def submitted_fields(html: str) -> dict[str, str]:

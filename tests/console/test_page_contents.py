@@ -5,11 +5,11 @@ import re
 import pytest
 
 from kavka.management.web.traffic import mean_of_last
-from tests.broker_process import wait_for
-from tests.console.browser import Browser
 from tests.console.test_pages import submit
 from tests.console.test_resource_pages import API, commit, fill, log_in
-from tests.management.cli import kavka
+from tests.support.broker_process import wait_for
+from tests.support.browser import Browser
+from tests.support.cli import kavka
 
 
 def table(page: str, id: str) -> list[list[str]]:

@@ -11,10 +11,10 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from kavka.client.admin.acls import Acl
-from tests import secured
-from tests.broker_process import BrokerProcess, free_port, running_broker
-from tests.console.browser import Browser, HttpResponse
 from tests.console.conftest import ANYWHERE
+from tests.support import secured
+from tests.support.broker_process import BrokerProcess, free_port, running_broker
+from tests.support.browser import Browser, HttpResponse
 
 MARKUP = "<script>alert(1)</script>\"'&=cmd|x"
 _NUMBERS = count(1)

@@ -17,10 +17,10 @@ from kavka.broker.server import Server
 from kavka.client.admin.configs import Change, ConfigResource, Operation, alter_configs
 from kavka.config.broker import BrokerConfig
 from kavka.config.listeners import Endpoint
-from tests.broker_process import BrokerProcess, free_port, running_broker, wait_for
-from tests.console.browser import Browser
 from tests.console.conftest import ANYWHERE
-from tests.management.admin import run_admin
+from tests.support.admin import run_admin
+from tests.support.broker_process import BrokerProcess, free_port, running_broker, wait_for
+from tests.support.browser import Browser
 
 
 def consoles(broker: BrokerProcess) -> list[psutil.Process]:

@@ -20,12 +20,12 @@ from starlette.responses import Response
 from kavka.config.broker import BrokerConfig
 from kavka.management.http import local_access
 from kavka.management.server import Server
-from tests.broker_process import BrokerProcess, free_port, running_broker, wait_for
 from tests.console.all_pages import MISSING, create_samples, page_paths
-from tests.console.browser import Browser, HttpResponse
 from tests.console.conftest import ANYWHERE
-from tests.management.cli import run
-from tests.prerequisites import needs_programs, require_programs
+from tests.support.broker_process import BrokerProcess, free_port, running_broker, wait_for
+from tests.support.browser import Browser, HttpResponse
+from tests.support.cli import run
+from tests.support.prerequisites import needs_programs, require_programs
 
 PASSWORD = "Nests-in-9-chimneys"
 PREFIX = "/kafka"

@@ -7,11 +7,11 @@ from kavka.protocol.messages.k30007_describe_health import (
     DescribeHealthRequest,
     DescribeHealthResponse,
 )
-from tests.broker_process import running_broker
-from tests.console.browser import Browser
 from tests.console.conftest import ANYWHERE
-from tests.console.series import of, scrape
-from tests.wire import WireClient
+from tests.support.broker_process import running_broker
+from tests.support.browser import Browser
+from tests.support.metric_series import of, scrape
+from tests.support.wire import WireClient
 
 
 def test_rejected_and_misdirected_connections_are_counted(tmp_path: Path) -> None:

@@ -12,11 +12,11 @@ from kavka.management.instances.operations import InstanceSpec
 from kavka.management.web.formats import UNKNOWN
 from kavka.management.web.forms import converted
 from kavka.protocol.records.batch import Record, build_batch
-from tests import secured
-from tests.broker_process import BrokerProcess, wait_for
-from tests.console.browser import Browser
 from tests.console.test_pages import cells, submit
-from tests.wire import WireClient
+from tests.support import secured
+from tests.support.broker_process import BrokerProcess, wait_for
+from tests.support.browser import Browser
+from tests.support.wire import WireClient
 
 API = "/api/v1"
 

@@ -19,11 +19,11 @@ from kavka.management.tasks.setting import NewSetting
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30013_check_access import CheckAccessRequest
 from kavka.wire_client import BrokerUnavailable
-from tests import secured
-from tests.broker_process import BrokerProcess, free_port, running_broker, wait_for
-from tests.console.browser import Browser
-from tests.management.admin import run_admin
-from tests.management.memory_store import MemoryCredentials, MemoryStore
+from tests.support import secured
+from tests.support.admin import run_admin
+from tests.support.broker_process import BrokerProcess, free_port, running_broker, wait_for
+from tests.support.browser import Browser
+from tests.support.memory_store import MemoryCredentials, MemoryStore
 
 API = "/api/v1"
 PASSWORD = "Nests-in-9-chimneys"

@@ -10,7 +10,7 @@ from kavka.management.http import logins
 from kavka.management.http.logins import Login, LoginManager
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.clock_jumps import GuardedClock
-from tests.management.memory_store import AnyCredentials, MemoryCredentials
+from tests.support.memory_store import AnyCredentials, MemoryCredentials
 
 MINUTE = 60_000
 HOUR = 60 * MINUTE

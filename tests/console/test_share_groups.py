@@ -3,11 +3,11 @@
 import pytest
 from confluent_kafka import AcknowledgeType, ShareConsumer
 
-from tests.broker_process import running_broker, wait_for
-from tests.console.browser import Browser
 from tests.console.conftest import ANYWHERE
 from tests.console.test_pages import cells, submit
-from tests.management.admin import produce_numbers
+from tests.support.admin import produce_numbers
+from tests.support.broker_process import running_broker, wait_for
+from tests.support.browser import Browser
 
 API = "/api/v1/groups"
 

@@ -11,13 +11,13 @@ import pytest
 from kavka.management.alarms.evaluation import Alarm
 from kavka.management.alarms.monitor import AlarmMonitor, AlarmSnapshot
 from kavka.management.web.alarms import show_alarms
-from tests import secured
-from tests.broker_process import BrokerProcess, running_broker, wait_for
-from tests.console.browser import Browser
 from tests.console.conftest import ANYWHERE
 from tests.console.test_pages import MARKUP, submit
 from tests.console.test_process import consoles
-from tests.management.memory_store import MemoryStore
+from tests.support import secured
+from tests.support.broker_process import BrokerProcess, running_broker, wait_for
+from tests.support.browser import Browser
+from tests.support.memory_store import MemoryStore
 
 _NUMBERS = count(1)
 RULE = {"name": MARKUP, "figure": "topic_messages", "comparison": ">", "threshold": 5}

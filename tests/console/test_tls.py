@@ -8,11 +8,11 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests import secured
-from tests.broker_process import free_port, wait_for
-from tests.console.browser import Browser
 from tests.console.conftest import ANYWHERE
-from tests.tls_broker import TlsBroker, generate, tls_broker, values
+from tests.support import secured
+from tests.support.broker_process import free_port, wait_for
+from tests.support.browser import Browser
+from tests.support.tls_broker import TlsBroker, generate, tls_broker, values
 
 
 @pytest.fixture(scope="module")

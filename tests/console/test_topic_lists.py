@@ -6,8 +6,8 @@ import re
 import pytest
 
 from kavka.client.admin.topic_lists import TopicDefinition, decode_topics, encode_topics
-from tests.console.browser import Browser, HttpResponse
-from tests.prerequisites import require_module
+from tests.support.browser import Browser, HttpResponse
+from tests.support.prerequisites import require_module
 
 TOPICS = "/api/v1/topics"
 LISTED = [

@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 from kavka.protocol.records.batch import Record, build_batch
-from tests.broker_process import running_broker
-from tests.console.browser import Browser
 from tests.console.conftest import ANYWHERE
 from tests.console.test_pages import cells, submit
-from tests.record_samples import transaction
-from tests.wire import WireClient
+from tests.support.broker_process import running_broker
+from tests.support.browser import Browser
+from tests.support.record_samples import transaction
+from tests.support.wire import WireClient
 
 API = "/api/v1/transactions"
 

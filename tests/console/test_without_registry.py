@@ -1,7 +1,7 @@
 """The console of a broker that has no schema registry."""
 
 from kavka.client.producer import ProducerRecord
-from tests.record_samples import write
+from tests.support.record_samples import write
 
 
 def test_the_schema_pages_say_how_to_turn_a_registry_on(browser):

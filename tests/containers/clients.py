@@ -3,7 +3,7 @@
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from tests.broker_process import wait_for
+from tests.support.broker_process import wait_for
 
 TOPIC = "visits"
 

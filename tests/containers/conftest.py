@@ -14,7 +14,7 @@ from kavka.security.tls.generate import (
 )
 from tests.containers import podman
 from tests.drills import network
-from tests.prerequisites import require_programs
+from tests.support.prerequisites import require_programs
 
 STORE_PASSWORD = "store-secret"
 

@@ -20,9 +20,9 @@ from contextlib import ExitStack, closing, contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
 
-from tests.broker_process import wait_for
 from tests.drills.network import private_network
 from tests.platforms.environments import CONDA_FORGE
+from tests.support.broker_process import wait_for
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 CACHE = Path.home() / ".cache" / "kavka-tests" / "containers"

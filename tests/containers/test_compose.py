@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 from confluent_kafka.admin import AdminClient
 
-from tests.broker_process import wait_for
-from tests.cluster.zookeeper import ZooKeeper
 from tests.containers import clients
 from tests.containers.podman import from_conda, podman, run, states
 from tests.drills.network import CLIENTS
+from tests.support.broker_process import wait_for
+from tests.support.zookeeper import ZooKeeper
 
 pytestmark = pytest.mark.long
 

@@ -6,9 +6,9 @@ import time
 
 import pytest
 
-from tests.broker_process import wait_for
 from tests.containers import clients
 from tests.containers.podman import IMAGE, podman, run
+from tests.support.broker_process import wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("engine")]
 

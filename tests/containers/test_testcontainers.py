@@ -10,7 +10,7 @@ import pytest
 
 from tests.containers import clients
 from tests.containers.podman import ENVIRONMENT, IMAGE, cached, from_conda, podman, run
-from tests.prerequisites import unavailable
+from tests.support.prerequisites import unavailable
 
 pytestmark = pytest.mark.long
 

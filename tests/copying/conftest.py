@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.broker_process import BrokerProcess, running_broker
+from tests.support.broker_process import BrokerProcess, running_broker
 
 SETTINGS = {
     "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer",

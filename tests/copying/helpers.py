@@ -10,8 +10,8 @@ from typing import Any
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 
-from tests.broker_process import wait_for
-from tests.management.cli import HasAddress, kavka, run
+from tests.support.broker_process import wait_for
+from tests.support.cli import HasAddress, kavka, run
 
 Side = HasAddress | Path
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")

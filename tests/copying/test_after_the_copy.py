@@ -8,7 +8,6 @@ from kavka.cli.connection import ConnectionOptions
 from kavka.client.consumer.fetcher import fetch
 from kavka.client.copy import partition
 from kavka.protocol.topics import TopicPartition
-from tests.broker_process import BrokerProcess, wait_for
 from tests.copying.helpers import (
     await_end,
     bounds,
@@ -22,6 +21,7 @@ from tests.copying.helpers import (
     refusal,
     send,
 )
+from tests.support.broker_process import BrokerProcess, wait_for
 
 
 @pytest.mark.parametrize(("segment_bytes", "fetch_bytes"), [(190, 10_000), (10_000, 100)])

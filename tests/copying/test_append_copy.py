@@ -13,11 +13,11 @@ from kavka.protocol.messages.k01_fetch import PartitionData
 from kavka.protocol.messages.k30014_append_copy import AppendCopyRequest, AppendCopyResponse
 from kavka.protocol.records.batch import build_batch
 from kavka.protocol.records.record import Record
-from tests import secured
-from tests.broker_process import BrokerProcess, running_broker
 from tests.copying.helpers import bounds, copy, create, must, read, refusal
-from tests.management.cli import run
-from tests.wire import WireClient
+from tests.support import secured
+from tests.support.broker_process import BrokerProcess, running_broker
+from tests.support.cli import run
+from tests.support.wire import WireClient
 
 NOW = int(time.time() * 1000)
 

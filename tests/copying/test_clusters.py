@@ -12,12 +12,8 @@ from types import SimpleNamespace
 import pytest
 
 from kavka.client.copy import copier
-from tests import java, secured
-from tests.broker_process import BrokerProcess, free_port, wait_for
-from tests.clients.kafka_node import KafkaNode
+from tests import java
 from tests.cluster.kafka_cluster import Cluster, running_cluster
-from tests.cluster.kafka_process import running_kafka
-from tests.cluster.zookeeper import ZooKeeper, needs_zookeeper, running_zookeeper
 from tests.copying.helpers import (
     CODECS,
     await_end,
@@ -35,8 +31,13 @@ from tests.copying.helpers import (
     refusal,
     send,
 )
-from tests.management.cli import HasAddress, kavka
-from tests.tls_broker import generate, values
+from tests.support import secured
+from tests.support.broker_process import BrokerProcess, free_port, wait_for
+from tests.support.cli import HasAddress, kavka
+from tests.support.kafka_node import KafkaNode
+from tests.support.kafka_process import running_kafka
+from tests.support.tls_broker import generate, values
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper, running_zookeeper
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, needs_zookeeper]
 

@@ -13,7 +13,6 @@ from kavka.cli.connection import ConnectionOptions
 from kavka.client.admin.share_offsets import alter_share_offsets, share_offsets
 from kavka.client.copy import backup
 from kavka.protocol.topics import TopicPartition
-from tests.broker_process import BrokerProcess, free_port, running_broker, wait_for
 from tests.copying.helpers import (
     CODECS,
     await_end,
@@ -32,7 +31,8 @@ from tests.copying.helpers import (
     refusal,
     send,
 )
-from tests.management.cli import run
+from tests.support.broker_process import BrokerProcess, free_port, running_broker, wait_for
+from tests.support.cli import run
 
 DAY_MS = 86_400_000
 

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.broker_process import running_broker
-from tests.clients.kafka_node import KafkaNode
+from tests.support.broker_process import running_broker
+from tests.support.kafka_node import KafkaNode
 
 SHARED_SETTINGS = {
     # No timer may change the brokers' state while a sequence runs.

@@ -17,8 +17,8 @@ from kavka.cli.connection import ConnectionOptions
 from kavka.cli.image import scripts
 from kavka.cli.main import execute
 from kavka.client.admin.groups import lag, list_groups
-from tests.broker_process import running_broker, wait_for
 from tests.java import run_tool
+from tests.support.broker_process import running_broker, wait_for
 
 LINES = [
     line

@@ -8,10 +8,10 @@ import sys
 import time
 
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
-from tests.broker_process import TIMEOUT_FACTOR
 from tests.differential.findings import Finding, differences
 from tests.differential.normalise import Normaliser
-from tests.wire import WireClient
+from tests.support.broker_process import TIMEOUT_FACTOR
+from tests.support.wire import WireClient
 
 TIMEOUT = 15 * TIMEOUT_FACTOR
 CLOSED = {"error_code": "the connection was closed"}

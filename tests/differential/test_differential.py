@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.broker_process import running_broker
 from tests.differential import brokers, logs, runner
+from tests.support.broker_process import running_broker
 
 pytestmark = pytest.mark.java
 

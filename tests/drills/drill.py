@@ -15,14 +15,14 @@ from kavka.protocol.messages.k10_find_coordinator import (
     FindCoordinatorRequest,
     FindCoordinatorResponse,
 )
-from tests.broker_process import TIMEOUT_FACTOR, wait_for
 from tests.cluster.verifiable_writer import log_bytes
 from tests.drills.librdkafka import PARTITIONS
 from tests.drills.load import LIBRARIES, TOPICS, Clients, client_command
 from tests.drills.network import Host, Network, private_network
 from tests.drills.observer import Observer
 from tests.drills.servers import KAVKA, Broker, KafkaBroker, ZooKeeper
-from tests.volumes import mounted
+from tests.support.broker_process import TIMEOUT_FACTOR, wait_for
+from tests.support.volumes import mounted
 
 IDS = (1, 2, 3)
 _SECOND = 10**9

@@ -23,12 +23,12 @@ from pathlib import Path
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 
 from tests import java
-from tests.broker_process import wait_for
 from tests.drills import librdkafka
 from tests.drills.librdkafka import PARTITIONS
 from tests.drills.servers import Process
 from tests.histories.check import check
 from tests.histories.history import History, Op, Outcome, Partition, Poll, Send
+from tests.support.broker_process import wait_for
 
 LIBRARIES = ("Java", "librdkafka")
 TOPICS = [f"{library}-{kind}" for library in LIBRARIES for kind in ("plain", "transactional")]

@@ -14,13 +14,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 from kavka.storage.directories.meta import BOOT
-from tests.broker_process import wait_for
 from tests.drills import with_bugs
 from tests.drills.drill import Drill, Setup, running_drill
 from tests.drills.load import TOPICS
 from tests.drills.network import Action
 from tests.drills.servers import KAVKA, Broker
-from tests.volumes import remount, shut_down
+from tests.support.broker_process import wait_for
+from tests.support.volumes import remount, shut_down
 
 UNDER_REPLICATED = "Under-replicated"
 UNAVAILABLE = ("Offline partitions", "Under min ISR", "Producers blocked")

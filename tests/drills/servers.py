@@ -18,9 +18,9 @@ from kavka.protocol.messages.k03_metadata import (
     MetadataResponse,
 )
 from tests import java
-from tests.broker_process import wait_for
 from tests.drills.network import Host
-from tests.wire import WireClient
+from tests.support.broker_process import wait_for
+from tests.support.wire import WireClient
 
 KAVKA = str(Path(sys.executable).with_name("kavka"))
 PORT = 9092

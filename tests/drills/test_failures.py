@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.zookeeper import needs_zookeeper
 from tests.drills import network
 from tests.drills.scenarios import SCENARIOS, run
-from tests.prerequisites import require_programs
+from tests.support.prerequisites import require_programs
+from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.java, needs_zookeeper]
 

@@ -14,7 +14,7 @@ from kavka.protocol.schema import Message
 from tests.fuzz.background import BackgroundWorker
 from tests.fuzz.frames import CLIENT_ID, Frames, describe, is_destructive
 from tests.fuzz.values import TOPICS, Values
-from tests.wire import WireClient
+from tests.support.wire import WireClient
 
 TIMEOUT_SECONDS: Final = 30.0
 WAIT_SECONDS: Final = 2.0

@@ -27,14 +27,14 @@ from kavka.protocol.messages.k19_create_topics import (
     CreateTopicsResponse,
 )
 from kavka.protocol.records.batch import CRC_START, Record, build_batch
-from tests.broker_process import BrokerProcess
 from tests.fuzz.bystander import Bystander, content
 from tests.fuzz.conversations import Conversations
 from tests.fuzz.frames import OFFERED, describe
 from tests.fuzz.sessions import FuzzRun
 from tests.fuzz.values import TOPICS, Values
-from tests.memory import KIB, MIB, peak_bytes
-from tests.wire import WireClient
+from tests.support.broker_process import BrokerProcess
+from tests.support.memory import KIB, MIB, peak_bytes
+from tests.support.wire import WireClient
 
 pytestmark = pytest.mark.fuzz
 

@@ -16,9 +16,9 @@ from kavka.protocol.messages.k03_metadata import MetadataRequest
 from kavka.protocol.messages.k17_sasl_handshake import SaslHandshakeRequest
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest
 from kavka.protocol.messages.k36_sasl_authenticate import SaslAuthenticateRequest
-from tests.broker_process import BrokerProcess, free_port, running_broker
 from tests.fuzz.bystander import Bystander
-from tests.memory import MIB, peak_bytes
+from tests.support.broker_process import BrokerProcess, free_port, running_broker
+from tests.support.memory import MIB, peak_bytes
 
 pytestmark = pytest.mark.fuzz
 

@@ -9,8 +9,8 @@ from kavka.management.instances import operations, supervisor_status
 from kavka.management.instances.home import JOURNAL, Folder, Home
 from kavka.management.instances.process import find
 from kavka.management.instances.states import Operation, State
-from tests.broker_process import free_port, wait_for
-from tests.console.browser import Browser
+from tests.support.broker_process import free_port, wait_for
+from tests.support.browser import Browser
 
 SHARED = "orders"
 

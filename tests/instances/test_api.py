@@ -11,9 +11,9 @@ from kavka.management.instances import operations, supervisor_status
 from kavka.management.instances.home import Folder
 from kavka.management.instances.instance import Instance
 from kavka.management.instances.states import State
-from tests.broker_process import free_port, wait_for
-from tests.console.browser import Browser, HttpResponse
 from tests.instances.conftest import finish
+from tests.support.broker_process import free_port, wait_for
+from tests.support.browser import Browser, HttpResponse
 
 INSTANCES = "/api/v1/instances"
 

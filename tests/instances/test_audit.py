@@ -4,9 +4,9 @@ import pytest
 
 from kavka.client.admin.audit import parse
 from kavka.management.instances.home import Folder
-from tests.broker_process import wait_for
-from tests.console.browser import Browser
 from tests.console.test_pages import submit
+from tests.support.broker_process import wait_for
+from tests.support.browser import Browser
 
 ACT = {"action": "cancel", "instances": ["orders", "nobody"]}
 

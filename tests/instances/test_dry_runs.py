@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from kavka.management.instances.home import JOURNAL, Folder, Home
 from kavka.management.instances.states import State
-from tests.console.browser import Browser
-from tests.console.dry_runs import Change, check_routes
 from tests.instances.conftest import created, finish
+from tests.support.browser import Browser
+from tests.support.dry_runs import Change, check_routes
 
 
 @pytest.mark.long

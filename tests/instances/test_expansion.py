@@ -12,11 +12,11 @@ from kavka.management.instances import operations, ports, supervisor_status
 from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.home import Folder
 from kavka.management.instances.states import Operation
-from tests.broker_process import wait_for
-from tests.cluster.zookeeper import needs_zookeeper, running_zookeeper
-from tests.console.browser import Browser
 from tests.console.test_pages import submit
 from tests.instances.conftest import created, finish
+from tests.support.broker_process import wait_for
+from tests.support.browser import Browser
+from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 
 
 @pytest.mark.cluster

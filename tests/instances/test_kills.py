@@ -28,7 +28,7 @@ from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.registration import prepare_store
 from kavka.replication.store.local import LocalStore
 from kavka.runtime.clock import SystemClock
-from tests.broker_process import free_port, wait_for
+from tests.support.broker_process import free_port, wait_for
 
 CHANGES = ("os.rename", "os.remove", "os.rmdir", "os.mkdir", "subprocess.Popen")
 """Audit events that count as side effects, before which a supervisor may be killed."""

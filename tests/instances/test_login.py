@@ -8,11 +8,11 @@ from confluent_kafka.admin import AdminClient
 from kavka.management.instances import operations
 from kavka.management.instances.home import Folder
 from kavka.management.instances.security import Login
-from tests.broker_process import wait_for
-from tests.console.browser import Browser
 from tests.console.test_certificates import upload
 from tests.instances.conftest import finish, free_ports
-from tests.tls_broker import values
+from tests.support.broker_process import wait_for
+from tests.support.browser import Browser
+from tests.support.tls_broker import values
 
 PASSWORD = "Nests-in-9-chimneys"
 

@@ -10,12 +10,12 @@ from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.home import Folder, Home
 from kavka.management.instances.process import find
 from kavka.management.instances.states import Operation
-from tests.broker_process import free_port, wait_for
-from tests.console.browser import Browser
 from tests.console.test_pages import submit
 from tests.instances.conftest import created, finish
 from tests.instances.test_api import INSTANCES, results
 from tests.instances.test_audit import lines  # noqa: F401
+from tests.support.broker_process import free_port, wait_for
+from tests.support.browser import Browser
 
 
 def tasks_of(browser: Browser, name: str) -> list[tuple[str, str]]:

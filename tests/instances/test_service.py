@@ -12,8 +12,8 @@ from kavka.management.instances import files, operations, supervisor_status
 from kavka.management.instances.home import Folder, Home
 from kavka.management.instances.process import find
 from kavka.management.instances.states import State
-from tests.broker_process import wait_for
 from tests.instances.conftest import finish, free_ports
+from tests.support.broker_process import wait_for
 
 
 def test_the_service_takes_over_and_stops_all_processes_on_shutdown(home: Home) -> None:

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.java.tools import Tools
-from tests.prerequisites import require_programs
+from tests.support.prerequisites import require_programs
 
 HERE = Path(__file__).parent
 CACHE = HERE.parent.parent / ".java"

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests import secured
-from tests.broker_process import BrokerProcess, running_broker
+from tests.support import secured
+from tests.support.broker_process import BrokerProcess, running_broker
 
 _NUMBERS = itertools.count(1)
 

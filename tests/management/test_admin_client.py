@@ -6,8 +6,8 @@ from kavka.client.admin import brokers, configs, groups, offsets, topics
 from kavka.client.connection import ClusterClient
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import TopicPartition
-from tests.broker_process import BrokerProcess, wait_for
-from tests.management.admin import code, produce_numbers, run_admin
+from tests.support.admin import code, produce_numbers, run_admin
+from tests.support.broker_process import BrokerProcess, wait_for
 
 
 def test_topic_operations_return_a_result_for_each_topic(broker: BrokerProcess, topic: str) -> None:

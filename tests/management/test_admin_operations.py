@@ -18,9 +18,9 @@ from kavka.client.connection import ClusterClient
 from kavka.client.settings import open_cluster, parse_settings
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
-from tests.broker_process import BrokerProcess, wait_for
-from tests.management.admin import code, produce_numbers, run_admin
-from tests.secured import sasl_address
+from tests.support.admin import code, produce_numbers, run_admin
+from tests.support.broker_process import BrokerProcess, wait_for
+from tests.support.secured import sasl_address
 
 
 def test_offsets_are_reset_only_for_an_empty_group(broker: BrokerProcess, topic: str) -> None:

@@ -4,10 +4,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.clients.kafka_node import RELEASE, KafkaNode
 from tests.java import run_tool
-from tests.management.cli import kavka
 from tests.management.test_like_kafka import MAIN, words
+from tests.support.cli import kavka
+from tests.support.kafka_node import RELEASE, KafkaNode
 
 pytestmark = pytest.mark.java
 

@@ -13,10 +13,10 @@ from confluent_kafka import Consumer
 
 from kavka.cli.output import sanitize, sanitize_bytes
 from kavka.client.admin import topics
-from tests import secured
-from tests.broker_process import BrokerProcess, wait_for
-from tests.management.admin import produce_numbers, run_admin
-from tests.management.cli import kavka, run
+from tests.support import secured
+from tests.support.admin import produce_numbers, run_admin
+from tests.support.broker_process import BrokerProcess, wait_for
+from tests.support.cli import kavka, run
 
 
 def test_a_topic_is_created_altered_described_and_deleted(

@@ -16,12 +16,12 @@ from kavka.client.admin import topics
 from kavka.client.connection import ClusterClient
 from kavka.client.producer import ProducerRecord
 from kavka.protocol.topics import TopicPartition
-from tests import secured
-from tests.broker_process import free_port, wait_for
-from tests.console.browser import Browser
-from tests.management.admin import produce_numbers, run_admin
-from tests.management.cli import kavka, run
-from tests.tls_broker import TlsBroker, tls_broker, values
+from tests.support import secured
+from tests.support.admin import produce_numbers, run_admin
+from tests.support.broker_process import free_port, wait_for
+from tests.support.browser import Browser
+from tests.support.cli import kavka, run
+from tests.support.tls_broker import TlsBroker, tls_broker, values
 
 START = 1_600_000_000_000
 

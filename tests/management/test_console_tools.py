@@ -25,7 +25,7 @@ from kavka.client.topic_writer import TopicWriter
 from kavka.protocol.topics import TopicPartition
 from kavka.schemas import parse_schema
 from kavka.testing import Kavka, KavkaCluster, NewRecord
-from tests.management.cli import on_fixture as kavka
+from tests.support.cli import on_fixture as kavka
 
 JAVA = "org.apache.kafka.common.serialization."
 

@@ -11,10 +11,10 @@ from confluent_kafka import Consumer
 
 from kavka.cli.script_mode import as_script
 from kavka.testing import Kavka, KavkaCluster
-from tests.broker_process import wait_for
 from tests.java import command, run_tool
-from tests.management.cli import on_fixture as kavka
-from tests.record_samples import finished_transaction
+from tests.support.broker_process import wait_for
+from tests.support.cli import on_fixture as kavka
+from tests.support.record_samples import finished_transaction
 
 pytestmark = [pytest.mark.java, pytest.mark.long]
 

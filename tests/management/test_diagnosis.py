@@ -23,9 +23,9 @@ from kavka.protocol.messages.k30004_describe_rebalances import (
     RebalanceDescription,
 )
 from kavka.protocol.topics import TopicPartition
-from tests.broker_process import BrokerProcess
-from tests.management.admin import produce_numbers, run_admin
-from tests.management.cli import kavka
+from tests.support.admin import produce_numbers, run_admin
+from tests.support.broker_process import BrokerProcess
+from tests.support.cli import kavka
 
 
 @dataclass

@@ -2,10 +2,10 @@
 
 from pathlib import Path
 
-from tests import secured
-from tests.broker_process import BrokerProcess, running_broker
-from tests.management.cli import kavka, run
-from tests.tls_broker import tls_broker
+from tests.support import secured
+from tests.support.broker_process import BrokerProcess, running_broker
+from tests.support.cli import kavka, run
+from tests.support.tls_broker import tls_broker
 
 
 def examine(address: str, file: Path, *settings: str) -> tuple[int, str]:

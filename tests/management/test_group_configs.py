@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.management.cli import kavka
 from tests.management.test_like_kafka import same  # noqa: F401
+from tests.support.cli import kavka
 
 SETTING = "share.auto.offset.reset"
 

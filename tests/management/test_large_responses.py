@@ -10,9 +10,9 @@ from kavka.protocol import codec
 from kavka.protocol.messages.k16_list_groups import ListedGroup, ListGroupsResponse
 from kavka.protocol.records.batch import build_batch
 from kavka.protocol.records.record import Record
-from tests.broker_process import running_broker
-from tests.management.cli import kavka
-from tests.wire import WireClient, produce_request
+from tests.support.broker_process import running_broker
+from tests.support.cli import kavka
+from tests.support.wire import WireClient, produce_request
 
 
 def test_a_response_is_not_bound_by_the_element_limit_of_requests() -> None:

@@ -9,10 +9,10 @@ from confluent_kafka import Consumer, Producer, ShareConsumer, TopicPartition
 
 from kavka.client.admin import offsets, topics
 from kavka.protocol import topics as names
-from tests.broker_process import BrokerProcess, wait_for
 from tests.java import run_tool
-from tests.management.admin import produce_numbers, run_admin
-from tests.management.cli import kavka
+from tests.support.admin import produce_numbers, run_admin
+from tests.support.broker_process import BrokerProcess, wait_for
+from tests.support.cli import kavka
 
 pytestmark = pytest.mark.java
 

@@ -10,9 +10,9 @@ from kavka.client.admin import topics
 from kavka.client.connection import ClusterClient
 from kavka.client.producer import ProducerRecord
 from kavka.protocol.topics import TopicPartition
-from tests.broker_process import BrokerProcess, running_broker, wait_for
-from tests.management.admin import produce_numbers, run_admin
-from tests.management.cli import kavka
+from tests.support.admin import produce_numbers, run_admin
+from tests.support.broker_process import BrokerProcess, running_broker, wait_for
+from tests.support.cli import kavka
 
 START = 1_600_000_000_000
 

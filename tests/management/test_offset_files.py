@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
-from tests.broker_process import BrokerProcess
-from tests.management.cli import kavka
+from tests.support.broker_process import BrokerProcess
+from tests.support.cli import kavka
 
 
 def test_a_reset_takes_effect_or_fails(broker: BrokerProcess, topic: str, tmp_path: Path) -> None:

@@ -18,10 +18,10 @@ from kavka.client.consumer.search import Budget, Page, Query, find_records
 from kavka.client.partitioner import murmur2
 from kavka.client.producer import Producer, ProducerRecord
 from kavka.protocol.topics import TopicPartition
-from tests.broker_process import BrokerProcess
-from tests.management.admin import run_admin
-from tests.management.cli import kavka
-from tests.record_samples import (
+from tests.support.admin import run_admin
+from tests.support.broker_process import BrokerProcess
+from tests.support.cli import kavka
+from tests.support.record_samples import (
     START,
     finished_transaction,
     read,

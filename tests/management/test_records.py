@@ -15,8 +15,8 @@ from kavka.client.consumer.search import Budget, Page, Query, find_records, get_
 from kavka.client.producer import ProducerRecord
 from kavka.protocol import topics as names
 from kavka.protocol.errors import ErrorCode, KafkaError
-from tests.broker_process import BrokerProcess
-from tests.management.admin import produce_numbers, run_admin
+from tests.support.admin import produce_numbers, run_admin
+from tests.support.broker_process import BrokerProcess
 
 START = 1_600_000_000_000
 

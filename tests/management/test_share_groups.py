@@ -13,9 +13,9 @@ from kavka.client.admin.groups import describe_groups
 from kavka.client.admin.topics import NewTopic, create_topics
 from kavka.client.diagnostics.group import diagnose_group
 from kavka.testing import Kavka, KavkaCluster
-from tests.broker_process import wait_for
-from tests.management.admin import produce_numbers, run_admin
-from tests.management.cli import kavka
+from tests.support.admin import produce_numbers, run_admin
+from tests.support.broker_process import wait_for
+from tests.support.cli import kavka
 
 
 def rows(result) -> list[list[str]]:

@@ -10,8 +10,8 @@ from kavka.client.diagnostics.connectivity import diagnose
 from kavka.client.settings import parse_settings
 from kavka.management import startup
 from kavka.management.metrics import sampler
-from tests.broker_process import BrokerProcess
-from tests.name_server import NameServer
+from tests.support.broker_process import BrokerProcess
+from tests.support.name_server import NameServer
 
 
 def test_the_doctor_names_slow_dns(broker: BrokerProcess, monkeypatch: pytest.MonkeyPatch) -> None:

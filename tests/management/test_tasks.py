@@ -26,9 +26,9 @@ from kavka.management.tasks.reassignment import moves_of
 from kavka.management.tasks.setting import NewSetting
 from kavka.protocol.records.compression import GZIP
 from kavka.protocol.topics import TopicPartition
-from tests.broker_process import BrokerProcess
-from tests.management.admin import produce_numbers, run_admin
-from tests.management.memory_store import MemoryStore
+from tests.support.admin import produce_numbers, run_admin
+from tests.support.broker_process import BrokerProcess
+from tests.support.memory_store import MemoryStore
 
 ALICE = ConsoleUser("alice", "127.0.0.1")
 POLICY = "capacity.policy"

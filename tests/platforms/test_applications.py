@@ -6,7 +6,7 @@ from typing import NamedTuple
 import pytest
 
 from tests.platforms.environments import INSTALL, TEST_TOOLS, UV, Environment, run
-from tests.prerequisites import unavailable
+from tests.support.prerequisites import unavailable
 
 pytestmark = pytest.mark.long
 

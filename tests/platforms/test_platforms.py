@@ -20,7 +20,7 @@ from tests.platforms.environments import (
     run,
 )
 from tests.platforms.wine import windows_environment
-from tests.prerequisites import unavailable
+from tests.support.prerequisites import unavailable
 
 PYTHONS = ("3.11", "3.12", "3.13", "3.14", "3.15")
 QUICK = ("-m", "not extra")

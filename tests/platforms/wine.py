@@ -16,7 +16,7 @@ from tests.platforms.environments import (
     install_inputs,
     run,
 )
-from tests.prerequisites import require_programs
+from tests.support.prerequisites import require_programs
 
 VARIABLES = {
     "WINEPREFIX": str(CACHE / "wine"),

@@ -30,8 +30,7 @@ from kavka.protocol.messages import k31_delete_acls as k31
 from kavka.protocol.messages import k60_describe_cluster as k60
 from kavka.protocol.messages import k66_list_transactions as k66
 from kavka.protocol.schema import ZERO_UUID, Message, Struct
-from tests.broker_process import BrokerProcess, running_broker
-from tests.process.acl_cases import (
+from tests.support.acl_cases import (
     CASES,
     DENIALS,
     GROUP,
@@ -44,8 +43,9 @@ from tests.process.acl_cases import (
     Permission,
     records,
 )
-from tests.secured import ADMIN, log_in, sasl_address, settings
-from tests.wire import WireClient, fetch_request, produce_request
+from tests.support.broker_process import BrokerProcess, running_broker
+from tests.support.secured import ADMIN, log_in, sasl_address, settings
+from tests.support.wire import WireClient, fetch_request, produce_request
 
 OFFERED = offered_versions("latest")
 ALLOW, DENY = 3, 2

@@ -24,10 +24,10 @@ from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVers
 from kavka.protocol.records import compression
 from kavka.protocol.records.batch import Record, assemble_batch, build_batch
 from kavka.runtime.loggers import SOURCE_BURST, SOURCE_LINES_PER_SECOND
-from tests.broker_process import BrokerProcess, running_broker, wait_for
-from tests.memory import KIB, MIB, peak_bytes, resident_bytes
 from tests.process.test_life import create, produce
-from tests.wire import WireClient, fetch_request
+from tests.support.broker_process import BrokerProcess, running_broker, wait_for
+from tests.support.memory import KIB, MIB, peak_bytes, resident_bytes
+from tests.support.wire import WireClient, fetch_request
 
 MAX_FRAME = 104_857_600
 SETTINGS = {"max.connections.per.ip": "1200", "connections.max.idle.ms": "60000"}

@@ -34,8 +34,8 @@ from kavka.protocol.messages.k22_init_producer_id import (
 )
 from kavka.protocol.records.batch import build_batch
 from kavka.protocol.records.record import Record
-from tests.broker_process import BrokerProcess, free_port, running_broker, wait_for
-from tests.wire import WireClient
+from tests.support.broker_process import BrokerProcess, free_port, running_broker, wait_for
+from tests.support.wire import WireClient
 
 GROUP = "orders-service"
 TOPIC = "orders"

@@ -6,11 +6,11 @@ import pytest
 
 from kavka.protocol import keys
 from kavka.protocol.errors import ErrorCode
-from tests.broker_process import BrokerProcess, running_broker
-from tests.process.acl_cases import CASES, TOPIC, Case
 from tests.process.edge_cases import each_edge
 from tests.process.test_acl_table import IDS, build, codes, topic_id, versions
-from tests.wire import WireClient
+from tests.support.acl_cases import CASES, TOPIC, Case
+from tests.support.broker_process import BrokerProcess, running_broker
+from tests.support.wire import WireClient
 
 SETTINGS = {"delegation.token.master.key": "secret", "group.min.session.timeout.ms": "1"}
 

@@ -19,10 +19,10 @@ from kavka.protocol.errors import ErrorCode
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.storage.encryption.batches import key_id_of
 from tests import encryption
-from tests.broker_process import BrokerProcess, running_broker
 from tests.process.test_life import serve
+from tests.support.broker_process import BrokerProcess, running_broker
+from tests.support.wire import WireClient
 from tests.upgrade import sample
-from tests.wire import WireClient
 
 LARGE = 1_000_000
 ENCRYPTED = ("encryption.enable", "true")

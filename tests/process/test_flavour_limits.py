@@ -29,9 +29,9 @@ from kavka.protocol.messages.k37_create_partitions import (
     CreatePartitionsResponse,
     CreatePartitionsTopic,
 )
-from tests.broker_process import BrokerProcess, running_broker, wait_for
 from tests.process.test_life import produce
-from tests.wire import WireClient
+from tests.support.broker_process import BrokerProcess, running_broker, wait_for
+from tests.support.wire import WireClient
 
 PER_IP = 200
 CAP = 300

@@ -19,9 +19,9 @@ from confluent_kafka.admin import (
 )
 
 from kavka.protocol.records.batch import Record, build_batch
-from tests.broker_process import BrokerProcess, wait_for
 from tests.clients.test_confluent import create
-from tests.wire import WireClient
+from tests.support.broker_process import BrokerProcess, wait_for
+from tests.support.wire import WireClient
 
 SIZE = 64 << 20
 VALUE = b"x" * 10_000

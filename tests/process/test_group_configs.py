@@ -5,8 +5,8 @@ import pytest
 from kavka.config import limits
 from kavka.protocol.errors import ErrorCode
 from kavka.testing import Kavka
-from tests.broker_process import BrokerProcess, running_broker, wait_for
-from tests.config_client import (
+from tests.support.broker_process import BrokerProcess, running_broker, wait_for
+from tests.support.config_client import (
     APPEND,
     BROKER,
     BROKER_LOGGER,

@@ -13,8 +13,8 @@ from kavka.broker.embed import EmbeddedBroker
 from kavka.cli.image import layout, scripts
 from kavka.cli.main import execute
 from kavka.testing import Kavka
-from tests.broker_process import free_port, wait_for
 from tests.java import run_tool
+from tests.support.broker_process import free_port, wait_for
 
 _PLAN = '{"partitions": [{"topic": "my orders", "partition": 0, "replicas": [1], "offset": 1}]}'
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from kafka import KafkaConsumer, KafkaProducer
 
-from tests.broker_process import free_port, running_broker
+from tests.support.broker_process import free_port, running_broker
 
 
 @pytest.mark.clients

@@ -43,8 +43,8 @@ from kavka.protocol.messages.k32_describe_configs import (
     DescribeConfigsResponse,
 )
 from kavka.protocol.records.batch import Record, build_batch
-from tests.broker_process import BrokerProcess, running_broker
-from tests.wire import WireClient, fetch_request
+from tests.support.broker_process import BrokerProcess, running_broker
+from tests.support.wire import WireClient, fetch_request
 
 CLEAN_MARK = ".kafka_cleanshutdown"
 TOPIC_RESOURCE = 2

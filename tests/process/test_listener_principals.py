@@ -9,9 +9,9 @@ from kavka.protocol.messages import k16_list_groups as k16
 from kavka.protocol.messages import k19_create_topics as k19
 from kavka.protocol.messages import k29_describe_acls as k29
 from kavka.protocol.messages import k44_incremental_alter_configs as k44
-from tests.broker_process import BrokerProcess, free_port, running_broker
-from tests.secured import AUTHORIZER, jaas, log_in
-from tests.wire import WireClient
+from tests.support.broker_process import BrokerProcess, free_port, running_broker
+from tests.support.secured import AUTHORIZER, jaas, log_in
+from tests.support.wire import WireClient
 
 USERS = ("alice", "bob")
 LIST = "listener.name.cross.allowed.principals"

@@ -26,10 +26,10 @@ from kavka.protocol.messages.k60_describe_cluster import (
     DescribeClusterResponse,
 )
 from kavka.protocol.records.batch import Record, build_batch
-from tests.broker_process import BrokerProcess, free_port, running_broker, wait_for
-from tests.forwarder import Forwarder
 from tests.process.test_life import create
-from tests.wire import WireClient, fetch_request
+from tests.support.broker_process import BrokerProcess, free_port, running_broker, wait_for
+from tests.support.forwarder import Forwarder
+from tests.support.wire import WireClient, fetch_request
 
 BROKER = 4
 SET, DELETE = 0, 1

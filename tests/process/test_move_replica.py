@@ -16,9 +16,9 @@ from kavka.protocol.messages.k35_describe_log_dirs import (
     DescribeLogDirsRequest,
     DescribeLogDirsResponse,
 )
-from tests.broker_process import BrokerProcess, wait_for
 from tests.clients.test_confluent import consume, create
-from tests.wire import WireClient
+from tests.support.broker_process import BrokerProcess, wait_for
+from tests.support.wire import WireClient
 
 TOPIC = "moving"
 BEFORE, AFTER = 5_000, 200

@@ -12,8 +12,8 @@ from urllib.request import Request, urlopen
 from confluent_kafka import Consumer, Producer
 
 from bench.wire import batch_of, produce_many_frame
-from tests.broker_process import free_port, running_broker, wait_for
-from tests.wire import WireClient
+from tests.support.broker_process import free_port, running_broker, wait_for
+from tests.support.wire import WireClient
 
 CONNECTIONS = 20
 

@@ -4,8 +4,8 @@ import shlex
 import socket
 from pathlib import Path
 
-from tests.broker_process import free_port, running_broker
-from tests.management.cli import kavka, run
+from tests.support.broker_process import free_port, running_broker
+from tests.support.cli import kavka, run
 
 
 def test_the_startup_error_names_a_command_that_undoes_the_setting(tmp_path: Path) -> None:

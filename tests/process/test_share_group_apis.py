@@ -1,12 +1,12 @@
 """The share group APIs of a running broker. The expected results are those of Kafka 4.3.1."""
 
 from kavka.broker.security.authorization import Operation, Resource
-from tests.broker_process import running_broker
-from tests.clients.share_dialogue import ShareAdmin, dialogue
 from tests.process.test_acl_table import client as logged_in
 from tests.process.test_acl_table import grant
-from tests.secured import settings
-from tests.wire import WireClient
+from tests.support.broker_process import running_broker
+from tests.support.secured import settings
+from tests.support.share_dialogue import ShareAdmin, dialogue
+from tests.support.wire import WireClient
 
 NOT_FOUND = (69, "", 0, 0, "", -(2**31), [])
 EMPTY = (0, "Empty", 6, 4, "simple", 3400, [])

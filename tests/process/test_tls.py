@@ -20,10 +20,10 @@ from kavka.protocol.messages.k33_alter_configs import (
     AlterConfigsResource,
     AlterConfigsResponse,
 )
-from tests.broker_process import wait_for
-from tests.memory import MIB, resident_bytes
-from tests.tls_broker import TlsBroker, generate, openssl, tls_broker
-from tests.wire import WireClient
+from tests.support.broker_process import wait_for
+from tests.support.memory import MIB, resident_bytes
+from tests.support.tls_broker import TlsBroker, generate, openssl, tls_broker
+from tests.support.wire import WireClient
 
 
 @pytest.fixture(scope="module")

@@ -3,7 +3,7 @@
 import pytest
 
 from kavka.testing import Kavka
-from tests.registry.client import RegistryClient
+from tests.support.registry_client import RegistryClient
 
 
 @pytest.fixture(scope="module")

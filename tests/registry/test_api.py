@@ -13,8 +13,8 @@ from kavka.management.registry import parsing as registry_parsing
 from kavka.schemas import parsing
 from kavka.schemas.limits import MAX_REFERENCE_DEPTH, MAX_SCHEMA_BYTES
 from kavka.testing import Kavka
-from tests.broker_process import free_port, running_broker
-from tests.registry.client import RegistryClient, avro, basic, versions
+from tests.support.broker_process import free_port, running_broker
+from tests.support.registry_client import RegistryClient, avro, basic, versions
 
 V1, V2, V3 = avro("a"), avro("a", "b"), avro("a", "b", "c")
 REQUIRED = avro("a", {"name": "required", "type": "int"})

@@ -11,8 +11,8 @@ from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSe
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 
-from tests.registry.client import avro
-from tests.schemas.protoc import message_class, new_pool, run_protoc
+from tests.support.protoc import message_class, new_pool, run_protoc
+from tests.support.registry_client import avro
 
 VALUE = {"id": 7, "line": {"name": "Größe"}}
 LINE = avro({"name": "name", "type": "string"}, name="shop.Line")

@@ -11,8 +11,8 @@ from urllib.parse import urlsplit
 import pytest
 
 from kavka.testing import Kavka, KavkaCluster
-from tests.registry.client import RegistryClient, avro
 from tests.simulated_os import environment
+from tests.support.registry_client import RegistryClient, avro
 
 AT = datetime(2024, 5, 6, tzinfo=UTC)
 SAMPLES = {

@@ -1,6 +1,6 @@
 """Which Protobuf schemas count as the same version of a subject."""
 
-from tests.registry.client import versions
+from tests.support.registry_client import versions
 
 PROTOBUF = {"schemaType": "PROTOBUF"}
 

@@ -26,11 +26,11 @@ from kavka.client.connection import ClusterClient
 from kavka.config.broker import BrokerConfig
 from kavka.management.registry.access import anonymous_access
 from kavka.wire_client import BrokerClient
-from tests import secured
-from tests.broker_process import free_port, running_broker, wait_for
-from tests.management.admin import run_admin
-from tests.registry.client import RegistryClient, avro, basic, versions
-from tests.tls_broker import tls_broker
+from tests.support import secured
+from tests.support.admin import run_admin
+from tests.support.broker_process import free_port, running_broker, wait_for
+from tests.support.registry_client import RegistryClient, avro, basic, versions
+from tests.support.tls_broker import tls_broker
 
 SETTING = "schema.registry.listener"
 

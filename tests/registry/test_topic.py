@@ -30,7 +30,7 @@ from kavka.protocol.messages.k30012_append_schemas import AppendSchemasRequest
 from kavka.testing import KavkaCluster, NewRecord
 from kavka.testing.interceptor import INTER_BROKER_LISTENER
 from kavka.wire_client import BrokerClient
-from tests.registry.client import avro, versions
+from tests.support.registry_client import avro, versions
 
 COMPACT = {"cleanup.policy": "compact"}
 TAKE_OVER = "PUT", "/mode?force=true", {"mode": "READWRITE"}

@@ -13,7 +13,7 @@ from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, Proto
 from confluent_kafka.serialization import MessageField, SerializationContext
 
 from kavka.schemas import deserialize, parse_schema, schema_id_of, serialize
-from tests.schemas.protoc import message_class, new_pool, run_protoc
+from tests.support.protoc import message_class, new_pool, run_protoc
 
 pytestmark = pytest.mark.parametrize(
     "id_serializer", [confluent.prefix_schema_id_serializer, confluent.header_schema_id_serializer]

@@ -8,8 +8,8 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
 from kavka.schemas import parse_schema
 from kavka.schemas.protobuf.standard_imports import STANDARD_IMPORTS, standard_import
-from tests.schemas.protoc import WELL_KNOWN, as_base64, dump, new_pool, run_protoc
 from tests.schemas.random_protobuf import ProtoFile
+from tests.support.protoc import WELL_KNOWN, as_base64, dump, new_pool, run_protoc
 
 
 def check_against_protoc(directory, text):

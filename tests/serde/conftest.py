@@ -13,11 +13,11 @@ from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, Proto
 from confluent_kafka.serialization import MessageField, SerializationContext
 
 from kavka.client.producer import ProducerRecord
-from tests import secured
-from tests.broker_process import free_port, running_broker
-from tests.console.browser import Browser
-from tests.record_samples import write
-from tests.schemas.protoc import message_class, new_pool, run_protoc
+from tests.support import secured
+from tests.support.broker_process import free_port, running_broker
+from tests.support.browser import Browser
+from tests.support.protoc import message_class, new_pool, run_protoc
+from tests.support.record_samples import write
 
 ADMIN = f"{secured.ADMIN}:{secured.secret(secured.ADMIN)}"
 

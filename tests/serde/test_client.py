@@ -22,9 +22,9 @@ from kavka.client.registry.errors import RegistryFailure, Unavailable
 from kavka.client.registry.schema_text import guess_type
 from kavka.client.registry.transport import URL, HttpTransport
 from kavka.config.option import ConfigError
-from tests.broker_process import free_port
-from tests.management.cli import run
-from tests.tls_broker import values
+from tests.support.broker_process import free_port
+from tests.support.cli import run
+from tests.support.tls_broker import values
 
 INT = 200, {"schema": '"int"'}
 

@@ -6,12 +6,12 @@ import pytest
 
 from kavka.client.admin import schema_registry
 from kavka.client.registry import transport
-from tests import secured
-from tests.broker_process import free_port
-from tests.management.cli import kavka, run
-from tests.record_samples import read, write
-from tests.registry.client import avro
 from tests.serde.conftest import ADMIN
+from tests.support import secured
+from tests.support.broker_process import free_port
+from tests.support.cli import kavka, run
+from tests.support.record_samples import read, write
+from tests.support.registry_client import avro
 
 FIRST_TWO = ("--from-beginning", "--max-messages", "2")
 CREDENTIALS = ("--property", f"basic.auth.user.info={ADMIN}")

@@ -10,11 +10,11 @@ import pytest
 from confluent_kafka.schema_registry import Schema
 
 from kavka.client.producer import ProducerRecord
-from tests.broker_process import running_broker, wait_for
-from tests.management.cli import kavka
-from tests.record_samples import read, write
-from tests.registry.client import avro
 from tests.serde.conftest import ADMIN, log_in, settings, submit
+from tests.support.broker_process import running_broker, wait_for
+from tests.support.cli import kavka
+from tests.support.record_samples import read, write
+from tests.support.registry_client import avro
 
 
 def decoded(browser, topic, deserializer="auto", **query):

@@ -11,9 +11,9 @@ import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from tests.broker_process import free_port, wait_for
 from tests.instances.conftest import free_ports
 from tests.simulated_os import SYSTEMS, environment
+from tests.support.broker_process import free_port, wait_for
 
 ROOT = Path(__file__).resolve().parents[2]
 

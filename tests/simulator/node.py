@@ -30,7 +30,7 @@ from kavka.storage.log.log import Log
 from tests.simulator.network import PORT, ListeningSocket, Network, NetworkLoop, host_of
 from tests.simulator.store import SimStore, ZooKeeper
 from tests.simulator.world import LoopClock, SimWorkers, World
-from tests.unit.storage.power_loss_fs import PowerLossFileSystem
+from tests.support.power_loss_fs import PowerLossFileSystem
 
 GRACE = 0.3  # virtual seconds that a challenged broker has to answer
 

@@ -17,7 +17,7 @@ from tests.simulator.node import Node
 from tests.simulator.recreating import RECREATED, Recreator
 from tests.simulator.store import EMPTY, SESSION_TIMEOUT, Backup, SimStore
 from tests.simulator.world import InvariantViolation, SimWorkers
-from tests.unit.storage.power_loss_fs import Directory, Inode, PowerLossFileSystem
+from tests.support.power_loss_fs import Directory, Inode, PowerLossFileSystem
 
 if TYPE_CHECKING:
     from tests.simulator.nemesis import Nemesis

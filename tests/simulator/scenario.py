@@ -23,7 +23,7 @@ from kavka.replication import znodes
 from kavka.replication.znodes import TopicNode
 from kavka.storage.log.fetch_slice import FetchSlice
 from kavka.storage.log.log import Log
-from tests import encryption, secured
+from tests import encryption
 from tests.simulator import cut_offs, restores, share_groups
 from tests.simulator.cleaning import cleaning_in_steps
 from tests.simulator.clients import AcksOneProducer, Consumer, History, Producer, RecordDeleter
@@ -37,6 +37,7 @@ from tests.simulator.recreating import RECREATED, Recreator
 from tests.simulator.store import SimStore, ZooKeeper
 from tests.simulator.transactions import TransactionalClient
 from tests.simulator.world import InvariantViolation, Loop, World
+from tests.support import secured
 
 TOPIC = "t"
 SCHEDULE_TIMEOUT = 15.0  # maximum virtual seconds of one fault schedule

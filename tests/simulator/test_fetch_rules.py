@@ -18,7 +18,7 @@ from kavka.replication.fetching.followed_partitions import FollowedPartitions
 from kavka.replication.fetching.session import FetchSessionHandler, PartitionFetchParams
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.test_following import RACK_AWARE
-from tests.unit.storage.log_support import append, batch
+from tests.support.logs import append, batch
 
 pytestmark = pytest.mark.simulator
 

@@ -28,7 +28,7 @@ from tests.simulator.scenario import Plan, simulate
 from tests.simulator.store import EMPTY
 from tests.simulator.test_eligible import state
 from tests.simulator.test_lost_disks import OLD_PROTOCOL, kill, produce, start
-from tests.unit.storage.power_loss_fs import PowerLossFileSystem
+from tests.support.power_loss_fs import PowerLossFileSystem
 
 pytestmark = [
     pytest.mark.simulator,

@@ -18,7 +18,7 @@ from tests.simulator.clients import values_of
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.restores import restore_disk, snapshot
 from tests.simulator.store import SimStore
-from tests.unit.storage.log_support import append, batch
+from tests.support.logs import append, batch
 
 pytestmark = [
     pytest.mark.simulator,

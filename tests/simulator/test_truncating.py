@@ -4,7 +4,7 @@ import pytest
 
 from kavka.storage.log import replay, truncation
 from tests.simulator.cluster import Cluster
-from tests.unit.storage.log_support import append
+from tests.support.logs import append
 
 pytestmark = pytest.mark.simulator
 

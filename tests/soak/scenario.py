@@ -26,10 +26,10 @@ from kavka.protocol.messages.k65_describe_transactions import (
 from kavka.protocol.records import internal_topics
 from kavka.protocol.records.batch import build_batch
 from kavka.protocol.records.record import Record
-from tests.broker_process import BrokerProcess, wait_for
 from tests.soak.clients import ClientHost, java_command, librdkafka_command
 from tests.soak.ledger import Ledger
-from tests.wire import WireClient
+from tests.support.broker_process import BrokerProcess, wait_for
+from tests.support.wire import WireClient
 
 RECORDS, TRANSACTIONS = "records", "transactions"
 STATE_TOPIC, STATE_PARTITIONS = "__transaction_state", 50

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.broker_process import BrokerProcess
-from tests.cluster.zookeeper import needs_zookeeper, running_zookeeper
 from tests.soak.scenario import LAST_EPOCH, Plan, Soak
+from tests.support.broker_process import BrokerProcess
+from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 
 SHORT = Plan(backlog_bytes=120_000_000, partitions=50, first_epoch=LAST_EPOCH - 50, steps=(1, 2, 1))
 FULL = Plan(

@@ -21,9 +21,9 @@ from prometheus_client.parser import text_string_to_metric_families
 import kavka.testing
 from kavka.cli.main import cli
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
-from tests.broker_process import free_port, running_broker
-from tests.console.browser import Browser
-from tests.wire import WireClient
+from tests.support.broker_process import free_port, running_broker
+from tests.support.browser import Browser
+from tests.support.wire import WireClient
 
 RELEASED = Path(__file__).with_name("interfaces.txt")
 OUTSIDE_KAVKA_TESTING = (

@@ -23,7 +23,7 @@ from confluent_kafka import (
 )
 from confluent_kafka.schema_registry import Schema, SchemaReference, SchemaRegistryClient
 
-from tests.broker_process import free_port, wait_for
+from tests.support.broker_process import free_port, wait_for
 
 HERE = Path(__file__).parent
 FIRST_TIMESTAMP = 1_750_000_000_000

@@ -8,7 +8,7 @@ import pytest
 from confluent_kafka import AcknowledgeType, Consumer, Producer, TopicPartition, admin
 from confluent_kafka.schema_registry import Schema
 
-from tests.broker_process import free_port, running_broker, wait_for
+from tests.support.broker_process import free_port, running_broker, wait_for
 from tests.upgrade import sample
 
 

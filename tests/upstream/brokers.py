@@ -5,8 +5,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from tests.broker_process import BrokerProcess, free_port
-from tests.cluster.zookeeper import ZooKeeper
+from tests.support.broker_process import BrokerProcess, free_port
+from tests.support.zookeeper import ZooKeeper
 
 
 class _Broker(BrokerProcess):

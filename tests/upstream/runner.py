@@ -9,8 +9,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests import java
-from tests.broker_process import TIMEOUT_FACTOR
-from tests.cluster.zookeeper import ZooKeeper, running_zookeeper
+from tests.support.broker_process import TIMEOUT_FACTOR
+from tests.support.zookeeper import ZooKeeper, running_zookeeper
 from tests.upstream.brokers import Brokers
 
 _ADAPTER = Path(__file__).parent / "java"

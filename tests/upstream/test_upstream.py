@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.zookeeper import needs_zookeeper
+from tests.support.zookeeper import needs_zookeeper
 from tests.upstream import runner
 from tests.upstream.verdict import Listed, problems, read_list
 

@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.asymmetric import padding, rsa
 
 from kavka.cli.main import execute
 from kavka.config import properties
-from tests.broker_process import BrokerProcess, free_port, running_broker
+from tests.support.broker_process import BrokerProcess, free_port, running_broker
 
 PLAIN_MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule"
 OAUTH_MODULE = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule"

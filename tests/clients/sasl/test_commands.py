@@ -7,7 +7,7 @@ import pytest
 
 from tests.clients.sasl.conftest import USER, SaslBroker
 from tests.clients.sasl.test_java import OAUTH_MODULE, scram_file
-from tests.management.cli import run
+from tests.support.cli import run
 
 FileOf = Callable[[str], str]
 

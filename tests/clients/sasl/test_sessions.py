@@ -19,11 +19,11 @@ from kavka.protocol.messages.k36_sasl_authenticate import (
     SaslAuthenticateRequest,
     SaslAuthenticateResponse,
 )
-from tests.broker_process import free_port, running_broker, wait_for
 from tests.clients.sasl.conftest import PLAIN_MODULE, set_password
 from tests.clients.sasl.test_java import FileOf, scram_file
 from tests.java import lines, run_tool
-from tests.wire import WireClient
+from tests.support.broker_process import free_port, running_broker, wait_for
+from tests.support.wire import WireClient
 
 JAAS = "listener.name.sasl.plain.sasl.jaas.config"
 SESSION_MS = 3_000

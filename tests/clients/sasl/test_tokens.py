@@ -22,9 +22,9 @@ from kavka.protocol.messages.k36_sasl_authenticate import (
     SaslAuthenticateRequest,
     SaslAuthenticateResponse,
 )
-from tests.broker_process import wait_for
 from tests.clients.sasl.conftest import SaslBroker
-from tests.wire import WireClient
+from tests.support.broker_process import wait_for
+from tests.support.wire import WireClient
 
 OTHER_AUDIENCE = {"aud": "other-service"}
 EXPIRED = {"exp": 1_000_000_000}

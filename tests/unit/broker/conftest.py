@@ -4,8 +4,7 @@ import pytest
 
 from kavka.broker.fetch.delayed_fetch import DelayedFetch
 from kavka.broker.produce.fast_path import ProduceFastPath
-
-from .tls.certificates import Certificates
+from tests.support.certificates import Certificates
 
 
 @pytest.fixture(scope="session")

@@ -5,8 +5,8 @@ import asyncio
 from kavka.broker.network.admission import AdmissionLimits, limits_of
 from kavka.broker.server import Server
 from kavka.config.broker import BrokerConfig
-from tests.broker_process import wait_for
-from tests.name_server import NameServer
+from tests.support.broker_process import wait_for
+from tests.support.name_server import NameServer
 
 CLUSTER = {"zookeeper.connect": "zk:2181"}
 TWO = {"listeners": "PLAINTEXT://127.0.0.1:1001,SSL://127.0.0.1:1002"}

@@ -33,7 +33,7 @@ from kavka.protocol.messages.k21_delete_records import (
     DeleteRecordsTopic,
 )
 from kavka.protocol.records.batch import Record, build_batch
-from tests.wire import WireClient
+from tests.support.wire import WireClient
 
 WAIT_MS: Final = 10
 SESSIONLESS: Final = (4, 6, 7, 11, 12)

@@ -32,7 +32,7 @@ from kavka.protocol.messages.k35_describe_log_dirs import (
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.protocol.topics import TopicPartition
 from kavka.storage.fs import Buffer, File, FileSystem
-from tests.wire import WireClient
+from tests.support.wire import WireClient
 
 T = TypeVar("T")
 

@@ -21,10 +21,10 @@ from kavka.protocol.messages.k49_alter_client_quotas import (
     OpData,
 )
 from kavka.protocol.records.batch import Record, build_batch
-from tests import secured
-from tests.broker_process import wait_for
-from tests.management.admin import run_admin
-from tests.wire import WireClient, fetch_request, produce_request
+from tests.support import secured
+from tests.support.admin import run_admin
+from tests.support.broker_process import wait_for
+from tests.support.wire import WireClient, fetch_request, produce_request
 
 OPEN: Final = {
     "authorizer.class.name": secured.AUTHORIZER,

@@ -13,7 +13,7 @@ from kavka.protocol.errors import ErrorCode
 from kavka.replication.partition import Partition
 from kavka.storage.encryption.keys import Key
 from kavka.storage.log.log import Log
-from tests.unit.storage.log_support import TP, PartitionDir, append, records
+from tests.support.logs import TP, PartitionDir, append, records
 
 
 @pytest.fixture

@@ -15,9 +15,9 @@ from kavka.protocol.messages.k01_fetch import (
 )
 from kavka.protocol.records.batch import Record, build_batch, iter_batches
 from tests import encryption
-from tests.broker_process import wait_for
+from tests.support.broker_process import wait_for
+from tests.support.wire import WireClient
 from tests.unit.broker.test_fast_path_quotas import limit
-from tests.wire import WireClient
 
 UNLIMITED = 2**31 - 1
 FOREVER_MS = 3_600_000  # a fetch that waits this out fails by the client's timeout

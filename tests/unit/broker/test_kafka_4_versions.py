@@ -19,8 +19,8 @@ from kavka.protocol.messages.k22_init_producer_id import InitProducerIdRequest
 from kavka.protocol.messages.k66_list_transactions import ListTransactionsRequest
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.protocol.schema import ZERO_UUID
-from tests.unit.broker.transactions.wire_producer import TransactionClient, serving
-from tests.wire import WireClient
+from tests.support.wire import WireClient
+from tests.support.wire_producer import TransactionClient, serving
 
 SETTINGS = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
 UNKNOWN_ID = b"unknown-topic-id"

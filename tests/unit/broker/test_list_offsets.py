@@ -20,7 +20,7 @@ from kavka.protocol.messages.k21_delete_records import (
 )
 from kavka.protocol.records import batch
 from kavka.protocol.records.batch import Record, build_batch
-from tests.wire import WireClient
+from tests.support.wire import WireClient
 
 LATEST, EARLIEST, MAX_TIMESTAMP = -1, -2, -3
 DEBUGGING = -2

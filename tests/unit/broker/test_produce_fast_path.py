@@ -26,7 +26,7 @@ from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest
 from kavka.protocol.messages.k20_delete_topics import DeleteTopicsRequest, DeleteTopicsResponse
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.replication.controller import topic_admin
-from tests.wire import WireClient, produce_request
+from tests.support.wire import WireClient, produce_request
 
 SEEDS: Final = 30
 PARTITIONS: Final = 3

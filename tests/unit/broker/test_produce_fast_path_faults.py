@@ -20,8 +20,8 @@ from kavka.protocol.messages.k00_produce import PartitionProduceResponse, Produc
 from kavka.protocol.records.batch import Record, build_batch, iter_batches, read_header
 from kavka.replication.partition import Partition
 from kavka.storage.fs import FileSystem
-from tests.broker_process import wait_for
-from tests.wire import WireClient, produce_request
+from tests.support.broker_process import wait_for
+from tests.support.wire import WireClient, produce_request
 
 SEEDS: Final = 12
 PARTITIONS: Final = 2

@@ -36,9 +36,9 @@ from kavka.protocol.records.batch import (
     read_header,
 )
 from kavka.protocol.records.compression import GZIP, NONE, ZSTD, compress
-from tests.broker_process import wait_for
+from tests.support.broker_process import wait_for
+from tests.support.wire import WireClient, produce_request
 from tests.unit.protocol.records import frame_samples
-from tests.wire import WireClient, produce_request
 
 NOW: Final = int(time.time() * 1000)
 _numbers: Final = count()

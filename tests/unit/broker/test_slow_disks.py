@@ -23,8 +23,8 @@ from kavka.protocol.messages.k19_create_topics import (
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.storage.fs import Buffer, File, FileSystem
 from kavka.storage.log.flush import FlushJob
-from tests.broker_process import wait_for
-from tests.wire import WireClient, fetch_request
+from tests.support.broker_process import wait_for
+from tests.support.wire import WireClient, fetch_request
 
 PATIENCE = 20.0
 

@@ -31,7 +31,8 @@ from kavka.storage.log.log import Log
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.truncation import truncate
 from kavka.storage.producers.manager import ProducerStateManager
-from tests.broker_process import wait_for
+from tests.support.broker_process import wait_for
+from tests.support.logs import PartitionDir, topic_config
 from tests.unit.broker.test_fetch_limits import (
     FOREVER_MS,
     batch,
@@ -41,7 +42,6 @@ from tests.unit.broker.test_fetch_limits import (
     request,
 )
 from tests.unit.storage.cleaner_support import Cleaning, end_transaction, keyed_batch, put
-from tests.unit.storage.log_support import PartitionDir, topic_config
 
 TOPIC_ID = b"t" * 16
 STEPS = 250

@@ -28,7 +28,7 @@ from kavka.runtime import supervision
 from kavka.runtime.thread_pool import ThreadPool
 from kavka.storage.compaction.cleaner import LogCleaner
 from kavka.storage.maintenance.scheduler import LogMaintenance
-from tests.broker_process import wait_for
+from tests.support.broker_process import wait_for
 from tests.unit.broker.test_server import Client
 
 ROOT = Path(__file__).resolve().parents[3]

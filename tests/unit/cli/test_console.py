@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from kavka.cli.main import execute
-from tests.broker_process import free_port
-from tests.management.cli import run
+from tests.support.broker_process import free_port
+from tests.support.cli import run
 
 TOKEN = "kavka_secret"
 

@@ -5,7 +5,7 @@ import pytest
 from kavka.config import images, jaas, volumes
 from kavka.config.load import load, read
 from kavka.config.option import ConfigError
-from tests.image import image_environment
+from tests.support.image import image_environment
 
 PLAIN_JAAS = "listener.name.sasl_plaintext.plain.sasl.jaas.config"
 

@@ -19,8 +19,8 @@ from kavka.management.alarms.rules import BUILT_IN_RULES, Rule
 from kavka.management.alarms.sending import DeliveryError
 from kavka.management.alarms.wording import summary_of
 from kavka.protocol.messages.k30007_describe_health import DescribeHealthResponse
-from tests.broker_process import free_port
-from tests.management.memory_store import MemoryStore
+from tests.support.broker_process import free_port
+from tests.support.memory_store import MemoryStore
 from tests.unit.management.test_metric_values import broker
 
 DISK = ("1",)

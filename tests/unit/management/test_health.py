@@ -23,7 +23,7 @@ from kavka.protocol.messages.k30007_describe_health import (
     ZooKeeperState,
 )
 from kavka.protocol.topics import TopicPartition
-from tests.management.memory_store import AnyCredentials, MemoryStore
+from tests.support.memory_store import AnyCredentials, MemoryStore
 from tests.unit.management.test_metric_values import broker
 
 LOST = ZooKeeperState.DISCONNECTED

@@ -23,13 +23,19 @@ from kavka.runtime import http_client
 from kavka.runtime.http_client import HttpClient, InvalidResponse, Origin, ProxyError, proxy_for
 from kavka.security.tls.context import server_context
 from kavka.testing.remote import RemoteControl
-from tests.broker_process import free_port
 from tests.console.test_channels import RAISED
-from tests.prerequisites import require_programs
-from tests.receivers import Mailbox, Tinyproxy, running_hook, running_mailbox, running_tinyproxy
+from tests.support.broker_process import free_port
+from tests.support.certificates import Certificates
+from tests.support.prerequisites import require_programs
+from tests.support.receivers import (
+    Mailbox,
+    Tinyproxy,
+    running_hook,
+    running_mailbox,
+    running_tinyproxy,
+)
 from tests.unit.broker.sasl.test_jwks import key_ids
 from tests.unit.broker.sasl.test_jwt import document, rsa_entry
-from tests.unit.broker.tls.certificates import Certificates
 
 
 @pytest.fixture(autouse=True)

@@ -10,7 +10,7 @@ import pytest
 from kavka.management.http import peer
 from kavka.management.http.peer import is_from_relay, user_of
 from kavka.runtime import platform
-from tests.prerequisites import needs_programs
+from tests.support.prerequisites import needs_programs
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from kavka.replication.store import notifications
 from kavka.replication.store.base import Create, Delete, MetadataStore, SetData, StoreUnavailable
 from kavka.replication.store.in_memory import SharedTree
 from kavka.runtime.clock import ManualClock
-from tests.unit.broker.security.acl.store_scenarios import ALICE_READS, ORDERS
+from tests.support.acl_store_scenarios import ALICE_READS, ORDERS
 
 
 @asynccontextmanager

@@ -11,8 +11,8 @@ from kavka.broker.cluster.heartbeat import is_refusal
 from kavka.broker.cluster.inter_broker_client import InterBrokerClient
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
 from kavka.wire_client import BrokerAddress, BrokerClient, BrokerUnavailable
-from tests.broker_process import free_port
-from tests.name_server import NameServer
+from tests.support.broker_process import free_port
+from tests.support.name_server import NameServer
 
 
 @pytest.fixture

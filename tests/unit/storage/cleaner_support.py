@@ -14,7 +14,7 @@ from kavka.storage.compaction.workers import ThreadWorker
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.append import AppendInfo, AppendOrigin
 from kavka.storage.log.log import Log, SegmentDeletion
-from tests.unit.storage.log_support import TP, PartitionDir, records
+from tests.support.logs import TP, PartitionDir, records
 
 OnLoop = Callable[[Callable[[], Any]], Any]
 

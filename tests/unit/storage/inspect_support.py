@@ -10,7 +10,7 @@ from kavka.storage.directories import meta
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.append import AppendOrigin
 from kavka.storage.log.log import Log
-from tests.unit.storage.log_support import TP, PartitionDir, append
+from tests.support.logs import TP, PartitionDir, append
 
 FS = FileSystem()
 NOW = 1_700_000_000_000

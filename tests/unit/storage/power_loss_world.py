@@ -29,9 +29,9 @@ from kavka.storage.log.append import AppendOrigin
 from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import truncate, truncate_fully
 from kavka.storage.manager import LogManager
-from tests.unit.storage.log_support import batch, topic_config
+from tests.support.logs import batch, topic_config
+from tests.support.power_loss_fs import Killed, PowerLossFileSystem
 from tests.unit.storage.power_loss_check import History, Wrote, check_log
-from tests.unit.storage.power_loss_fs import Killed, PowerLossFileSystem
 
 SYNCED, LAZY = TopicPartition("synced", 0), TopicPartition("lazy", 0)
 

@@ -11,8 +11,8 @@ from kavka.storage.log.deletion import delete_old_segments, delete_oldest
 from kavka.storage.log.queries import aborted_transactions
 from kavka.storage.log.segment import Segment
 from kavka.storage.maintenance.retention import expire
+from tests.support.logs import PartitionDir, max_timestamp_offset, offset_for_timestamp
 from tests.unit.storage.cleaner_support import Cleaning, OneLog, end_transaction, put
-from tests.unit.storage.log_support import PartitionDir, max_timestamp_offset, offset_for_timestamp
 
 PAIR = (b"key", b"value")
 

@@ -12,8 +12,8 @@ from kavka.storage.checkpoints import read_epochs
 from kavka.storage.fs import FileSystem
 from kavka.storage.log import bulk_flush
 from kavka.storage.log.bulk_flush import VOLUME_SYNC_MIN, flush_all
-from tests.unit.storage.log_support import PartitionDir, append, read_values, topic_config
-from tests.unit.storage.power_loss_fs import Killed, PowerLossFileSystem
+from tests.support.logs import PartitionDir, append, read_values, topic_config
+from tests.support.power_loss_fs import Killed, PowerLossFileSystem
 from tests.unit.storage.test_manager import Disks, step
 
 NAMES = ("/a", "/b", "/c")

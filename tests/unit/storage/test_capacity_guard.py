@@ -16,7 +16,7 @@ from kavka.runtime.clock import ManualClock
 from kavka.storage.directories.capacity_guard import CapacityGuard
 from kavka.storage.fs import DiskSpace, FileSystem
 from kavka.storage.log.log import Log
-from tests.unit.storage.log_support import append, new_manager, read_values
+from tests.support.logs import append, new_manager, read_values
 
 MIB = 1 << 20
 TOTAL = 100 * MIB

@@ -10,7 +10,7 @@ from kavka.storage.checkpoints import LOG_START_OFFSETS, RECOVERY_POINTS, read_o
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.truncation import truncate, truncate_fully
 from kavka.storage.manager import LogManager
-from tests.unit.storage.log_support import (
+from tests.support.logs import (
     FaultyFileSystem,
     append,
     ordered_thread,

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from tests import java
+from tests.support.logs import PartitionDir
 from tests.unit.storage.cleaner_support import Cleaning, contents, end_transaction, put
-from tests.unit.storage.log_support import PartitionDir
 
 
 @pytest.mark.java

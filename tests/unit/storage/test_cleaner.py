@@ -15,6 +15,12 @@ from kavka.storage.compaction.workers import ThreadWorker
 from kavka.storage.log.deletion import delete_old_segments
 from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import truncate
+from tests.support.logs import (
+    DAY_MS,
+    FaultyFileSystem,
+    PartitionDir,
+    offset_for_timestamp,
+)
 from tests.unit.storage.cleaner_support import (
     Cleaning,
     contents,
@@ -23,12 +29,6 @@ from tests.unit.storage.cleaner_support import (
     keyed_batch,
     put,
     raw,
-)
-from tests.unit.storage.log_support import (
-    DAY_MS,
-    FaultyFileSystem,
-    PartitionDir,
-    offset_for_timestamp,
 )
 
 Make = Callable[..., Cleaning]

@@ -10,6 +10,8 @@ import pytest
 
 from kavka.storage.encryption.keys import KEY_BYTES, Key
 from kavka.storage.log.log import Log
+from tests.support.logs import PartitionDir
+from tests.support.power_loss_fs import Killed, PowerLossFileSystem
 from tests.unit.storage.cleaner_support import (
     Cleaning,
     contents,
@@ -18,8 +20,6 @@ from tests.unit.storage.cleaner_support import (
     put,
     raw,
 )
-from tests.unit.storage.log_support import PartitionDir
-from tests.unit.storage.power_loss_fs import Killed, PowerLossFileSystem
 
 DIRECTORY: Final = "/data/orders-0"
 # fraction of calls that are tested

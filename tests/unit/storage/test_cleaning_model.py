@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from kavka.protocol.records.batch import BatchHeader, iter_batches, read_header
 from kavka.storage.log.log import Log
 from kavka.storage.log.queries import aborted_transactions
+from tests.support.logs import PartitionDir, records
 from tests.unit.storage.cleaner_support import (
     Cleaning,
     contents,
@@ -21,7 +22,6 @@ from tests.unit.storage.cleaner_support import (
     put,
     raw,
 )
-from tests.unit.storage.log_support import PartitionDir, records
 
 KEYS: Final = (b"a", b"b", b"c", b"d", b"", b"a longer key")
 PRODUCERS: Final = (1, 2, 3)

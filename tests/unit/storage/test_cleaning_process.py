@@ -21,8 +21,8 @@ from kavka.storage.compaction.job import (
     WorkerDied,
 )
 from kavka.storage.compaction.workers import ProcessWorker, ThreadWorker
+from tests.support.logs import PartitionDir
 from tests.unit.storage.cleaner_support import Cleaning, put
-from tests.unit.storage.log_support import PartitionDir
 
 TIMEOUT = 30  # seconds, for a process to end
 CRAWLING = 1.0  # bytes per second; so slow that a job never finishes

@@ -5,6 +5,12 @@ import pytest
 from kavka.protocol.records.batch import LOG_APPEND_TIME, Record, build_batch, read_header
 from kavka.storage.compaction import rewrite
 from kavka.storage.encryption.keys import Key
+from tests.support.logs import (
+    PartitionDir,
+    max_timestamp_offset,
+    offset_for_timestamp,
+    records,
+)
 from tests.unit.storage.cleaner_support import (
     Cleaning,
     contents,
@@ -12,12 +18,6 @@ from tests.unit.storage.cleaner_support import (
     headers,
     put,
     raw,
-)
-from tests.unit.storage.log_support import (
-    PartitionDir,
-    max_timestamp_offset,
-    offset_for_timestamp,
-    records,
 )
 
 RETENTION = 30_000  # ms

@@ -18,7 +18,7 @@ from kavka.storage.directories.meta import LOCK, DirectoryLock, LogDirectoryErro
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.segment_file import SegmentFile
 from kavka.storage.open_files import OpenFiles
-from tests.unit.storage.log_support import FaultyFileSystem, PartitionDir, append, read_values
+from tests.support.logs import FaultyFileSystem, PartitionDir, append, read_values
 
 FS = FileSystem()
 

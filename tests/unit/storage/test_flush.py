@@ -10,7 +10,7 @@ from kavka.storage.fs import File, FileSystem
 from kavka.storage.log.deletion import delete_oldest
 from kavka.storage.log.flush import Flusher, FlushJob
 from kavka.storage.open_files import OpenFiles
-from tests.unit.storage.log_support import FaultyFileSystem, PartitionDir, append, read_values
+from tests.support.logs import FaultyFileSystem, PartitionDir, append, read_values
 
 
 class ManualLoop:

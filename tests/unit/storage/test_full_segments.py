@@ -9,8 +9,8 @@ from kavka.storage.fs import File
 from kavka.storage.log.deletion import delete_old_segments
 from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import truncate
+from tests.support.logs import FaultyFileSystem, PartitionDir, append, read_values
 from tests.unit.storage.cleaner_support import Cleaning, contents, end_transaction, put
-from tests.unit.storage.log_support import FaultyFileSystem, PartitionDir, append, read_values
 
 SEGMENT = "00000000000000000000"
 

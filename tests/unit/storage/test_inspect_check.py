@@ -18,8 +18,8 @@ from kavka.storage.inspect.findings import Finding
 from kavka.storage.log.topic_id import write_topic_id
 from kavka.storage.producers.entry import BatchMetadata, ProducerEntry
 from kavka.storage.producers.snapshots import decode_snapshot, encode_snapshot
+from tests.support.logs import PartitionDir, append
 from tests.unit.storage.inspect_support import FS, NOW, end_transaction, write_directory
-from tests.unit.storage.log_support import PartitionDir, append
 
 END = 71  # end offset of the log that write_directory writes
 SECOND = 38  # base offset of its second segment

@@ -29,7 +29,7 @@ from kavka.storage.inspect.dump import DumpOptions
 from kavka.storage.inspect.dump_log import LogDumpOptions
 from kavka.storage.producers.entry import BatchMetadata, ProducerEntry
 from kavka.storage.producers.snapshots import encode_snapshot
-from tests.dump_tools import assert_kafka_says_the_same, dump
+from tests.support.dump_tools import assert_kafka_says_the_same, dump
 from tests.unit.storage.inspect_support import FS, NOW, write_directory
 
 ZERO = f"{0:020}"

@@ -14,7 +14,7 @@ from kavka.storage.log.queries import aborted_transactions, legacy_offsets_befor
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segment_file import MAPPED_APPEND_LIMIT
 from kavka.storage.log.truncation import truncate, truncate_fully
-from tests.unit.storage.log_support import (
+from tests.support.logs import (
     FaultyFileSystem,
     PartitionDir,
     append,

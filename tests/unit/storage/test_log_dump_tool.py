@@ -8,7 +8,7 @@ from kavka.protocol.records.batch import read_header
 from kavka.protocol.records.control import ControlType, EndTxnMarker, build_end_txn_marker
 from kavka.storage.log.append import AppendOrigin
 from tests import java
-from tests.unit.storage.log_support import PartitionDir, append
+from tests.support.logs import PartitionDir, append
 
 
 @pytest.mark.java

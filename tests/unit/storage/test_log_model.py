@@ -11,7 +11,7 @@ from kavka.protocol.records.batch import HEADER_SIZE
 from kavka.storage.log.deletion import delete_old_segments
 from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import truncate
-from tests.unit.storage.log_support import PartitionDir, append, batch, read_values
+from tests.support.logs import PartitionDir, append, batch, read_values
 
 
 class Batch(NamedTuple):

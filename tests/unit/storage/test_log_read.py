@@ -5,7 +5,7 @@ import pytest
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment import Segment
-from tests.unit.storage.log_support import PartitionDir, append, batch, records
+from tests.support.logs import PartitionDir, append, batch, records
 
 SIZE = len(batch("v")[1])
 

@@ -22,7 +22,7 @@ from kavka.storage.log.deletion import set_old_snapshots_aside
 from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import truncate
 from kavka.storage.manager import LogManager
-from tests.unit.storage.log_support import (
+from tests.support.logs import (
     FaultyFileSystem,
     append,
     new_manager,

@@ -22,7 +22,7 @@ from kavka.storage.directories.meta import (
     write_meta,
 )
 from kavka.storage.fs import FileSystem
-from tests.unit.storage.power_loss_fs import PowerLossFileSystem
+from tests.support.power_loss_fs import PowerLossFileSystem
 
 FS = FileSystem()
 NOW = 1_500_000_000_000

@@ -19,7 +19,7 @@ from kavka.storage.log.deletion import delete_old_segments
 from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import truncate
 from tests import encryption
-from tests.unit.storage.log_support import append, new_manager, read_values
+from tests.support.logs import append, new_manager, read_values
 
 TP = TopicPartition("orders", 0)
 

@@ -12,7 +12,7 @@ from kavka.runtime.thread_pool import ThreadPool
 from kavka.storage.directories.departures import rename_log
 from kavka.storage.fs import FileSystem, is_transient
 from kavka.storage.maintenance import removal
-from tests.unit.storage.log_support import PartitionDir, append, read_values
+from tests.support.logs import PartitionDir, append, read_values
 
 
 class Smb(FileSystem):

@@ -15,7 +15,7 @@ import random
 import pytest
 
 from kavka.storage.fs import PAGE_SIZE, File
-from tests.unit.storage.power_loss_fs import Impossible, Killed, PowerLossFileSystem
+from tests.support.power_loss_fs import Impossible, Killed, PowerLossFileSystem
 from tests.unit.storage.power_loss_world import World
 
 SCHEDULES = int(os.environ.get("KAVKA_POWER_LOSS_SCHEDULES", "200"))

@@ -13,8 +13,8 @@ from kavka.storage.fs import File
 from kavka.storage.log.deletion import delete_oldest
 from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import truncate, truncate_fully
-from tests.unit.storage.log_support import PartitionDir, append, read_values
-from tests.unit.storage.power_loss_fs import Killed, PowerLossFileSystem
+from tests.support.logs import PartitionDir, append, read_values
+from tests.support.power_loss_fs import Killed, PowerLossFileSystem
 
 
 class PowerLossPartitionDir(PartitionDir):

@@ -12,8 +12,8 @@ import pytest
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.topics import TopicPartition
 from tests.encryption import ONE, TWO
-from tests.unit.storage.log_support import topic_config
-from tests.unit.storage.power_loss_fs import Killed
+from tests.support.logs import topic_config
+from tests.support.power_loss_fs import Killed
 from tests.unit.storage.power_loss_world import World
 
 SCHEDULES = int(os.environ.get("KAVKA_POWER_LOSS_SCHEDULES", "40"))

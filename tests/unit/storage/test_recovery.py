@@ -11,7 +11,7 @@ import pytest
 from kavka.storage.fs import File, FileSystem
 from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import truncate
-from tests.unit.storage.log_support import (
+from tests.support.logs import (
     FaultyFileSystem,
     PartitionDir,
     append,

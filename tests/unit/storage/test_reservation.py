@@ -7,7 +7,7 @@ import pytest
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.fs import DiskSpace, File, FileSystem
 from kavka.storage.log.segment_file import FIRST_RESERVE, KEPT_FREE, WRITES_AHEAD
-from tests.unit.storage.log_support import PartitionDir, append, read_values
+from tests.support.logs import PartitionDir, append, read_values
 
 TOTAL = 256 << 20
 

@@ -8,7 +8,7 @@ import pytest
 
 from kavka.storage.log.deletion import delete_old_segments
 from kavka.storage.log.retention import LogBounds, RetentionRules, deletable
-from tests.unit.storage.log_support import PartitionDir, append, read_values, topic_config
+from tests.support.logs import PartitionDir, append, read_values, topic_config
 
 NOW = 100_000
 

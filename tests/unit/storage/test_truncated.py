@@ -27,8 +27,8 @@ from kavka.storage.log.truncated_files import FileRange, Tail, files_of, load_ta
 from kavka.storage.log.truncation import truncate
 from kavka.storage.maintenance import truncated
 from tests import encryption
-from tests.unit.storage.log_support import DAY_MS, PartitionDir, append, new_manager
-from tests.unit.storage.power_loss_fs import Killed, PowerLossFileSystem
+from tests.support.logs import DAY_MS, PartitionDir, append, new_manager
+from tests.support.power_loss_fs import Killed, PowerLossFileSystem
 
 VALUES = [b"secret %0993d" % number for number in range(20)]
 TRANSACTION = {"producer_id": 7, "producer_epoch": 0, "transactional": True}

@@ -23,9 +23,8 @@ from kavka.config.listeners import Endpoint
 from kavka.protocol.errors import MalformedFrame
 from kavka.runtime.clock import ManualClock
 from kavka.storage.fs import FileSystem
-from tests.unit.broker.tls.certificates import Certificates, Contexts
-
-from .tls_client import TlsClient
+from tests.support.certificates import Certificates, Contexts
+from tests.unit.broker.network.tls_client import TlsClient
 
 TLS_ENDPOINT = Endpoint("SSL", "SSL", "127.0.0.1", 0)
 ENDPOINT = Endpoint("PLAINTEXT", "PLAINTEXT", "127.0.0.1", 0)

@@ -12,7 +12,7 @@ from kavka.config.broker import BrokerConfig
 from kavka.config.dynamic import validate
 from kavka.config.option import ConfigError
 from kavka.runtime.clock import ManualClock
-from tests.broker_process import free_port
+from tests.support.broker_process import free_port
 
 from .conftest import Command, FakeService, ManualLoop, frame, response
 

@@ -18,10 +18,10 @@ from kavka.config.limits import TLS_HANDSHAKE_SECONDS_MAX
 from kavka.runtime.loggers import SOURCE_BURST
 from kavka.security.tls.context import server_context
 from kavka.security.tls.principal import PrincipalMappingError, distinguished_name
-from tests.unit.broker.tls.certificates import Certificates, Contexts
+from tests.support.certificates import Certificates, Contexts
+from tests.unit.broker.network.tls_client import TlsClient
 
 from .conftest import Command, Network, frame, response
-from .tls_client import TlsClient
 
 Lines = Callable[[], list[str]]
 

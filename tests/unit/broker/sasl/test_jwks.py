@@ -26,11 +26,11 @@ from kavka.protocol.messages.k36_sasl_authenticate import (
 )
 from kavka.runtime.clock import ManualClock
 from kavka.security.tls.context import server_context
-from tests.broker_process import free_port, wait_for
-from tests.management.cli import run
+from tests.support.broker_process import free_port, wait_for
+from tests.support.certificates import CLIENT_PASSWORD, Certificates
+from tests.support.cli import run
 from tests.unit.broker.sasl.test_dynamic_mechanisms import connect
 from tests.unit.broker.sasl.test_jwt import OTHER_RSA_KEY, document, first, rsa_entry, rsa_token
-from tests.unit.broker.tls.certificates import CLIENT_PASSWORD, Certificates
 
 
 @pytest.fixture(autouse=True)

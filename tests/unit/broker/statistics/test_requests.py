@@ -47,7 +47,7 @@ from kavka.protocol.messages.k30007_describe_health import (
     ZooKeeperState,
 )
 from kavka.protocol.records.batch import Record, build_batch
-from tests.wire import WireClient, fetch_request, produce_request
+from tests.support.wire import WireClient, fetch_request, produce_request
 
 PRODUCE, FETCH = 0, 1
 RECORDS = 7

@@ -11,8 +11,7 @@ from kavka.config.option import ConfigError
 from kavka.security.tls import pem, suites
 from kavka.security.tls.context import client_context, options_of, server_context
 from kavka.security.tls.stores import read_store
-
-from .certificates import PASSWORD, Certificates
+from tests.support.certificates import PASSWORD, Certificates
 
 STRICT = {
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256": "ECDHE-ECDSA-AES128-SHA256",

@@ -18,7 +18,7 @@ from kavka.security.tls.entries import (
     TrustedEntry,
     WrongPassword,
 )
-from tests.prerequisites import require_module
+from tests.support.prerequisites import require_module
 
 try:
     from cryptography.hazmat.decrepit.ciphers.algorithms import TripleDES

@@ -16,9 +16,8 @@ from kavka.config.listeners import Endpoint
 from kavka.config.option import ConfigError
 from kavka.runtime.clock import ManualClock, SystemClock
 from kavka.security.tls.context import server_context
-
-from .certificates import PASSWORD, Certificates
-from .test_context import connect
+from tests.support.certificates import PASSWORD, Certificates
+from tests.unit.broker.tls.test_context import connect
 
 LOCATION = "listener.name.ssl.ssl.keystore.location"
 

@@ -13,9 +13,9 @@ from kavka.config.broker import BrokerConfig
 from kavka.config.dynamic import with_undo_advice
 from kavka.config.option import ConfigError
 from kavka.runtime.clock import SystemClock
-from tests.broker_process import free_port
-from tests.management.cli import run
-from tests.pem_files import DAY, Ca, Pair
+from tests.support.broker_process import free_port
+from tests.support.cli import run
+from tests.support.pem_files import DAY, Ca, Pair
 
 LOCATION = "listener.name.ssl.ssl.keystore.location"
 CA = Ca()

@@ -9,8 +9,7 @@ from cryptography.x509 import load_der_x509_certificate
 from kavka.security.tls import generate, pem
 from kavka.security.tls.entries import KeyStoreError, WrongPassword
 from kavka.security.tls.stores import format_of, read_store
-
-from .certificates import CLIENT_PASSWORD, PASSWORD, Certificates
+from tests.support.certificates import CLIENT_PASSWORD, PASSWORD, Certificates
 
 # Written by Java, keytool and OpenSSL 3, with custom aliases and separate key passwords.
 STORES = Path(__file__).parent / "stores"

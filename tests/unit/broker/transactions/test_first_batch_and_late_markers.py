@@ -21,7 +21,7 @@ from kavka.protocol.records.control import ControlType, EndTxnMarker, build_end_
 from kavka.protocol.topics import TopicPartition
 from kavka.storage.log.replay import EndMarker
 from kavka.storage.producers.state import ProducerState
-from tests.unit.broker.transactions.wire_producer import (
+from tests.support.wire_producer import (
     READ_COMMITTED,
     TransactionalProducer,
     TransactionClient,

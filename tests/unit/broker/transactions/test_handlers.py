@@ -45,8 +45,8 @@ from kavka.protocol.messages.k66_list_transactions import (
     ListTransactionsResponse,
 )
 from kavka.protocol.topics import GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC
-from tests.broker_process import wait_for
-from tests.unit.broker.transactions.wire_producer import (
+from tests.support.broker_process import wait_for
+from tests.support.wire_producer import (
     READ_COMMITTED,
     TransactionalProducer,
     TransactionClient,

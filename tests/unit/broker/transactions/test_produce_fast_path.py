@@ -27,13 +27,13 @@ from kavka.protocol.messages.k30_create_acls import (
 )
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.runtime.clock import SystemClock
-from tests.unit.broker.transactions.wire_producer import (
+from tests.support.wire import produce_request
+from tests.support.wire_producer import (
     TransactionalProducer,
     TransactionClient,
     end_offset,
     serving,
 )
-from tests.wire import produce_request
 
 SETTINGS: Mapping[str, str] = {
     "offsets.topic.num.partitions": "1",

@@ -15,7 +15,7 @@ from kavka.storage.encryption.source import KeySource, load
 from kavka.storage.log.log import Log
 from kavka.storage.manager import LogManager
 from tests.encryption import ONE, TWO
-from tests.unit.storage.log_support import append, read_values
+from tests.support.logs import append, read_values
 from tests.unit.storage.test_manager import Disks
 
 TP = TopicPartition("orders", 0)

@@ -15,8 +15,7 @@ from kavka.storage.log.fetch_slice import EncryptedSlice, FetchSlice
 from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import truncate
 from kavka.storage.producers.entry import AppendOrigin
-from tests.unit.storage.cleaner_support import Cleaning, end_transaction, put
-from tests.unit.storage.log_support import (
+from tests.support.logs import (
     PartitionDir,
     append,
     batch,
@@ -25,6 +24,7 @@ from tests.unit.storage.log_support import (
     records,
     topic_config,
 )
+from tests.unit.storage.cleaner_support import Cleaning, end_transaction, put
 
 OLD, NEW = Key(b"o" * 32), Key(b"n" * 32)
 NONE = b""

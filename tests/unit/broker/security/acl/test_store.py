@@ -34,8 +34,8 @@ from kavka.replication.store.base import (
 from kavka.replication.store.local import LocalStore
 from kavka.replication.znodes import BadNode
 from kavka.runtime.clock import ManualClock
-from tests.unit.broker.security.acl import store_scenarios as scenarios
-from tests.unit.broker.security.acl.store_scenarios import (
+from tests.support import acl_store_scenarios as scenarios
+from tests.support.acl_store_scenarios import (
     ALICE_READS,
     ALL_OF_IT,
     BILLING,

@@ -5,8 +5,9 @@ import pytest
 from kavka.broker.controlled_time import ControlledClock
 from kavka.broker.embed import EmbeddedBroker
 from kavka.broker.world import World
-from tests import encryption, secured
-from tests.unit.broker.share.fetch.harness import Queue, port_of
+from tests import encryption
+from tests.support import secured
+from tests.support.wire_share_consumer import Queue, port_of
 
 
 @pytest.fixture(scope="module")

@@ -12,10 +12,10 @@ from kavka.protocol.messages import k21_delete_records as k21
 from kavka.protocol.messages.k78_share_fetch import ForgottenTopic
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.storage.log.fetch_slice import FetchSlice
-from tests.broker_process import wait_for
-from tests.unit.broker.share.fetch.harness import acquired, base_offsets, only, partitions_of
+from tests.support.broker_process import wait_for
+from tests.support.wire_producer import TransactionalProducer, TransactionClient
+from tests.support.wire_share_consumer import acquired, base_offsets, only, partitions_of
 from tests.unit.broker.test_fast_path_quotas import limit
-from tests.unit.broker.transactions.wire_producer import TransactionalProducer, TransactionClient
 
 
 def start_waiting(broker, member, **fields):

@@ -17,8 +17,9 @@ from kavka.protocol.messages.k10_find_coordinator import (
 from kavka.protocol.records.batch import iter_batches
 from kavka.storage.directories.meta import BOOT
 from kavka.testing import KavkaCluster
-from tests.broker_process import BrokerProcess, wait_for
-from tests.unit.broker.share.fetch.harness import (
+from tests.support.broker_process import BrokerProcess, wait_for
+from tests.support.wire import WireClient
+from tests.support.wire_share_consumer import (
     Queue,
     acquired,
     batch,
@@ -26,7 +27,6 @@ from tests.unit.broker.share.fetch.harness import (
     partitions_of,
     port_of,
 )
-from tests.wire import WireClient
 
 ONE_STATE_PARTITION = {"share.coordinator.state.topic.num.partitions": "1"}
 

@@ -16,8 +16,8 @@ from kavka.protocol.messages.k30_create_acls import (
     CreateAclsResponse,
 )
 from kavka.protocol.messages.k78_share_fetch import FetchPartition, FetchTopic
-from tests.broker_process import wait_for
-from tests.unit.broker.share.fetch.harness import Queue, only, partitions_of, port_of
+from tests.support.broker_process import wait_for
+from tests.support.wire_share_consumer import Queue, only, partitions_of, port_of
 
 
 @pytest.fixture

@@ -11,10 +11,10 @@ import pytest
 from kavka.broker.embed import EmbeddedBroker
 from kavka.config.limits import MIB
 from kavka.protocol.messages.k01_fetch import FetchResponse
-from tests.broker_process import free_port, wait_for
-from tests.unit.broker.share.fetch.harness import Queue, acquired, partitions_of, port_of
+from tests.support.broker_process import free_port, wait_for
+from tests.support.certificates import PASSWORD
+from tests.support.wire_share_consumer import Queue, acquired, partitions_of, port_of
 from tests.unit.broker.test_fetch_limits import UNLIMITED, batch_counts, request
-from tests.unit.broker.tls.certificates import PASSWORD
 
 BATCH = 400_000
 

@@ -26,7 +26,7 @@ from kavka.protocol.messages.k10_find_coordinator import (
 )
 from kavka.protocol.records.batch import iter_batches, iter_records, read_header
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC as STATE
-from tests.wire import WireClient
+from tests.support.wire import WireClient
 
 ONE_PARTITION = {"share.coordinator.state.topic.num.partitions": "1"}
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.prerequisites import require_programs
+from tests.support.prerequisites import require_programs
 
 MEGABYTES = {"tmpfs": 64, "ext4": 64, "btrfs": 256, "xfs": 320}
 """The size of each kind. Btrfs and XFS cannot be made much smaller."""

@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TypeVar
 
-from tests.fork_server import Forked
+from tests.support.fork_server import Forked
 
 # These ports are below the kernel's ephemeral range. Otherwise a client that reconnects to a killed
 # broker could be assigned the broker's port and connect to itself. Those from 29,000 are left to

@@ -1,6 +1,6 @@
 """The manual's tables of defaults that differ from Kafka's, generated from the settings.
 
-``python -m tests.default_tables`` writes them into the pages.
+``python -m tests.support.default_tables`` writes them into the pages.
 """
 
 import re
@@ -13,7 +13,7 @@ from kavka.config.options import BROKER_OPTIONS
 from kavka.testing.base import fixture_settings
 from tests.lint import ROOT
 
-_TABLE = re.compile(r"(?<=<!-- python -m tests\.default_tables -->\n)(\|.*\n)*")
+_TABLE = re.compile(r"(?<=<!-- python -m tests\.support\.default_tables -->\n)(\|.*\n)*")
 
 
 def _table(columns: Mapping[str, BrokerConfig]) -> str:

@@ -30,7 +30,7 @@ from kavka.protocol.messages.k77_share_group_describe import (
     ShareGroupDescribeRequest,
     ShareGroupDescribeResponse,
 )
-from tests.broker_process import wait_for
+from tests.support.broker_process import wait_for
 
 
 class ShareAdmin:

@@ -8,8 +8,8 @@ from kavka.protocol.messages.k36_sasl_authenticate import (
     SaslAuthenticateRequest,
     SaslAuthenticateResponse,
 )
-from tests.broker_process import BrokerProcess, free_port
-from tests.wire import WireClient
+from tests.support.broker_process import BrokerProcess, free_port
+from tests.support.wire import WireClient
 
 ADMIN = "admin"
 AUTHORIZER = "kafka.security.authorizer.AclAuthorizer"

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from aiosmtpd.controller import Controller
 
 from kavka.management.alarms.channels import Mail
-from tests.broker_process import free_port, wait_for
+from tests.support.broker_process import free_port, wait_for
 
 
 class Request(NamedTuple):

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from kavka.config import properties
-from tests.broker_process import BrokerProcess, free_port, running_broker
+from tests.support.broker_process import BrokerProcess, free_port, running_broker
 
 
 def generate(directory: Path, *arguments: str) -> None:

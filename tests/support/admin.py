@@ -9,7 +9,7 @@ from confluent_kafka import Producer
 from kavka.client.connection import ClusterClient
 from kavka.client.settings import open_cluster, parse_settings
 from kavka.protocol.errors import ErrorCode, KafkaError
-from tests.management.cli import HasAddress
+from tests.support.cli import HasAddress
 
 T = TypeVar("T")
 

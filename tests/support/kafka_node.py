@@ -8,7 +8,7 @@ from pathlib import Path
 from confluent_kafka.admin import AdminClient
 
 from tests import java
-from tests.broker_process import free_port, wait_for
+from tests.support.broker_process import free_port, wait_for
 
 RELEASE = "4.3"
 _CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"  # any 16 bytes

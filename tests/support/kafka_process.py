@@ -10,8 +10,8 @@ from pathlib import Path
 from kazoo.client import KazooClient
 
 from kavka.management.instances.zookeeper import java_command
-from tests.broker_process import wait_for
 from tests.java import command, run_tool
+from tests.support.broker_process import wait_for
 
 SETTINGS: Mapping[str, str] = {
     "broker.id": "1",

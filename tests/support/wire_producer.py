@@ -55,7 +55,7 @@ from kavka.protocol.messages.k28_txn_offset_commit import (
 )
 from kavka.protocol.records.batch import Record, build_batch, iter_batches, read_header
 from kavka.runtime.clock import SystemClock
-from tests.wire import WireClient, fetch_request
+from tests.support.wire import WireClient, fetch_request
 
 READ_COMMITTED: Final = 1
 

@@ -20,8 +20,8 @@ from kavka.protocol.messages.k10_find_coordinator import (
     FindCoordinatorResponse,
 )
 from kavka.protocol.records.batch import Record, build_batch, iter_batches, read_header
-from tests.broker_process import wait_for
-from tests.wire import WireClient
+from tests.support.broker_process import wait_for
+from tests.support.wire import WireClient
 
 FOREVER_MS = 3_600_000  # a fetch that waits this out fails by the client's timeout
 

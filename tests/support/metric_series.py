@@ -2,7 +2,7 @@
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.console.browser import Browser
+from tests.support.browser import Browser
 
 Series = dict[tuple[str, frozenset[tuple[str, str]]], float]
 

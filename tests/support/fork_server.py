@@ -68,9 +68,9 @@ def _fork_server() -> tuple[threading.Lock, socket.socket]:
     """Start this runner's fork server and return its socket. Closing the socket stops it."""
     ours, theirs = socket.socketpair()
     process = subprocess.Popen(
-        [sys.executable, "-m", "tests.fork_server", str(theirs.fileno())],
+        [sys.executable, "-m", "tests.support.fork_server", str(theirs.fileno())],
         pass_fds=[theirs.fileno()],
-        cwd=Path(__file__).parent.parent,
+        cwd=Path(__file__).parents[2],
     )
     theirs.close()
 

@@ -13,9 +13,9 @@ from kavka.client.consumer.found import FoundRecord
 from kavka.client.consumer.search import Query, find_records
 from kavka.client.producer import Producer, ProducerRecord
 from kavka.protocol.topics import TopicPartition
-from tests.broker_process import wait_for
-from tests.management.admin import run_admin
-from tests.management.cli import HasAddress
+from tests.support.admin import run_admin
+from tests.support.broker_process import wait_for
+from tests.support.cli import HasAddress
 
 START = 1_600_000_000_000
 

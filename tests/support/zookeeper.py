@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from kavka.management.instances.zookeeper import ZooKeeperMissing, java_command
-from tests.broker_process import free_port, wait_for
-from tests.prerequisites import unavailable
+from tests.support.broker_process import free_port, wait_for
+from tests.support.prerequisites import unavailable
 
 _CONFIG = """\
 tickTime=200

@@ -6,7 +6,7 @@ from kavka.protocol.messages import k33_alter_configs as k33
 from kavka.protocol.messages import k44_incremental_alter_configs as k44
 from kavka.protocol.messages import k68_consumer_group_heartbeat as k68
 from kavka.protocol.messages import k74_list_config_resources as k74
-from tests.wire import WireClient
+from tests.support.wire import WireClient
 
 TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP = 2, 4, 8, 16, 32
 SET, DELETE, APPEND = range(3)
