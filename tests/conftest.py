@@ -7,10 +7,19 @@ import pytest
 from hypothesis import settings
 
 from kavka.runtime.loggers import RATE_LIMIT
-from tests.java import close_tools
 from tests.long_parts import PARTS, part_of
 
 LONG_TEST_TIMEOUT = 2 * 60 * 60  # seconds; pyproject.toml has the timeout of all other tests
+
+# Failed assertions in these helpers show their values, as those in tests do.
+pytest.register_assert_rewrite(
+    "tests.management",
+    "tests.cluster",
+    "tests.process",
+    "tests.simulator.steps",
+    "tests.support",
+    "tests.unit",
+)
 
 # CI uses the same examples every time, so that a change cannot fail by bad luck. Other runs draw
 # new examples, to find the remaining bugs.
@@ -65,6 +74,9 @@ def pytest_collection_finish() -> None:
 
 
 def pytest_sessionfinish() -> None:
+    # A module-level import would load tests.support before it is registered for rewriting.
+    from tests.java import close_tools
+
     close_tools()
 
 

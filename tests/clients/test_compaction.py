@@ -9,8 +9,8 @@ from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartit
 
 from kavka.protocol.records import legacy
 from kavka.protocol.records.batch import iter_batches, read_header
-from tests.clients.test_confluent import create
 from tests.support.broker_process import BrokerProcess, running_broker, wait_for
+from tests.support.confluent import create
 from tests.support.sample_messages import CODECS
 from tests.support.wire import WireClient
 

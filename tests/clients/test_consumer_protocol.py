@@ -13,11 +13,11 @@ from confluent_kafka.admin import AdminClient, MemberDescription
 from kavka.storage.inspect.decoders import decode_offsets_record
 from kavka.storage.inspect.dump import DumpOptions
 from kavka.storage.inspect.dump_log import LogDumpOptions
-from tests.clients.test_confluent import create, produce
-from tests.clients.test_java_tools import CONSOLE_CONSUMER, GROUPS, NEW, TOOLS, server
 from tests.java import lines, run_tool
 from tests.support.broker_process import BrokerProcess, running_broker, wait_for
+from tests.support.confluent import create, produce
 from tests.support.dump_tools import assert_kafka_says_the_same
+from tests.support.kafka_tools import CONSOLE_CONSUMER, GROUPS, NEW, TOOLS, server
 from tests.support.sample_messages import sample
 
 QUICK = {"group.consumer.heartbeat.interval.ms": "200"}

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from tests.clients.test_confluent import create
 from tests.support.broker_process import BrokerProcess, running_broker, wait_for
+from tests.support.confluent import create
 
 TOPIC = "work"
 GROUP = "workers"

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.clients.test_confluent import consume, create, produce
 from tests.java import run_tool
 from tests.support.broker_process import running_broker, wait_for
+from tests.support.confluent import consume, create, produce
 from tests.support.sample_messages import sample
 
 pytestmark = pytest.mark.java

@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.clients.test_confluent import create, produce
 from tests.java import RELEASES, lines, run_tool
 from tests.support.broker_process import BrokerProcess
+from tests.support.confluent import create, produce
 from tests.support.sample_messages import Message
 
 pytestmark = pytest.mark.java

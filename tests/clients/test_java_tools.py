@@ -7,25 +7,23 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 
-from tests.clients.test_confluent import create, produce
 from tests.java import lines, run_tool
 from tests.java.tools import rows
 from tests.support.broker_process import BrokerProcess, running_broker, wait_for
+from tests.support.confluent import create, produce
+from tests.support.kafka_tools import (
+    CONFIGS,
+    CONSOLE_CONSUMER,
+    CONSOLE_PRODUCER,
+    GROUPS,
+    NEW,
+    TOOLS,
+    TOPICS,
+    server,
+)
 from tests.support.sample_messages import sample
 
 pytestmark = pytest.mark.java
-
-NEW = "4.3"
-TOOLS = "org.apache.kafka.tools"
-CONSOLE_PRODUCER = f"{TOOLS}.ConsoleProducer"
-CONSOLE_CONSUMER = f"{TOOLS}.consumer.ConsoleConsumer"
-TOPICS = f"{TOOLS}.TopicCommand"
-GROUPS = f"{TOOLS}.consumer.group.ConsumerGroupCommand"
-CONFIGS = "kafka.admin.ConfigCommand"
-
-
-def server(broker: BrokerProcess) -> tuple[str, str]:
-    return "--bootstrap-server", broker.bootstrap
 
 
 def test_topics_tool_creates_describes_grows_and_deletes(broker: BrokerProcess, topic: str) -> None:

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.clients.test_confluent import consume, create, produce
 from tests.support.broker_process import BrokerProcess
+from tests.support.confluent import consume, create, produce
 from tests.support.sample_messages import Message, plain, sample
 
 SCRIPT = Path(__file__).with_name("old_kafka_python.py")

@@ -24,10 +24,10 @@ from kavka.protocol.messages.k49_alter_client_quotas import (
     OpData,
 )
 from kavka.protocol.records.batch import Record, build_batch
-from tests.clients.test_confluent import create
-from tests.clients.test_java_tools import CONFIGS, NEW, server
 from tests.java import lines, run_tool
 from tests.support.broker_process import BrokerProcess, running_broker, wait_for
+from tests.support.confluent import create
+from tests.support.kafka_tools import CONFIGS, NEW, server
 from tests.support.secured import ADMIN, log_in, sasl_address, settings
 from tests.support.wire import WireClient, fetch_request
 

@@ -15,9 +15,9 @@ from confluent_kafka import Consumer, Producer
 from kafka import KafkaConsumer, KafkaProducer
 
 from kavka.security.tls.stores import read_store
-from tests.clients.test_java_tools import CONFIGS, CONSOLE_CONSUMER, CONSOLE_PRODUCER
 from tests.java import lines, run_tool
 from tests.support.broker_process import wait_for
+from tests.support.kafka_tools import CONFIGS, CONSOLE_CONSUMER, CONSOLE_PRODUCER
 from tests.support.tls_broker import TlsBroker, generate, tls_broker, values
 
 VALUES = [f"value-{number}".encode() * 100 for number in range(200)]

@@ -20,8 +20,8 @@ from kavka.protocol.records.batch import (
     iter_records,
     read_header,
 )
-from tests.clients.test_confluent import create
 from tests.support.broker_process import BrokerProcess, running_broker
+from tests.support.confluent import create
 from tests.support.wire import WireClient, fetch_request, produce_request
 
 MAX_MESSAGE_BYTES = 10_485_760

@@ -10,10 +10,9 @@ from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient
 
 from tests.cluster.kafka_cluster import Cluster
-from tests.console.test_certificates import API, upload
-from tests.console.test_listeners import task_of
 from tests.support.broker_process import free_port, wait_for
 from tests.support.browser import Browser
+from tests.support.console_api import CERTIFICATES, task_of, upload
 from tests.support.forwarder import Forwarder
 from tests.support.tls_broker import generate, values
 from tests.support.zookeeper import ZooKeeper
@@ -129,7 +128,7 @@ def test_certificate_rotation_under_load_loses_nothing_and_needs_no_client_chang
     response = upload(
         console,
         "PUT",
-        API,
+        CERTIFICATES,
         key_store=(tmp_path / "new" / "server.keystore.jks").read_bytes(),
         key_store_password=values(tmp_path / "new" / "server.tls.properties")[
             "ssl.keystore.password"
@@ -149,7 +148,7 @@ def test_certificate_rotation_under_load_loses_nothing_and_needs_no_client_chang
     cluster[3].stop()  # reconnections now use the new certificates on both sides
     send(50)
     cluster.wait_for_brokers({1, 2})  # the console learns from the metadata that a broker is down
-    down = upload(console, "PUT", API, key_store=b"x")
+    down = upload(console, "PUT", CERTIFICATES, key_store=b"x")
     assert (down.status, "Broker 3 is down" in down.text) == (409, True)
     cluster[3].start()
     send(50)

@@ -15,7 +15,8 @@ from kavka.protocol.messages.k10_find_coordinator import (
     FindCoordinatorResponse,
 )
 from kavka.protocol.schema import ZERO_UUID, Message
-from tests.process.test_acl_table import (
+from tests.support.acl_cases import CASES, GROUP, TOPIC, Case, Permission
+from tests.support.acl_requests import (
     DESCRIBE_ALL,
     USERS,
     Users,
@@ -25,7 +26,6 @@ from tests.process.test_acl_table import (
     revoke_all,
     send_case,
 )
-from tests.support.acl_cases import CASES, GROUP, TOPIC, Case, Permission
 from tests.support.broker_process import wait_for
 from tests.support.kafka_process import running_kafka
 from tests.support.secured import ADMIN, settings

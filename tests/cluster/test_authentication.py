@@ -18,8 +18,8 @@ from confluent_kafka.admin import (
 
 from kavka.cli.main import execute
 from kavka.config import properties
+from tests.cluster.java_tools import OLD_CONFIGS, old_tool
 from tests.cluster.kafka_cluster import Cluster, Member
-from tests.cluster.test_java_tools import OLD_CONFIGS, old_tool
 from tests.support.broker_process import free_port, wait_for
 from tests.support.browser import Browser
 from tests.support.zookeeper import ZooKeeper, needs_zookeeper

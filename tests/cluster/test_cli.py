@@ -1,36 +1,18 @@
 """``kavka cluster up`` and ``kavka cluster unregister``."""
 
 import signal
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 from confluent_kafka.admin import AdminClient
 
+from tests.cluster.cluster_up import free_row, up
 from tests.support.broker_process import free_port, wait_for
 from tests.support.cli import kavka
 from tests.support.registry_client import RegistryClient
 from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
-
-
-def free_row(length: int) -> int:
-    """Return the first of ``length`` consecutive free ports, whose derived ports are free too."""
-    return free_port(*(offset + number for offset in (0, 100, 200) for number in range(length)))
-
-
-def up(directory: Path, base: int, *options: str) -> "subprocess.Popen[str]":
-    return subprocess.Popen(
-        [
-            sys.executable, "-m", "kavka", "cluster", "up", "--dir", str(directory),
-            "--base-port", str(base), *options,
-        ],
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-    )  # fmt: skip
 
 
 def test_one_command_starts_a_cluster_and_stops_it(tmp_path: Path) -> None:

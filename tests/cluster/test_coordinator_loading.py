@@ -5,15 +5,8 @@ import time
 import pytest
 
 from tests.cluster.kafka_cluster import Cluster
-from tests.process.test_coordinator_loading import (
-    GROUP,
-    MIB,
-    TOPIC,
-    commit_history,
-    committed,
-    log_bytes,
-)
 from tests.support.broker_process import wait_for
+from tests.support.commit_history import GROUP, MIB, TOPIC, commit_history, committed, log_bytes
 from tests.support.wire import WireClient
 from tests.support.zookeeper import needs_zookeeper
 

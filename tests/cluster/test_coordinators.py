@@ -6,37 +6,12 @@ from collections import Counter
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
+from tests.cluster.clients import consumer, produce
 from tests.cluster.kafka_cluster import Cluster
 from tests.support.broker_process import wait_for
 from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
-
-
-def consumer(cluster: Cluster, group: str, **settings: object) -> Consumer:
-    return Consumer(
-        {
-            "bootstrap.servers": cluster.bootstrap,
-            "group.id": group,
-            "auto.offset.reset": "earliest",
-            "enable.auto.commit": False,
-            "session.timeout.ms": 6000,
-            **settings,
-        }
-    )
-
-
-def produce(cluster: Cluster, topic: str, values: range, partitions: int = 3) -> None:
-    producer = Producer(
-        {
-            "bootstrap.servers": cluster.bootstrap,
-            "enable.idempotence": True,
-            "message.timeout.ms": 30_000,
-        }
-    )
-    for value in values:
-        producer.produce(topic, str(value).encode(), partition=value % partitions)
-    assert producer.flush(30) == 0
 
 
 def read(reader: Consumer, expected: int, timeout: float = 30.0) -> list[int]:

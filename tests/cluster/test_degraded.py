@@ -12,13 +12,12 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from kavka.management.instances import zookeeper as servers
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.records.batch import Record, build_batch
+from tests.cluster.cluster_up import free_row, up
 from tests.cluster.kafka_cluster import Cluster, running_cluster
-from tests.cluster.test_cli import free_row, up
 from tests.console.conftest import ANYWHERE
-from tests.console.test_page_contents import table
-from tests.console.test_pages import submit
 from tests.support.broker_process import wait_for
 from tests.support.browser import Browser
+from tests.support.console_pages import submit, table
 from tests.support.wire import WireClient
 from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 

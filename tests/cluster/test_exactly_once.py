@@ -8,13 +8,8 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer, TopicPartition
 
-from tests.clients.test_transactions import (
-    TIMEOUT,
-    assert_nothing_hangs,
-    copy_exactly_once,
-    read_all,
-)
 from tests.cluster.kafka_cluster import Cluster, running_cluster
+from tests.support.exactly_once import TIMEOUT, assert_nothing_hangs, copy_exactly_once, read_all
 from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.crash, needs_zookeeper]

@@ -6,12 +6,12 @@ import pytest
 
 from kavka.config.limits import EXPORT_CHUNK_BYTES
 from tests.cluster.kafka_cluster import SETTINGS, Cluster
-from tests.console.test_pages import submit
-from tests.console.test_task_pages import ended
 from tests.support import secured
 from tests.support.admin import produce_numbers
 from tests.support.broker_process import BrokerProcess, wait_for
 from tests.support.browser import Browser
+from tests.support.console_api import ended
+from tests.support.console_pages import submit
 from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import pytest
 from confluent_kafka import Producer, TopicPartition
 
+from tests.cluster.clients import consumer
 from tests.cluster.kafka_cluster import Cluster, running_cluster
-from tests.cluster.test_coordinators import consumer
 from tests.cluster.verifiable_writer import Writer, compare_replicas, verify_records
 from tests.support.broker_process import free_port, wait_for
 from tests.support.zookeeper import ZooKeeper, needs_zookeeper

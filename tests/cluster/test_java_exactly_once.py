@@ -15,8 +15,6 @@ from pathlib import Path
 import pytest
 from confluent_kafka import KafkaError, Message, Producer, TopicPartition
 
-from tests.clients import test_streams as streams
-from tests.clients.test_transactions import assert_nothing_hangs, transactions_tool
 from tests.cluster.copier import (
     COMMITTED,
     EVERYTHING,
@@ -32,7 +30,10 @@ from tests.cluster.copier import (
 from tests.cluster.kafka_cluster import Cluster, Member, timed
 from tests.histories.check import check
 from tests.histories.history import Outcome, Send
+from tests.support import streams
 from tests.support.broker_process import wait_for
+from tests.support.exactly_once import assert_nothing_hangs
+from tests.support.kafka_tools import transactions_tool
 from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.java, pytest.mark.crash, needs_zookeeper]

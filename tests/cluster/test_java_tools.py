@@ -6,19 +6,17 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.java_tools import OLD_CONFIGS, old_tool, replicas, server
 from tests.cluster.kafka_cluster import Cluster
 from tests.cluster.verifiable_writer import Writer, verify_records
 from tests.java import lines, run_tool
 from tests.support.broker_process import wait_for
-from tests.support.kafka_process import zookeeper_tool
+from tests.support.kafka_tools import NEW, TOOLS
 from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.java, needs_zookeeper]
 
-NEW, OLD = "4.3", "2.3"
-TOOLS = "org.apache.kafka.tools"
 TOPICS = f"{TOOLS}.TopicCommand"
-REASSIGN = f"{TOOLS}.reassign.ReassignPartitionsCommand"
 ELECT = f"{TOOLS}.LeaderElectionCommand"
 LOG_DIRS = f"{TOOLS}.LogDirsCommand"
 GROUPS = f"{TOOLS}.consumer.group.ConsumerGroupCommand"
@@ -26,25 +24,11 @@ CONSUMER = f"{TOOLS}.consumer.ConsoleConsumer"
 OLD_TOPICS = "kafka.admin.TopicCommand"
 OLD_REASSIGN = "kafka.admin.ReassignPartitionsCommand"
 OLD_ELECT = "kafka.admin.PreferredReplicaLeaderElectionCommand"
-OLD_CONFIGS = "kafka.admin.ConfigCommand"
-
-
-def server(cluster: Cluster) -> tuple[str, str]:
-    return "--bootstrap-server", ",".join(member.bootstrap for member in cluster.running)
 
 
 def partitions_of(cluster: Cluster, topic: str) -> set[int]:
     known = cluster.metadata().topics.get(topic)
     return set() if known is None else set(known.partitions)
-
-
-def replicas(cluster: Cluster, topic: str) -> dict[int, list[int]]:
-    partitions = cluster.metadata().topics[topic].partitions
-    return {index: list(partition.replicas) for index, partition in partitions.items()}
-
-
-def old_tool(main_class: str, *arguments: str) -> str:
-    return zookeeper_tool(OLD, main_class, *arguments)
 
 
 def plan(path: Path, topic: str, assignment: dict[int, list[int]]) -> str:

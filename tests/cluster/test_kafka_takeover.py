@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka.admin import AdminClient
 
-from tests.clients import test_data_directories as content
+from tests.support import takeover_content as content
 from tests.support.broker_process import BrokerProcess, free_port, running_broker
 from tests.support.kafka_process import KafkaProcess, running_kafka
 from tests.support.zookeeper import ZooKeeper, needs_zookeeper

@@ -18,11 +18,12 @@ from kavka.protocol.messages.k35_describe_log_dirs import (
     DescribeLogDirsRequest,
     DescribeLogDirsResponse,
 )
+from tests.cluster.java_tools import REASSIGN, replicas, server
 from tests.cluster.kafka_cluster import Cluster, Member
-from tests.cluster.test_java_tools import NEW, REASSIGN, replicas, server
 from tests.cluster.verifiable_writer import Writer, compare_replicas, log_directory, verify_records
 from tests.java import run_tool
 from tests.support.broker_process import wait_for
+from tests.support.kafka_tools import NEW
 from tests.support.wire import WireClient
 from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.cluster.test_coordinators import produce
+from tests.cluster.clients import produce
 from tests.support.broker_process import wait_for
 from tests.support.share_dialogue import ShareAdmin
 from tests.support.wire import WireClient

@@ -4,7 +4,7 @@ import asyncio
 import itertools
 import threading
 import time
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -36,31 +36,20 @@ from kavka.replication.store.zookeeper_client import (
     KazooAdapter,
     OnResult,
     Request,
-    ZooKeeperSettings,
 )
 from tests.cluster.proxy import Proxies
+from tests.cluster.stores import ONLY, in_store, store_settings, until
 from tests.support.broker_process import free_port
+from tests.support.store_model import StoreMachine
 from tests.support.tls_broker import generate, values
 from tests.support.zookeeper import ZooKeeper, needs_zookeeper
-from tests.unit.replication import test_local_store as contract
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
 
-ONLY = 1  # the id of the only proxy
 _names = itertools.count()
 
 
-def store_settings(
-    zookeeper: ZooKeeper, port: int | None = None, **changes: Any
-) -> ZooKeeperSettings:
-    servers, chroot = parse_connect(zookeeper.chroot())
-    if port is not None:
-        servers = f"127.0.0.1:{port}"
-    settings = ZooKeeperSettings(servers, chroot, session_timeout=30.0, connection_timeout=30.0)
-    return settings._replace(**changes)
-
-
-class ZooKeeperMachine(contract.StoreMachine):
+class ZooKeeperMachine(StoreMachine):
     """Runs the embedded store's model-based test against ZooKeeper."""
 
     server: ClassVar[ZooKeeper]
@@ -96,26 +85,6 @@ def proxy(zookeeper: ZooKeeper) -> Iterator[Proxies]:
     proxies = Proxies({ONLY: zookeeper.port})
     yield proxies
     proxies.close()
-
-
-Scenario = Callable[[ZooKeeperStore], Coroutine[Any, Any, None]]
-
-
-def in_store(settings: ZooKeeperSettings, scenario: Scenario) -> None:
-    async def run() -> None:
-        store = await ZooKeeperStore.open(settings)
-        try:
-            await asyncio.wait_for(scenario(store), 60)
-        finally:
-            await store.close()
-
-    asyncio.run(run())
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(30):
-        while not condition():
-            await asyncio.sleep(0.01)  # polling interval
 
 
 def test_a_watch_event_precedes_later_responses(zookeeper: ZooKeeper) -> None:

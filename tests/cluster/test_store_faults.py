@@ -23,7 +23,7 @@ from kavka.replication.store.retrying import across_sessions
 from kavka.replication.store.zookeeper import ZooKeeperStore, parse_connect
 from kavka.replication.store.zookeeper_client import ZooKeeperSettings
 from tests.cluster.proxy import Proxies
-from tests.cluster.test_store import ONLY, in_store, store_settings, until
+from tests.cluster.stores import ONLY, in_store, store_settings, until
 from tests.support.broker_process import free_port, running_broker, wait_for
 from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 

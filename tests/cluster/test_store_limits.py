@@ -18,7 +18,7 @@ from kavka.replication.store.base import Create, SessionEvent, StoreError
 from kavka.replication.store.local import LocalStore
 from kavka.runtime.clock import ManualClock
 from tests.cluster.kafka_cluster import running_cluster
-from tests.cluster.test_store import in_store, store_settings
+from tests.cluster.stores import in_store, store_settings
 from tests.support.broker_process import wait_for
 from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 

@@ -11,12 +11,12 @@ from kavka import __version__
 from kavka.client.admin.listeners import Address, Listener, host_lines
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
 from tests.console.all_pages import NAME, create_samples
+from tests.console.brokers import consoles
 from tests.console.conftest import ANYWHERE
-from tests.console.test_pages import submit
-from tests.console.test_process import consoles
 from tests.support import secured
 from tests.support.broker_process import BrokerProcess, running_broker, wait_for
 from tests.support.browser import Browser
+from tests.support.console_pages import submit
 from tests.support.wire import WireClient
 
 

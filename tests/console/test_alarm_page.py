@@ -2,9 +2,9 @@
 
 import re
 
-from tests.console.test_pages import cells, submit
-from tests.console.test_resource_pages import fill
+from tests.console.brokers import fill
 from tests.support.broker_process import wait_for
+from tests.support.console_pages import cells, submit
 
 API = "/api/v1"
 LEVELS = ("info", "major", "critical")  # in the order in which they are raised

@@ -10,10 +10,10 @@ import pytest
 
 from tests.console.all_pages import NAME, create_samples, page_paths
 from tests.console.conftest import ANYWHERE
-from tests.console.test_pages import submit
 from tests.support import secured
 from tests.support.broker_process import running_broker
 from tests.support.browser import Browser
+from tests.support.console_pages import submit
 
 TYPOS = ("", "x y", "-1", "1.5", "²", "nan", "3000000000", "9" * 20, "9" * 5000, "\0")
 # These actions contact the address in the form, or end the session or the console.

@@ -10,10 +10,10 @@ from confluent_kafka import Producer
 from kavka.client.admin.capacity import BrokerCapacity
 from kavka.client.admin.sizing import StorageRequirement, size_of, space_of
 from kavka.management.api.capacity import seconds_until_full
-from tests.console.test_pages import submit
-from tests.console.test_resource_pages import fill
+from tests.console.brokers import fill
 from tests.support.broker_process import BrokerProcess, wait_for
 from tests.support.browser import Browser
+from tests.support.console_pages import submit
 
 API = "/api/v1"
 BUDGET = 1_000_000

@@ -24,15 +24,13 @@ from kavka.security.tls.generate import (
 from kavka.security.tls.seal import DecryptionError, Seal, seal
 from kavka.security.tls.stores import read_store
 from tests.console.conftest import ANYWHERE
-from tests.console.test_listeners import task_of
 from tests.support.broker_process import BrokerProcess, wait_for
 from tests.support.browser import Browser, HttpResponse
+from tests.support.console_api import CERTIFICATES, task_of, upload
 from tests.support.prerequisites import needs_programs
 from tests.support.tls_broker import TlsBroker, generate, tls_broker, values
 
-API = "/api/v1/certificates"
 PAGE = "/access/certificates"
-BOUNDARY = "----parts"
 
 
 @pytest.fixture(scope="module")
@@ -44,21 +42,6 @@ def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TlsBroker]:
 @pytest.fixture
 def https_browser(secured: TlsBroker) -> Browser:
     return Browser(secured.process.console, ssl._create_unverified_context())
-
-
-def upload(browser: Browser, method: str, path: str, **fields: bytes | str) -> HttpResponse:
-    """Send a multipart upload, as ``curl -F`` or a browser form does."""
-    parts = []
-    for name, value in fields.items():
-        data = value.encode() if isinstance(value, str) else value
-        head = (
-            f'--{BOUNDARY}\r\nContent-Disposition: form-data; name="{name}"; filename="x"\r\n\r\n'
-        )
-        parts.append(head.encode() + data + b"\r\n")
-    body = b"".join((*parts, f"--{BOUNDARY}--\r\n".encode()))
-    return browser.request(
-        method, path, body, content_type=f"multipart/form-data; boundary={BOUNDARY}"
-    )
 
 
 def served(broker: TlsBroker) -> str:
@@ -88,27 +71,27 @@ def test_a_certificate_is_shown_checked_and_replaced(
     secured: TlsBroker, https_browser: Browser, tmp_path: Path
 ) -> None:
     before = served(secured)
-    [shown] = https_browser.get(API).json["listeners"]
+    [shown] = https_browser.get(CERTIFICATES).json["listeners"]
     assert (shown["listener"], shown["replaced"], len(shown["certificates"])) == ("SSL", False, 2)
     certs = tmp_path / "certs"
     generate(certs, "--host", "127.0.0.1")
     store = (certs / "server.keystore.jks").read_bytes()
     password = values(certs / "server.tls.properties")["ssl.keystore.password"]
 
-    wrong = upload(https_browser, "PUT", API, key_store=store, key_store_password="wrong")
+    wrong = upload(https_browser, "PUT", CERTIFICATES, key_store=store, key_store_password="wrong")
     assert (wrong.status, "password" in wrong.json["error"]["message"]) == (400, True)
     trust = (certs / "client.truststore.jks").read_bytes()
     for content, message in ((trust, "no private key"), (b"<script>", "no JKS, PKCS12 or PEM")):
         rejected = upload(
-            https_browser, "PUT", API, key_store=content, key_store_password="dms@kafka"
+            https_browser, "PUT", CERTIFICATES, key_store=content, key_store_password="dms@kafka"
         )
         assert message in rejected.json["error"]["message"]
-    assert upload(https_browser, "PUT", API).json["error"]["field"] == "key_store"
+    assert upload(https_browser, "PUT", CERTIFICATES).json["error"]["field"] == "key_store"
 
     tried = upload(
         https_browser,
         "PUT",
-        f"{API}?dry_run=true",
+        f"{CERTIFICATES}?dry_run=true",
         key_store=store,
         key_store_password=f"{password}\n",
     )
@@ -127,7 +110,7 @@ def test_a_certificate_is_shown_checked_and_replaced(
     assert (done.status, done.headers["location"]) == (303, "/tasks?note=task")
     wait_for("the new certificate", lambda: served(secured) != before)
     wait_for("the console's new certificate", lambda: accepted(https_browser, certs / "ca.crt"))
-    assert https_browser.get(API).json["cert_replaced"]
+    assert https_browser.get(CERTIFICATES).json["cert_replaced"]
 
     audit = https_browser.get("/api/v1/audit?contains=StageCertificates").json["entries"]
     assert {each["result"] for each in audit} == {"done", "failed"}
@@ -167,7 +150,7 @@ def test_unusable_certificates_are_rejected_with_the_reason(https_browser: Brows
         (good.key, other.certificate, "key values mismatch"),
     ):
         store = key_pem(key) + certificate_pem(certificate)
-        response = upload(https_browser, "PUT", API, key_store=store)
+        response = upload(https_browser, "PUT", CERTIFICATES, key_store=store)
         assert (response.status, reason in response.text) == (400, True), response.text
 
 
@@ -180,7 +163,7 @@ def test_store_passwords_must_meet_the_password_rules(https_browser: Browser) ->
         return upload(
             https_browser,
             "PUT",
-            f"{API}?dry_run=true",
+            f"{CERTIFICATES}?dry_run=true",
             key_store=key_pkcs12("localhost", issued, authority, password),
             key_store_password=password,
             trust_store=generator.trust_jks([authority.certificate], trust_password),
@@ -201,7 +184,7 @@ def test_store_passwords_must_meet_the_password_rules(https_browser: Browser) ->
 
 def test_client_trust_stores_can_be_downloaded(secured: TlsBroker, https_browser: Browser) -> None:
     for which in ("current", "built-in"):
-        response = zipped(https_browser, f"{API}/client.zip?which={which}")
+        response = zipped(https_browser, f"{CERTIFICATES}/client.zip?which={which}")
         [entry] = read_store(response["client.truststore.jks"], "dms@kafka").trusted
         [other] = read_store(response["client.truststore.p12"], "dms@kafka").trusted
         assert entry.certificate == other.certificate
@@ -246,7 +229,7 @@ def test_stores_created_with_keytool_and_openssl_are_accepted(
     response = upload(
         https_browser,
         "PUT",
-        API,
+        CERTIFICATES,
         key_store=(tmp_path / "server.keystore.jks").read_bytes(),
         key_store_password="Nests-9-up",
         key_password="Nests-9-up",
@@ -264,7 +247,7 @@ def test_stores_created_with_keytool_and_openssl_are_accepted(
 
 
 def test_without_tls_there_is_nothing_to_replace(broker: BrokerProcess, browser: Browser) -> None:
-    response = upload(browser, "PUT", API, key_store=b"x")
+    response = upload(browser, "PUT", CERTIFICATES, key_store=b"x")
     assert (response.status, response.json["error"]["code"]) == (409, "SECURITY_DISABLED")
     assert "No listener uses TLS" in browser.get(PAGE).text
 

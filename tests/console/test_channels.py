@@ -16,17 +16,11 @@ from msgspec.structs import replace
 
 from kavka.management.alarms.channels import Channel, Mail, Notification, Webhook
 from kavka.management.alarms.sending import DeliveryError, send
-from tests.console.test_pages import submit
 from tests.support.broker_process import free_port
 from tests.support.browser import Browser
+from tests.support.console_pages import submit
+from tests.support.monitoring_samples import MARKUP, RAISED
 from tests.support.receivers import running_hook, running_mailbox
-
-MARKUP = "<!channel> <https://example.com|x> & [a](https://example.com) {{DATE(x)}}"
-RAISED = Notification(
-    event="raised", text=f"Lag (group {MARKUP})", cluster="c1", rule="lag", name="Lag",
-    level="major", figure="lag", series={"group": MARKUP}, value=7, threshold=5,
-    description="ü" * 50_000, advice="", raised_ms=1_700_000_000_000, cleared_ms=None,
-)  # fmt: skip
 
 
 class Hook(BaseHTTPRequestHandler):

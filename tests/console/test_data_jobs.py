@@ -5,10 +5,10 @@ from contextlib import closing
 import pytest
 from confluent_kafka import Consumer, Producer
 
-from tests.console.test_pages import cells, submit
-from tests.console.test_resource_pages import commit, fill
+from tests.console.brokers import commit, fill
 from tests.support.broker_process import wait_for
 from tests.support.cli import kavka
+from tests.support.console_pages import cells, submit
 
 API = "/api/v1"
 NOON = 1_893_499_200_000  # 2030-01-01 12:00 UTC; a time in the past would expire

@@ -9,13 +9,12 @@ from html import unescape
 import pytest
 from confluent_kafka import Consumer
 
+from tests.console.brokers import commit, fill, log_in, write_hanging_transaction
 from tests.console.conftest import ANYWHERE
-from tests.console.test_pages import submit
-from tests.console.test_resource_pages import commit, fill, log_in
-from tests.console.test_transactions import write_hanging_transaction
 from tests.support import secured
 from tests.support.broker_process import free_port, running_broker, wait_for
 from tests.support.browser import Browser
+from tests.support.console_pages import submit
 from tests.support.dry_runs import API, Change, changing_routes, check_routes
 from tests.support.tls_broker import TlsBroker, tls_broker
 

@@ -11,20 +11,14 @@ from kafka import KafkaProducer
 
 from kavka.protocol.headers import API_VERSIONS, encode_request
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest
-from tests.console.test_pages import MARKUP, submit
 from tests.support import secured
 from tests.support.broker_process import BrokerProcess, free_port, wait_for
 from tests.support.browser import Browser
+from tests.support.console_api import API, task_of
+from tests.support.console_pages import MARKUP, submit
 from tests.support.wire import CLIENT_ID
 
-API = "/api/v1"
 PAGE = "/access/listeners"
-
-
-def task_of(browser: Browser, task: dict) -> dict:
-    """Wait for a task to finish and return it."""
-    path = f"{API}/tasks/{task['id']}"
-    return wait_for("the task", lambda: (t := browser.get(path).json)["state"] != "executing" and t)
 
 
 def advertised_address(server: str) -> str:

@@ -11,13 +11,7 @@ from tests.support import secured
 from tests.support.admin import run_admin
 from tests.support.broker_process import BrokerProcess
 from tests.support.browser import Browser
-
-API = "/api/v1"
-
-
-def log_in(browser: Browser, name: str, password: str | None = None) -> int:
-    given = {"name": name, "password": secured.secret(name) if password is None else password}
-    return browser.send("POST", f"{API}/session", given).status
+from tests.support.console_api import API, log_in
 
 
 def test_an_open_broker_requires_no_login(browser: Browser) -> None:
@@ -161,7 +155,7 @@ def test_resetting_the_manager_password_ends_its_sessions(closed_broker: BrokerP
 def test_a_session_survives_a_console_restart(
     closed_broker: BrokerProcess, logged_out: Browser
 ) -> None:
-    from tests.console.test_process import consoles
+    from tests.console.brokers import consoles
 
     assert log_in(logged_out, "alice") == 204
     [process] = consoles(closed_broker)

@@ -7,10 +7,9 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 from kavka.management.metrics.names import METRICS
 from kavka.management.web import formats
-from tests.console.test_page_contents import table
-from tests.console.test_pages import submit
 from tests.support.broker_process import TIMEOUT_FACTOR, BrokerProcess
 from tests.support.browser import Browser
+from tests.support.console_pages import submit, table
 from tests.support.metric_series import Series, of, scrape, values
 
 NAMES = ("a.b", "a_b", "_x", "n" * 249)

@@ -5,8 +5,8 @@ import re
 import pytest
 
 from kavka.management.web.menu import entry_of
-from tests.console.test_login import log_in
 from tests.support.browser import Browser
+from tests.support.console_api import log_in
 
 
 def found(browser: Browser, text: str) -> list[str]:

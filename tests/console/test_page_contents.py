@@ -5,20 +5,12 @@ import re
 import pytest
 
 from kavka.management.web.traffic import mean_of_last
-from tests.console.test_pages import submit
-from tests.console.test_resource_pages import API, commit, fill, log_in
+from tests.console.brokers import commit, fill, log_in
 from tests.support.broker_process import wait_for
 from tests.support.browser import Browser
 from tests.support.cli import kavka
-
-
-def table(page: str, id: str) -> list[list[str]]:
-    """Return the text of the cells in the body of a table."""
-    body = page.partition(f'id="{id}"')[2].partition("</table>")[0].partition("<tbody>")[2]
-    return [
-        [re.sub(r"<[^>]*>", "", cell).strip() for cell in re.findall(r"(?s)<td.*?</td>", row)]
-        for row in re.findall(r"(?s)<tr.*?</tr>", body)
-    ]
+from tests.support.console_api import API
+from tests.support.console_pages import submit, table
 
 
 def test_the_creation_dialog_offers_a_free_name_and_the_limits(browser: Browser) -> None:

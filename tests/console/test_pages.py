@@ -14,27 +14,10 @@ from kavka.client.admin.acls import Acl
 from tests.console.conftest import ANYWHERE
 from tests.support import secured
 from tests.support.broker_process import BrokerProcess, free_port, running_broker
-from tests.support.browser import Browser, HttpResponse
+from tests.support.browser import Browser
+from tests.support.console_pages import MARKUP, cells, submit
 
-MARKUP = "<script>alert(1)</script>\"'&=cmd|x"
 _NUMBERS = count(1)
-
-
-def submit(browser: Browser, page: str, to: str | None = None, **fields: object) -> HttpResponse:
-    """Submit a page's form with its CSRF token, and follow the redirect."""
-    shown = browser.get(page)
-    (token, *_) = re.findall(r'name="form_token" value="([^"]+)"', shown.text)
-    body = urlencode({"form_token": token, **fields}, doseq=True).encode()
-    response = browser.request(
-        "POST", to or page, body, content_type="application/x-www-form-urlencoded"
-    )
-    return browser.get(response.headers["location"]) if response.status == 303 else response
-
-
-def cells(response: HttpResponse) -> list[str]:
-    """Return the text of all table cells on a page."""
-    parts = (part.partition("</td>")[0] for part in response.text.split("<td")[1:])
-    return [re.sub(r"^[^>]*>|<[^>]*>", "", part).strip() for part in parts]
 
 
 @pytest.fixture

@@ -8,11 +8,11 @@ from confluent_kafka import Consumer, Producer
 
 from kavka.client.admin.acl_presets import wildcard_hint
 from kavka.client.admin.acls import Acl
-from tests.console.test_pages import cells, submit
-from tests.console.test_resource_pages import fill, log_in
+from tests.console.brokers import fill, log_in
 from tests.support import secured
 from tests.support.broker_process import wait_for
 from tests.support.cli import kavka
+from tests.support.console_pages import cells, submit
 
 API = "/api/v1"
 PASSWORD = "Gooseberry-7"

@@ -7,7 +7,6 @@ import signal
 import socket
 from pathlib import Path
 
-import psutil
 import pytest
 from confluent_kafka import Producer
 
@@ -17,15 +16,11 @@ from kavka.broker.server import Server
 from kavka.client.admin.configs import Change, ConfigResource, Operation, alter_configs
 from kavka.config.broker import BrokerConfig
 from kavka.config.listeners import Endpoint
+from tests.console.brokers import consoles
 from tests.console.conftest import ANYWHERE
 from tests.support.admin import run_admin
 from tests.support.broker_process import BrokerProcess, free_port, running_broker, wait_for
 from tests.support.browser import Browser
-
-
-def consoles(broker: BrokerProcess) -> list[psutil.Process]:
-    children = psutil.Process(broker.pid).children()
-    return [each for each in children if "kavka.management" in each.cmdline()]
 
 
 def test_the_process_starts_on_the_first_request(tmp_path: Path) -> None:

@@ -6,45 +6,23 @@ from contextlib import closing
 from html import unescape
 
 import pytest
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import Consumer
 
 from kavka.management.instances.operations import InstanceSpec
 from kavka.management.web.formats import UNKNOWN
 from kavka.management.web.forms import converted
 from kavka.protocol.records.batch import Record, build_batch
-from tests.console.test_pages import cells, submit
+from tests.console.brokers import commit, fill, log_in
 from tests.support import secured
-from tests.support.broker_process import BrokerProcess, wait_for
+from tests.support.broker_process import wait_for
 from tests.support.browser import Browser
+from tests.support.console_api import API
+from tests.support.console_pages import cells, submit
 from tests.support.wire import WireClient
-
-API = "/api/v1"
-
-
-def fill(broker: BrokerProcess, topic: str, *counts: int, **settings: str) -> None:
-    """Create a topic with this many records in each partition."""
-    with WireClient(broker.port) as client:
-        client.create_topics(topic, partitions=len(counts), **settings)
-        for index, count in enumerate(counts):
-            if count:
-                records = [Record(offset, -1, b"k", b"v", ()) for offset in range(count)]
-                client.produce(topic, build_batch(records, base_offset=0), partition=index)
-
-
-def commit(broker: BrokerProcess, group: str, *offsets: tuple[str, int, int]) -> None:
-    consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": group})
-    consumer.commit(offsets=[TopicPartition(*each) for each in offsets], asynchronous=False)
-    consumer.close()
 
 
 def message_count(browser: Browser, topic: str) -> int:
     return len(browser.get(f"{API}/topics/{topic}/records").json["records"])
-
-
-def log_in(broker: BrokerProcess, name: str) -> Browser:
-    browser = Browser(broker.console)
-    submit(browser, "/login", name=name, password=secured.secret(name))
-    return browser
 
 
 def test_the_topic_list_shows_and_sorts_by_retention(broker, browser) -> None:

@@ -4,10 +4,10 @@ import pytest
 from confluent_kafka import AcknowledgeType, ShareConsumer
 
 from tests.console.conftest import ANYWHERE
-from tests.console.test_pages import cells, submit
 from tests.support.admin import produce_numbers
 from tests.support.broker_process import running_broker, wait_for
 from tests.support.browser import Browser
+from tests.support.console_pages import cells, submit
 
 API = "/api/v1/groups"
 

@@ -11,12 +11,13 @@ import pytest
 from kavka.management.alarms.evaluation import Alarm
 from kavka.management.alarms.monitor import AlarmMonitor, AlarmSnapshot
 from kavka.management.web.alarms import show_alarms
+from tests.console.brokers import consoles
 from tests.console.conftest import ANYWHERE
-from tests.console.test_pages import MARKUP, submit
-from tests.console.test_process import consoles
 from tests.support import secured
 from tests.support.broker_process import BrokerProcess, running_broker, wait_for
 from tests.support.browser import Browser
+from tests.support.console_api import ended
+from tests.support.console_pages import MARKUP, submit
 from tests.support.memory_store import MemoryStore
 
 _NUMBERS = count(1)
@@ -29,14 +30,6 @@ def topic(browser: Browser) -> str:
     submit(browser, "/topics:create", name=name, partitions="1")
     submit(browser, f"/topics/{name}/messages:new", f"/topics/{name}/messages", value="=1+1")
     return name
-
-
-def ended(browser: Browser, task: str) -> dict:
-    def found() -> dict | None:
-        current = browser.get(f"/api/v1/tasks/{task}").json
-        return current if current["state"] != "executing" else None
-
-    return wait_for("the end of the task", found)
 
 
 def test_an_export_is_created_downloaded_and_deleted(browser: Browser, topic: str) -> None:

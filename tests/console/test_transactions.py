@@ -1,40 +1,19 @@
 """The pages and API of transactions."""
 
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from kavka.protocol.records.batch import Record, build_batch
+from tests.console.brokers import write_hanging_transaction
 from tests.console.conftest import ANYWHERE
-from tests.console.test_pages import cells, submit
 from tests.support.broker_process import running_broker
 from tests.support.browser import Browser
+from tests.support.console_pages import cells, submit
 from tests.support.record_samples import transaction
 from tests.support.wire import WireClient
 
 API = "/api/v1/transactions"
-
-
-def write_hanging_transaction(data: Path) -> None:
-    """Create the topic "stuck" with a 20 minutes old transaction that no coordinator knows.
-
-    The broker refuses such a batch, so it is written to the log, as an old Kafka could leave it.
-    """
-    with running_broker(data) as broker, WireClient(broker.port) as client:
-        client.create_topics("stuck")
-    record = Record(0, int((time.time() - 20 * 60) * 1000), None, b"v", ())
-    batch = build_batch(
-        [record],
-        base_offset=0,
-        producer_id=987_654,
-        producer_epoch=0,
-        base_sequence=0,
-        leader_epoch=0,
-        transactional=True,
-    )
-    (data / "stuck-0" / f"{0:020}.log").write_bytes(batch)
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from kavka.management.forwarding import LivenessChecker
 from kavka.management.metrics import sampler
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
-from tests.unit.management.test_metric_values import broker, reading
+from tests.support.monitoring_samples import broker, reading
 
 
 def test_a_search_names_partitions_without_a_leader(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.clients.test_confluent import create
 from tests.histories.check import Kind, check
 from tests.histories.history import Outcome
 from tests.histories.workload import Workload
 from tests.support.broker_process import BrokerProcess
+from tests.support.confluent import create
 
 pytestmark = [pytest.mark.crash, pytest.mark.clients]
 

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
-from tests.clients.test_confluent import create
 from tests.support.broker_process import BrokerProcess
+from tests.support.confluent import create
 
 pytestmark = pytest.mark.crash
 

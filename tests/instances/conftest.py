@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterator
 
 import pytest
 
+from kavka.client.admin.audit import parse
 from kavka.management.instances import operations, supervisor_status
 from kavka.management.instances.home import JOURNAL, Folder, Home
 from kavka.management.instances.process import find
@@ -88,3 +89,24 @@ def instance(home: Home, shared_instance: Folder) -> Folder:
 @pytest.fixture
 def browser(instance: Folder) -> Browser:
     return Browser(instance.read().consoles[0])
+
+
+@pytest.fixture
+def lines(browser: Browser, instance: Folder):
+    """Return a function that lists the audit entries written since the test started."""
+    path = instance.path / "broker-1" / "audit-console.log"
+
+    def settled() -> list[str]:
+        """Write a marker entry and wait for it, which flushes all earlier entries."""
+        before = path.read_text().count("end-mark") if path.exists() else 0
+        browser.request("DELETE", "/api/v1/failed-instances/end-mark")
+        wait_for("the mark", lambda: path.exists() and path.read_text().count("end-mark") > before)
+        return path.read_text().splitlines()
+
+    begin = len(settled())
+
+    def since() -> list[str]:
+        entries = [parse(line, 1) for line in settled()[begin:-1]]
+        return [" ".join((e.action, e.result, e.resource, *e.details.values())) for e in entries]
+
+    return lambda: [line.removesuffix(" MANAGEMENT") for line in since()]

@@ -14,13 +14,7 @@ from kavka.management.instances.states import State
 from tests.instances.conftest import finish
 from tests.support.broker_process import free_port, wait_for
 from tests.support.browser import Browser, HttpResponse
-
-INSTANCES = "/api/v1/instances"
-
-
-def results(response: HttpResponse) -> list[tuple[str, str | None]]:
-    assert response.status == 200, response.text
-    return [(e["name"], e["error"] and e["error"]["code"]) for e in response.json["results"]]
+from tests.support.console_api import INSTANCES, results
 
 
 def setting(browser: Browser, name: str) -> str:

@@ -1,35 +1,9 @@
 """Every mutating request produces one line in the console's audit log."""
 
-import pytest
-
-from kavka.client.admin.audit import parse
-from kavka.management.instances.home import Folder
-from tests.console.test_pages import submit
-from tests.support.broker_process import wait_for
 from tests.support.browser import Browser
+from tests.support.console_pages import submit
 
 ACT = {"action": "cancel", "instances": ["orders", "nobody"]}
-
-
-@pytest.fixture
-def lines(browser: Browser, instance: Folder):
-    """Return a function that lists the audit entries written since the test started."""
-    path = instance.path / "broker-1" / "audit-console.log"
-
-    def settled() -> list[str]:
-        """Write a marker entry and wait for it, which flushes all earlier entries."""
-        before = path.read_text().count("end-mark") if path.exists() else 0
-        browser.request("DELETE", "/api/v1/failed-instances/end-mark")
-        wait_for("the mark", lambda: path.exists() and path.read_text().count("end-mark") > before)
-        return path.read_text().splitlines()
-
-    begin = len(settled())
-
-    def since() -> list[str]:
-        entries = [parse(line, 1) for line in settled()[begin:-1]]
-        return [" ".join((e.action, e.result, e.resource, *e.details.values())) for e in entries]
-
-    return lambda: [line.removesuffix(" MANAGEMENT") for line in since()]
 
 
 def test_api_writes_are_audited(browser: Browser, lines) -> None:

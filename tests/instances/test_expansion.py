@@ -12,10 +12,10 @@ from kavka.management.instances import operations, ports, supervisor_status
 from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.home import Folder
 from kavka.management.instances.states import Operation
-from tests.console.test_pages import submit
 from tests.instances.conftest import created, finish
 from tests.support.broker_process import wait_for
 from tests.support.browser import Browser
+from tests.support.console_pages import submit
 from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 
 

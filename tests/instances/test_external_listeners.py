@@ -13,7 +13,7 @@ from kavka.management.instances import external_listeners, ports
 from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.instance import Node
 from kavka.management.instances.states import State
-from tests.instances.test_states import instance
+from tests.instances.samples import instance
 
 PLAIN = "PLAINTEXT://127.0.0.1:9092"
 NEW = [Node(4, 51, 52, 53), Node(5, 61, 62, 63)]

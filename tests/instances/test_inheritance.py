@@ -8,12 +8,11 @@ import pytest
 from kavka.management.instances import operations
 from kavka.management.instances.home import Home
 from kavka.management.instances.security import Login
-from tests.console.test_certificates import upload
-from tests.console.test_listeners import API, task_of
 from tests.instances.conftest import end_all, finish, free_ports
-from tests.instances.test_login import PASSWORD
+from tests.instances.samples import PASSWORD
 from tests.support.broker_process import free_port, wait_for
 from tests.support.browser import Browser
+from tests.support.console_api import API, task_of, upload
 from tests.support.tls_broker import generate, values
 from tests.support.zookeeper import needs_zookeeper
 

@@ -8,13 +8,12 @@ from confluent_kafka.admin import AdminClient
 from kavka.management.instances import operations
 from kavka.management.instances.home import Folder
 from kavka.management.instances.security import Login
-from tests.console.test_certificates import upload
 from tests.instances.conftest import finish, free_ports
+from tests.instances.samples import PASSWORD
 from tests.support.broker_process import wait_for
 from tests.support.browser import Browser
+from tests.support.console_api import upload
 from tests.support.tls_broker import values
-
-PASSWORD = "Nests-in-9-chimneys"
 
 
 def client(servers: str, trust: str, password: str) -> AdminClient:

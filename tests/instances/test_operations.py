@@ -10,12 +10,11 @@ from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.home import Folder, Home
 from kavka.management.instances.process import find
 from kavka.management.instances.states import Operation
-from tests.console.test_pages import submit
 from tests.instances.conftest import created, finish
-from tests.instances.test_api import INSTANCES, results
-from tests.instances.test_audit import lines  # noqa: F401
 from tests.support.broker_process import free_port, wait_for
 from tests.support.browser import Browser
+from tests.support.console_api import INSTANCES, results
+from tests.support.console_pages import submit
 
 
 def tasks_of(browser: Browser, name: str) -> list[tuple[str, str]]:
@@ -77,7 +76,7 @@ def test_a_changed_capacity_policy_leads_to_its_task(browser: Browser, instance:
     assert (instance.path / "broker-1.pid").read_text() == pid
 
 
-def test_row_and_batch_actions_are_audited_alike(browser: Browser, lines) -> None:  # noqa: F811
+def test_row_and_batch_actions_are_audited_alike(browser: Browser, lines) -> None:
     submit(browser, "/instances/orders", do="cancel")
     submit(browser, "/instances", do="cancel", instance="orders")
     browser.send("POST", f"{INSTANCES}:act", {"action": "cancel", "instances": ["orders"]})

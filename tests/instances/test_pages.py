@@ -5,10 +5,10 @@ from html import unescape
 
 from kavka.management.instances import operations
 from kavka.management.instances.home import Folder
-from tests.console.test_pages import MARKUP, submit
 from tests.instances.conftest import finish
 from tests.support.broker_process import wait_for
 from tests.support.browser import Browser
+from tests.support.console_pages import MARKUP, submit
 
 
 def test_an_instance_is_created_edited_and_deleted(browser: Browser, instance: Folder) -> None:

@@ -12,7 +12,7 @@ from kavka.management.instances.scheduling import (
     with_operation_started,
 )
 from kavka.management.instances.states import Operation, State
-from tests.instances.test_states import instance
+from tests.instances.samples import instance
 
 
 @pytest.mark.parametrize(

@@ -8,9 +8,10 @@ from msgspec.structs import replace
 from kavka.management.instances import operations, views
 from kavka.management.instances.errors import InvalidInstanceState
 from kavka.management.instances.home import JOURNAL, Folder, Home
-from kavka.management.instances.instance import Instance, Node, PendingOperation
+from kavka.management.instances.instance import PendingOperation
 from kavka.management.instances.scheduling import now_ms
 from kavka.management.instances.states import TRANSITIONS, Operation, State
+from tests.instances.samples import instance
 
 # Expected transitions: each row is an operation, and a mark allows it in that column's state.
 STATES = (
@@ -42,24 +43,6 @@ ALLOWED = {
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Folder:
     monkeypatch.setattr(operations, "wake", lambda folder: None)
     return Home(tmp_path).folder("orders")
-
-
-def instance(state: State) -> Instance:
-    work = PendingOperation(operation=Operation.EXTEND, person="me", began_ms=1)
-    found = Instance(
-        id="orders",
-        name="orders",
-        created_ms=1,
-        state=state,
-        profile="default",
-        flavour="100",
-        storage=600,
-        unit="MB",
-        host="127.0.0.1",
-        nodes=[Node(1, 21, 22, 23), Node(2, 31, 32, 33), Node(3, 41, 42, 43)],
-        zookeeper=50,
-    )
-    return replace(found, failed=replace(work, before=found.size, size=found.size))
 
 
 def test_the_table_covers_every_operation_and_state() -> None:

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.java import run_tool
-from tests.management.test_like_kafka import MAIN, words
+from tests.management.comparison import MAIN, words
 from tests.support.cli import kavka
 from tests.support.kafka_node import RELEASE, KafkaNode
 

@@ -2,8 +2,10 @@
 
 import pytest
 
-from tests.management.test_like_kafka import same  # noqa: F401
+from tests.management.comparison import same
 from tests.support.cli import kavka
+
+__all__ = ["same"]
 
 SETTING = "share.auto.offset.reset"
 
@@ -20,7 +22,7 @@ def test_a_group_that_only_has_configs_is_described(broker, topic):
 
 @pytest.mark.java
 @pytest.mark.long
-def test_the_output_matches_kafkas_tool(topic, same):  # noqa: F811
+def test_the_output_matches_kafkas_tool(topic, same):
     group = ("--entity-type", "groups", "--entity-name", topic)
     same("configs", "--describe", *group)
     same("configs", "--alter", *group, "--add-config", f"{SETTING}=by_duration:PT1H")

@@ -1,7 +1,6 @@
 """The ``kavka`` commands print the same output as Kafka's tools on the same broker."""
 
 import re
-from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -10,53 +9,15 @@ from confluent_kafka import Consumer, Producer, ShareConsumer, TopicPartition
 from kavka.client.admin import offsets, topics
 from kavka.protocol import topics as names
 from tests.java import run_tool
+from tests.management.comparison import Same, same, words
 from tests.support.admin import produce_numbers, run_admin
 from tests.support.broker_process import BrokerProcess, wait_for
 from tests.support.cli import kavka
+from tests.support.kafka_tools import NEW, TOOLS
+
+__all__ = ["same"]
 
 pytestmark = pytest.mark.java
-
-NEW = "4.3"
-TOOLS = "org.apache.kafka.tools"
-MAIN = {
-    "topics": f"{TOOLS}.TopicCommand",
-    "groups": f"{TOOLS}.consumer.group.ConsumerGroupCommand",
-    "groups --share": f"{TOOLS}.consumer.group.ShareGroupCommand",
-    "records offsets": f"{TOOLS}.GetOffsetShell",
-    "records delete": f"{TOOLS}.DeleteRecordsCommand",
-    "configs": "kafka.admin.ConfigCommand",
-    "acls": f"{TOOLS}.AclCommand",
-    "elect": f"{TOOLS}.LeaderElectionCommand",
-    "reassign": f"{TOOLS}.reassign.ReassignPartitionsCommand",
-    "transactions": f"{TOOLS}.TransactionsCommand",
-}
-NOISE = re.compile(r"^(SLF4J: .*|null|Tools\$Ended)?\n", re.MULTILINE)  # from the shared JVM
-
-
-def words(text: str) -> list[str]:
-    """Return the sorted output lines without expected differences: error prefixes and hints."""
-    text = text.replace(". To list topics and partitions, run: kavka topics --describe", "")
-    text = text.replace("Error while executing topic command : ", "").replace("kavka: ", "")
-    text = text.replace("Error occurred: ", "").replace("active.Clearing", "active.\nClearing")
-    text = re.sub(r"org\.apache\.kafka\.common\.errors\.\w+: ", "", text)
-    return sorted(line for line in NOISE.sub("", text).splitlines() if line)
-
-
-Same = Callable[..., None]
-
-
-@pytest.fixture
-def same(broker: BrokerProcess) -> Iterator[Same]:
-    """Return a function that runs a Kavka command and Kafka's tool, and compares their output."""
-
-    def compare(command: str, *options: str) -> None:
-        theirs = run_tool(
-            NEW, MAIN[command], "--bootstrap-server", broker.bootstrap, *options, check=False
-        )
-        ours = kavka(broker, command, *options)
-        assert words(ours.stdout + ours.stderr) == words(theirs.stdout + theirs.stderr), options
-
-    yield compare
 
 
 def test_topics_output_matches_kafka(broker: BrokerProcess, topic: str, same: Same) -> None:

@@ -1,15 +1,12 @@
 """Authorization of every API version, for SASL users with and without permissions."""
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
 
 import pytest
 
-from kavka.broker.requests.dispatch import HANDLERS, offered_versions
+from kavka.broker.requests.dispatch import HANDLERS
 from kavka.broker.security.authorization import (
     AUTHORIZED_OPERATIONS_OMITTED,
-    CLUSTER_NAME,
     Operation,
     Resource,
 )
@@ -25,185 +22,43 @@ from kavka.protocol.messages import k16_list_groups as k16
 from kavka.protocol.messages import k19_create_topics as k19
 from kavka.protocol.messages import k20_delete_topics as k20
 from kavka.protocol.messages import k22_init_producer_id as k22
-from kavka.protocol.messages import k30_create_acls as k30
 from kavka.protocol.messages import k31_delete_acls as k31
 from kavka.protocol.messages import k60_describe_cluster as k60
 from kavka.protocol.messages import k66_list_transactions as k66
-from kavka.protocol.schema import ZERO_UUID, Message, Struct
+from kavka.protocol.schema import ZERO_UUID
+from tests.process.acl_fixtures import broker, users
 from tests.support.acl_cases import (
     CASES,
-    DENIALS,
     GROUP,
     MISSING,
-    NOT_ATTEMPTED,
     TOPIC,
     TOPIC_DENIED,
     TRANSACTION,
     Case,
-    Permission,
     records,
 )
-from tests.support.broker_process import BrokerProcess, running_broker
-from tests.support.secured import ADMIN, log_in, sasl_address, settings
+from tests.support.acl_requests import (
+    DENY,
+    DESCRIBE_ALL,
+    IDS,
+    OFFERED,
+    PREFIXED,
+    USERS,
+    Users,
+    client,
+    create_topics,
+    denials,
+    expect,
+    grant,
+    revoke_all,
+    send_case,
+    topic_id,
+    versions,
+)
+from tests.support.broker_process import BrokerProcess
 from tests.support.wire import WireClient, fetch_request, produce_request
 
-OFFERED = offered_versions("latest")
-ALLOW, DENY = 3, 2
-LITERAL, PREFIXED = 3, 4
-DESCRIBE_ALL: Sequence[Permission] = (
-    (Resource.TOPIC, "*", Operation.DESCRIBE),
-    (Resource.GROUP, "*", Operation.DESCRIBE),
-    (Resource.TRANSACTIONAL_ID, "*", Operation.DESCRIBE),
-    (Resource.CLUSTER, CLUSTER_NAME, Operation.DESCRIBE),
-)
-USERS = (ADMIN, "nobody", "describer", "worker")
-
-
-def client(broker: BrokerProcess, user: str) -> WireClient:
-    """Return a connection that is authenticated as ``user``."""
-    return log_in(WireClient(int(sasl_address(broker).rpartition(":")[2])), user)
-
-
-@pytest.fixture(scope="module")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
-    data = tmp_path_factory.mktemp("acl") / "data"
-    how = {**settings(USERS[1:]), "delegation.token.master.key": "master-secret"}
-    with running_broker(data, how) as process:
-        with client(process, "admin") as admin:
-            create_topics(admin, TOPIC)
-            grant(admin, "describer", DESCRIBE_ALL)
-        yield process
-
-
-class Users(dict[str, WireClient]):
-    """Connections by user name, each opened and authenticated on first use."""
-
-    def __init__(self, broker: BrokerProcess) -> None:
-        super().__init__()
-        self._broker = broker
-
-    def __missing__(self, user: str) -> WireClient:
-        wire = self[user] = client(self._broker, user)
-        return wire
-
-
-@pytest.fixture
-def users(broker: BrokerProcess) -> Iterator[Users]:
-    connected = Users(broker)
-    yield connected
-    for wire in connected.values():
-        wire.socket.close()
-
-
-def create_topics(admin: WireClient, *names: str) -> None:
-    topics = [k19.CreatableTopic(name=n, num_partitions=1, replication_factor=1) for n in names]
-    request = k19.CreateTopicsRequest(topics=topics, timeout_ms=10_000)
-    response = admin.call(request, k19.CreateTopicsResponse, 3)
-    assert {topic.error_code for topic in response.topics} <= {0, 36}
-
-
-def grant(
-    admin: WireClient,
-    user: str,
-    permissions: Sequence[Permission],
-    *,
-    permission: int = ALLOW,
-    pattern: int = LITERAL,
-    version: int = 3,
-) -> None:
-    creations = [
-        k30.AclCreation(
-            resource_type=resource,
-            resource_name=name,
-            resource_pattern_type=pattern,
-            principal=f"User:{user}",
-            host="*",
-            operation=operation,
-            permission_type=permission,
-        )
-        for resource, name, operation in permissions
-    ]
-    request = k30.CreateAclsRequest(creations=creations)
-    response = admin.call(request, k30.CreateAclsResponse, version)
-    assert [result.error_code for result in response.results] == [0] * len(permissions)
-
-
-def revoke_all(admin: WireClient, user: str, version: int = 3) -> None:
-    request = k31.DeleteAclsFilter(
-        resource_type_filter=1,
-        resource_name_filter=None,
-        pattern_type_filter=1,
-        principal_filter=f"User:{user}",
-        host_filter=None,
-        operation=1,
-        permission_type=1,
-    )
-    response = admin.call(k31.DeleteAclsRequest(filters=[request]), k31.DeleteAclsResponse, version)
-    assert [result.error_code for result in response.filter_results] == [0]
-
-
-def build(struct: type[Struct], fields: Mapping[str, Any]) -> Any:
-    """Build a message from nested mappings."""
-    declared = {field.name: field for field in struct.FIELDS}
-    values = {}
-    for name, value in fields.items():
-        if name not in declared:
-            continue  # a field that this request class does not have
-        element = declared[name].element
-        if isinstance(element, type) and isinstance(value, list):
-            value = [build(element, each) for each in value]
-        elif isinstance(element, type) and value is not None:
-            value = build(element, value)
-        values[name] = value
-    return struct(**values)
-
-
-def codes(response: Struct) -> set[int]:
-    """Return every nonzero error code in a response."""
-    found = set()
-    for field in type(response).FIELDS:
-        value = getattr(response, field.name)
-        if field.name == "topic_config_error_code":
-            continue  # set on a successful CreateTopics; tested separately
-        if field.name.endswith("error_code"):
-            found.add(value)
-        elif isinstance(value, Struct):
-            found |= codes(value)
-        elif isinstance(value, list):
-            found = found.union(*(codes(each) for each in value if isinstance(each, Struct)))
-    return found - {0}
-
-
-def topic_id(admin: WireClient, name: str) -> bytes:
-    request = k03.MetadataRequest(topics=[k03.MetadataRequestTopic(name=name)])
-    request.allow_auto_topic_creation = False
-    (topic,) = admin.call(request, k03.MetadataResponse, 12).topics
-    return topic.topic_id
-
-
-def versions(case: Case) -> range:
-    low, high = OFFERED[case.key]
-    return range(max(low, case.versions[0]), min(high, case.versions[1]) + 1)
-
-
-def send_case(wire: WireClient, case: Case, version: int, topic: str, identity: bytes) -> Message:
-    request, response = keys.message_classes(case.key)
-    return wire.call(build(request, case.fields(topic, identity)), response, version)
-
-
-def denials(response: Message) -> set[int]:
-    return codes(response) & (DENIALS | {NOT_ATTEMPTED})
-
-
-def expect(response: Message, code: int, case: Case, version: int) -> None:
-    if code and version >= case.silent_before:
-        assert denials(response) - {NOT_ATTEMPTED} == {code}, (version, response)
-        assert codes(response) <= {code, NOT_ATTEMPTED}, (version, response)
-    else:
-        assert not denials(response), (version, response)
-
-
-IDS = [f"{case.key}-{case.name}" for case in CASES]
+__all__ = ["broker", "users"]
 
 
 def test_every_api_has_its_case() -> None:

@@ -24,7 +24,7 @@ from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVers
 from kavka.protocol.records import compression
 from kavka.protocol.records.batch import Record, assemble_batch, build_batch
 from kavka.runtime.loggers import SOURCE_BURST, SOURCE_LINES_PER_SECOND
-from tests.process.test_life import create, produce
+from tests.process.steps import create, produce
 from tests.support.broker_process import BrokerProcess, running_broker, wait_for
 from tests.support.memory import KIB, MIB, peak_bytes, resident_bytes
 from tests.support.wire import WireClient, fetch_request

@@ -2,10 +2,13 @@
 
 from kavka.broker.security.authorization import CLUSTER_NAME, Operation, Resource
 from kavka.protocol.messages.k20_delete_topics import DeleteTopicsRequest, DeleteTopicsResponse
-from tests.process.test_acl_table import broker, create_topics, grant, users  # noqa: F401
+from tests.process.acl_fixtures import broker, users
+from tests.support.acl_requests import create_topics, grant
+
+__all__ = ["broker", "users"]
 
 
-def test_delete_on_the_cluster_allows_deleting_any_topic(users):  # noqa: F811
+def test_delete_on_the_cluster_allows_deleting_any_topic(users):
     create_topics(users["admin"], "t-any")
     deletion = DeleteTopicsRequest(topic_names=["t-any"], timeout_ms=5000)
 

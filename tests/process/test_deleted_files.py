@@ -3,9 +3,9 @@
 from contextlib import suppress
 from pathlib import Path
 
-from tests.clients.test_confluent import create
-from tests.process.test_full_disk import delete, send
+from tests.process.disk_load import delete, send
 from tests.support.broker_process import running_broker, wait_for
+from tests.support.confluent import create
 
 
 def open_segments(broker):

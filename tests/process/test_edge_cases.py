@@ -7,8 +7,8 @@ import pytest
 from kavka.protocol import keys
 from kavka.protocol.errors import ErrorCode
 from tests.process.edge_cases import each_edge
-from tests.process.test_acl_table import IDS, build, codes, topic_id, versions
 from tests.support.acl_cases import CASES, TOPIC, Case
+from tests.support.acl_requests import IDS, build, codes, topic_id, versions
 from tests.support.broker_process import BrokerProcess, running_broker
 from tests.support.wire import WireClient
 

@@ -19,7 +19,7 @@ from kavka.protocol.errors import ErrorCode
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.storage.encryption.batches import key_id_of
 from tests import encryption
-from tests.process.test_life import serve
+from tests.process.steps import serve
 from tests.support.broker_process import BrokerProcess, running_broker
 from tests.support.wire import WireClient
 from tests.upgrade import sample

@@ -29,7 +29,7 @@ from kavka.protocol.messages.k37_create_partitions import (
     CreatePartitionsResponse,
     CreatePartitionsTopic,
 )
-from tests.process.test_life import produce
+from tests.process.steps import produce
 from tests.support.broker_process import BrokerProcess, running_broker, wait_for
 from tests.support.wire import WireClient
 

@@ -17,9 +17,9 @@ from confluent_kafka import Producer
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.storage.log.segment_file import WINDOW_SIZES
-from tests.clients.test_confluent import create
-from tests.process.test_full_disk import is_alive, read, send
+from tests.process.disk_load import is_alive, read, send
 from tests.support.broker_process import BrokerProcess, running_broker, wait_for
+from tests.support.confluent import create
 from tests.support.volumes import fill, mounted, shut_down
 from tests.support.wire import WireClient
 

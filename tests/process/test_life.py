@@ -31,18 +31,12 @@ from kavka.protocol.messages.k10_find_coordinator import (
     FindCoordinatorResponse,
 )
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
-from kavka.protocol.messages.k19_create_topics import (
-    CreatableTopic,
-    CreatableTopicConfig,
-    CreateTopicsRequest,
-    CreateTopicsResponse,
-)
 from kavka.protocol.messages.k32_describe_configs import (
     DescribeConfigsRequest,
     DescribeConfigsResource,
     DescribeConfigsResponse,
 )
-from kavka.protocol.records.batch import Record, build_batch
+from tests.process.steps import create, produce, serve
 from tests.support.broker_process import BrokerProcess, running_broker
 from tests.support.wire import WireClient, fetch_request
 
@@ -55,35 +49,6 @@ GROUP = "readers"
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
     with running_broker(tmp_path_factory.mktemp("life") / "data") as process:
         yield process
-
-
-def serve(*settings: str) -> "subprocess.CompletedProcess[str]":
-    """Run ``kavka serve`` until it exits, for settings with which it cannot start."""
-    command = [sys.executable, "-m", "kavka", "serve"]
-    for setting in settings:
-        command += ["--set", setting]
-    return subprocess.run(command, capture_output=True, text=True, timeout=60)
-
-
-def create(client: WireClient, name: str, **configs: str) -> None:
-    topic = CreatableTopic(
-        name=name,
-        num_partitions=2,
-        replication_factor=1,
-        configs=[
-            CreatableTopicConfig(name=key.replace("_", "."), value=configs[key]) for key in configs
-        ],
-    )
-    created = client.call(CreateTopicsRequest(topics=[topic]), CreateTopicsResponse, 4)
-    assert created.topics[0].error_code == ErrorCode.NONE
-
-
-def produce(client: WireClient, topic: str, *values: bytes) -> int:
-    records = [Record(i, 0, None, value) for i, value in enumerate(values)]
-    response = client.produce(topic, build_batch(records, base_offset=0))
-    partition = response.responses[0].partition_responses[0]
-    assert partition.error_code == ErrorCode.NONE
-    return partition.base_offset
 
 
 # -- startup errors -------------------------------------------------------------------------

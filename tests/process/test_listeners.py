@@ -26,7 +26,7 @@ from kavka.protocol.messages.k60_describe_cluster import (
     DescribeClusterResponse,
 )
 from kavka.protocol.records.batch import Record, build_batch
-from tests.process.test_life import create
+from tests.process.steps import create
 from tests.support.broker_process import BrokerProcess, free_port, running_broker, wait_for
 from tests.support.forwarder import Forwarder
 from tests.support.wire import WireClient, fetch_request

@@ -16,8 +16,8 @@ from kavka.protocol.messages.k35_describe_log_dirs import (
     DescribeLogDirsRequest,
     DescribeLogDirsResponse,
 )
-from tests.clients.test_confluent import consume, create
 from tests.support.broker_process import BrokerProcess, wait_for
+from tests.support.confluent import consume, create
 from tests.support.wire import WireClient
 
 TOPIC = "moving"

@@ -1,8 +1,8 @@
 """The share group APIs of a running broker. The expected results are those of Kafka 4.3.1."""
 
 from kavka.broker.security.authorization import Operation, Resource
-from tests.process.test_acl_table import client as logged_in
-from tests.process.test_acl_table import grant
+from tests.support.acl_requests import client as logged_in
+from tests.support.acl_requests import grant
 from tests.support.broker_process import running_broker
 from tests.support.secured import settings
 from tests.support.share_dialogue import ShareAdmin, dialogue

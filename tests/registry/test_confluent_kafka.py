@@ -11,19 +11,10 @@ from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSe
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 
+from tests.registry.samples import LINE, ORDER, PROTO_SOURCES, VALUE
 from tests.support.protoc import message_class, new_pool, run_protoc
 from tests.support.registry_client import avro
 
-VALUE = {"id": 7, "line": {"name": "Größe"}}
-LINE = avro({"name": "name", "type": "string"}, name="shop.Line")
-ORDER = avro("id", {"name": "line", "type": "shop.Line"}, name="shop.Order")
-PROTO_SOURCES = {
-    "shop/line.proto": 'syntax = "proto3"; package shop; message Line { string name = 1; }',
-    "order.proto": """syntax = "proto3"; package shop;
-        import "shop/line.proto"; import "google/protobuf/timestamp.proto";
-        message First {}
-        message Order { int32 id = 1; Line line = 2; google.protobuf.Timestamp at = 3; }""",
-}
 CONFIGS = {
     "auto-register": {},
     "header": {"schema.id.serializer": confluent.header_schema_id_serializer},

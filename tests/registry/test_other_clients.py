@@ -13,7 +13,7 @@ from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSe
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 
-from tests.registry.test_confluent_kafka import LINE, ORDER, PROTO_SOURCES, VALUE
+from tests.registry.samples import LINE, ORDER, PROTO_SOURCES, VALUE
 from tests.support.prerequisites import require_programs
 from tests.support.protoc import message_class, new_pool, run_protoc
 

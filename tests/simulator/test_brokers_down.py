@@ -5,69 +5,18 @@ import pytest
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages import k03_metadata as k03
 from kavka.protocol.messages import k10_find_coordinator as k10
-from kavka.protocol.messages import k19_create_topics as k19
-from kavka.protocol.messages import k20_delete_topics as k20
-from kavka.protocol.messages import k37_create_partitions as k37
-from kavka.protocol.messages import k45_alter_partition_reassignments as k45
 from kavka.protocol.messages import k60_describe_cluster as k60
 from kavka.protocol.messages import k64_unregister_broker as k64
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
 from kavka.replication.store.base import Create
+from tests.simulator.admin import create, delete, extend, reassign
 from tests.simulator.cluster import TP, Cluster
+from tests.simulator.steps import take_down, wait_until_missed
 
 pytestmark = pytest.mark.simulator
 
 NONE = ErrorCode.NONE
-
-
-def take_down(cluster, number):
-    cluster.nodes[number].kill(power=False)
-    wait_until_missed(cluster, number)
-
-
-def wait_until_missed(cluster, number):
-    others = [node for each, node in cluster.nodes.items() if each != number and node.is_ready]
-    cluster.wait(lambda: not any(n.process.broker.metadata.is_alive(number) for n in others))
-
-
-def create(cluster, name, *assignment, factor=-1):
-    topic = k19.CreatableTopic(
-        name=name,
-        num_partitions=-1 if assignment else 4,
-        replication_factor=factor,
-        assignments=[
-            k19.CreatableReplicaAssignment(partition_index=index, broker_ids=brokers)
-            for index, brokers in enumerate(assignment)
-        ],
-    )
-    request = k19.CreateTopicsRequest(topics=[topic], timeout_ms=5000)
-    response = cluster.call(cluster.controller(), request, k19.CreateTopicsResponse, 5)
-    return response.topics[0].error_code
-
-
-def extend(cluster, name, count, *assignment):
-    assignments = [k37.CreatePartitionsAssignment(broker_ids=each) for each in assignment]
-    topic = k37.CreatePartitionsTopic(name=name, count=count, assignments=assignments or None)
-    request = k37.CreatePartitionsRequest(topics=[topic], timeout_ms=5000)
-    response = cluster.call(cluster.controller(), request, k37.CreatePartitionsResponse, 2)
-    return response.results[0].error_code
-
-
-def delete(cluster, name):
-    request = k20.DeleteTopicsRequest(topic_names=[name], timeout_ms=5000)
-    response = cluster.call(cluster.controller(), request, k20.DeleteTopicsResponse, 4)
-    return response.responses[0].error_code
-
-
-def reassign(cluster, replicas, version=0, **options):
-    topic = k45.ReassignableTopic(
-        name="t", partitions=[k45.ReassignablePartition(replicas=replicas)]
-    )
-    request = k45.AlterPartitionReassignmentsRequest(topics=[topic], **options)
-    response_class = k45.AlterPartitionReassignmentsResponse
-    response = cluster.call(cluster.controller(), request, response_class, version)
-    return response.responses[0].partitions[0].error_code
 
 
 def describe(cluster, name, at=None, auto_create=False):

@@ -16,7 +16,7 @@ from tests.simulator import store
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.evictions import EvictionChecker
 from tests.simulator.scenario import Plan, simulate
-from tests.simulator.test_fast_failover import SESSION_TIMEOUT, SILENT, pass_time
+from tests.simulator.steps import SESSION_TIMEOUT, SILENT, pass_time
 
 pytestmark = [
     pytest.mark.simulator,

@@ -4,36 +4,18 @@ import pytest
 
 from kavka.protocol.errors import ErrorCode
 from kavka.replication import znodes
-from kavka.replication.znodes import StateNode
 from kavka.storage.directories.meta import BOOT, BOOT_ID
 from tests.simulator.cluster import TP, Cluster
+from tests.simulator.steps import (
+    RECORDS,
+    assert_no_lone_ack_after_a_lost_isr_response,
+    assert_nothing_is_lost,
+    state,
+    two_in_sync,
+)
 from tests.simulator.store import SimStore
 
 pytestmark = pytest.mark.simulator
-
-RECORDS = 30
-
-
-def state(cluster: Cluster) -> StateNode:
-    path = znodes.state_path(*TP)
-    return znodes.decode_state(path, cluster.zookeeper.tree.get(path)[0])
-
-
-def two_in_sync() -> Cluster:
-    """Return a cluster in which broker 3 is down and brokers 1 and 2 have all records."""
-    cluster = Cluster(min_insync_replicas="2")
-    cluster.nodes[3].kill(power=False)
-    cluster.wait(lambda: cluster.isr() == {1, 2})
-    for number in range(RECORDS):
-        assert cluster.produce(b"%d" % number) is ErrorCode.NONE
-    return cluster
-
-
-def assert_nothing_is_lost(cluster: Cluster) -> None:
-    cluster.wait(lambda: cluster.isr() == {1, 2, 3}, 30)
-    cluster.wait(cluster.replicas_match)
-    assert cluster.log(1).log_end_offset >= RECORDS
-    assert cluster.log(1).high_watermark >= RECORDS
 
 
 @pytest.mark.parametrize("noticed", [False, True])
@@ -174,35 +156,7 @@ def test_the_last_leader_does_not_lead_after_losing_its_log(gone: str) -> None:
 
 
 def test_a_leader_whose_isr_response_was_lost_does_not_acknowledge_alone(monkeypatch):
-    """Broker 1 adds 2 to the ISR and is isolated before ZooKeeper's response arrives.
-
-    Broker 2 is elected. When broker 1 retries, its ISR change is rejected, although that very
-    change made broker 2 the leader. With fast failover, broker 1 would read of its successor in
-    ZooKeeper and resign, which hides how it handles the rejection.
-    """
-    cluster = Cluster(fast_failover_enable="false")
-    for number in (2, 3):
-        cluster.nodes[number].kill(power=False)
-    cluster.wait(lambda: cluster.isr() == {1})
-    apply = SimStore._apply
-
-    def apply_and_cut(store: SimStore, *arguments: object) -> None:
-        apply(store, *arguments)
-        if store.broker_id == 1 and store.is_connected() and cluster.isr() == {1, 2}:
-            cluster.zookeeper.cut.add(1)
-            cluster.network.cut(1, 2)
-            store.drop()
-
-    monkeypatch.setattr(SimStore, "_apply", apply_and_cut)
-    cluster.nodes[2].start()
-    cluster.wait(lambda: cluster.leads(2))
-    cluster.world.run(cluster.world.now + 2)
-    sending = cluster.outside.start(cluster.send(b"only here", to=1))
-    cluster.zookeeper.cut.clear()
-    cluster.wait(sending.done)
-    assert cluster.log(2).log_end_offset == 0
-    assert sending.result() != ErrorCode.NONE, "acknowledged alone"
-    assert sending.result() == ErrorCode.REQUEST_TIMED_OUT
+    assert_no_lone_ack_after_a_lost_isr_response(monkeypatch)
 
 
 def growing_from_one_replica() -> Cluster:

@@ -8,8 +8,8 @@ from kavka.replication import eviction, znodes
 from kavka.replication.eviction import Member, Verdict
 from kavka.replication.store.base import Delete, MultiFailed
 from tests.simulator.cluster import Cluster
+from tests.simulator.steps import epoch_of, pass_time
 from tests.simulator.store import SimStore
-from tests.simulator.test_fast_failover import epoch_of, pass_time
 
 pytestmark = [
     pytest.mark.simulator,

@@ -15,6 +15,7 @@ from tests.simulator.evictions import EvictionChecker
 from tests.simulator.mutants import UNFENCED_CONTROLLER, broken
 from tests.simulator.node import GRACE, Node
 from tests.simulator.scenario import Plan, simulate
+from tests.simulator.steps import SESSION_TIMEOUT, SILENT, epoch_of, pass_time
 from tests.simulator.world import InvariantViolation
 
 pytestmark = [
@@ -23,9 +24,7 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
 ]
 
-SESSION_TIMEOUT = 18.0
 FAST = 2.0  # virtual seconds
-SILENT = 6.0  # virtual seconds within which a silent broker must be replaced
 
 
 @pytest.fixture
@@ -37,15 +36,6 @@ def cluster(monkeypatch):
     assert cluster.produce(b"first") is ErrorCode.NONE
     yield cluster
     cluster.world.end()
-
-
-def epoch_of(cluster: Cluster, broker: int) -> int | None:
-    stat = cluster.zookeeper.tree.exists(znodes.broker_path(broker))
-    return None if stat is None else stat.czxid
-
-
-def pass_time(cluster: Cluster, seconds: float) -> None:
-    cluster.world.run(cluster.world.now + seconds)
 
 
 def reject(cluster: Cluster, broker: int) -> None:

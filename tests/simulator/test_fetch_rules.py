@@ -17,7 +17,7 @@ from kavka.protocol.topics import TopicPartition
 from kavka.replication.fetching.followed_partitions import FollowedPartitions
 from kavka.replication.fetching.session import FetchSessionHandler, PartitionFetchParams
 from tests.simulator.cluster import TP, Cluster
-from tests.simulator.test_following import RACK_AWARE
+from tests.simulator.steps import RACK_AWARE
 from tests.support.logs import append, batch
 
 pytestmark = pytest.mark.simulator

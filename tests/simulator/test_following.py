@@ -21,6 +21,7 @@ from kavka.replication.fetching.manager import FetcherManager
 from kavka.storage.log.fetch_slice import FetchSlice
 from kavka.storage.log.truncation import truncate_fully
 from tests.simulator.cluster import TP, Cluster
+from tests.simulator.steps import RACK_AWARE
 from tests.simulator.store import SESSION_TIMEOUT
 
 pytestmark = pytest.mark.simulator
@@ -267,9 +268,6 @@ def test_a_new_leader_is_followed_at_once_while_another_fetch_is_delayed() -> No
         leader = next(number for number in (2, 3) if cluster.leads(number, tp))
         assert cluster.produce(b"b", tp=tp, to=leader) is ErrorCode.NONE
     assert cluster.world.now - began < 1
-
-
-RACK_AWARE = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
 
 
 def test_the_rack_aware_selector_directs_a_consumer_to_its_own_rack() -> None:

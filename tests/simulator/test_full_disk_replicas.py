@@ -8,8 +8,8 @@ import pytest
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
+from tests.simulator.admin import create, delete
 from tests.simulator.cluster import TP, Cluster
-from tests.simulator.test_brokers_down import create, delete
 
 pytestmark = pytest.mark.simulator
 

@@ -14,34 +14,22 @@ from kavka.replication import znodes
 from kavka.replication.store.base import Create
 from kavka.storage.directories.meta import BOOT, BOOT_ID
 from tests.simulator.cluster import TP, Cluster
-from tests.simulator.test_eligible import RECORDS, assert_nothing_is_lost, state, two_in_sync
+from tests.simulator.steps import (
+    OLD_PROTOCOL,
+    RECORDS,
+    assert_nothing_is_lost,
+    kill,
+    produce,
+    start,
+    state,
+    two_in_sync,
+)
 
 pytestmark = [
     pytest.mark.simulator,
     # Some coroutines of killed brokers try to clean up when they are dropped.
     pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
 ]
-
-OLD_PROTOCOL = {"inter_broker_protocol_version": "2.3"}
-
-
-def kill(cluster: Cluster, *numbers: int) -> None:
-    """Kill brokers in turn, letting each one's session expire before the next."""
-    for number in numbers:
-        cluster.nodes[number].kill(power=False)
-        cluster.world.run(cluster.world.now + 3)
-
-
-def start(cluster: Cluster, *numbers: int) -> None:
-    for number in numbers:
-        cluster.nodes[number].start()
-        cluster.wait(lambda number=number: cluster.nodes[number].is_ready)
-        cluster.world.run(cluster.world.now + 1)
-
-
-def produce(cluster: Cluster, count: int) -> None:
-    for _ in range(count):
-        assert cluster.produce(b"record", to=state(cluster).leader) is ErrorCode.NONE
 
 
 def elect_unclean(cluster: Cluster) -> None:

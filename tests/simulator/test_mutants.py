@@ -4,6 +4,7 @@ import pytest
 
 from tests.simulator.mutants import HIDDEN_CHANGE, MUTANTS, Mutant, broken
 from tests.simulator.scenario import simulate
+from tests.simulator.steps import assert_no_lone_ack_after_a_lost_isr_response
 
 pytestmark = [
     pytest.mark.simulator,
@@ -26,9 +27,5 @@ def test_the_simulator_detects_the_mutant(mutant: Mutant) -> None:
 
 
 def test_a_directed_schedule_detects_the_hidden_isr_change_mutant(monkeypatch) -> None:
-    from tests.simulator.test_eligible import (  # a module-level import would be collected again
-        test_a_leader_whose_isr_response_was_lost_does_not_acknowledge_alone as schedule,
-    )
-
     with broken(HIDDEN_CHANGE), pytest.raises(AssertionError, match="acknowledged alone"):
-        schedule(monkeypatch)
+        assert_no_lone_ack_after_a_lost_isr_response(monkeypatch)

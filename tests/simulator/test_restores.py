@@ -25,9 +25,8 @@ from tests.simulator.restores import (
     snapshot,
 )
 from tests.simulator.scenario import Plan, simulate
+from tests.simulator.steps import OLD_PROTOCOL, kill, produce, start, state
 from tests.simulator.store import EMPTY
-from tests.simulator.test_eligible import state
-from tests.simulator.test_lost_disks import OLD_PROTOCOL, kill, produce, start
 from tests.support.power_loss_fs import PowerLossFileSystem
 
 pytestmark = [

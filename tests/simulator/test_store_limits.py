@@ -15,9 +15,10 @@ from kavka.replication.isr_writer import notify_controller
 from kavka.replication.store import sizes
 from kavka.replication.store.base import Create, SetData
 from kavka.replication.store.sizes import SizeLimit, operation_bytes
+from tests.simulator.admin import create, delete, extend, reassign
 from tests.simulator.cluster import TP, Cluster
+from tests.simulator.steps import take_down
 from tests.simulator.store import SimStore
-from tests.simulator.test_brokers_down import create, delete, extend, reassign, take_down
 
 pytestmark = pytest.mark.simulator
 

@@ -84,3 +84,22 @@ class Certificates:
 
     def contexts(self, version: str | None = None) -> Contexts:
         return Contexts(server_context(self.options()).context, self.client_context(version))
+
+
+def connect(
+    server: ssl.SSLContext, client: ssl.SSLContext, name: str | None = None
+) -> tuple[ssl.SSLObject, ssl.SSLObject]:
+    """Run a handshake in memory and return the server and client sessions."""
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    server_side = server.wrap_bio(to_server, to_client, server_side=True)
+    peer = client.wrap_bio(to_client, to_server, server_hostname=name)
+    todo = [peer, server_side]
+    for _ in range(10):
+        for session in [*todo]:
+            try:
+                session.do_handshake()
+                todo.remove(session)
+            except ssl.SSLWantReadError:
+                pass
+    assert not todo
+    return server_side, peer

@@ -7,9 +7,9 @@ Each must supply a request for every route of its share, so a new route fails un
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
-from tests.console.test_certificates import upload
 from tests.support.broker_process import wait_for
 from tests.support.browser import Browser, HttpResponse
+from tests.support.console_api import upload
 
 API = "/api/v1"
 _SETUPS = {

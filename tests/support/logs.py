@@ -258,3 +258,17 @@ def _run_search(search: Search[TimestampedOffset | None]) -> TimestampedOffset |
 def ordered_thread(manager: LogManager) -> ThreadPool:
     """Return the thread that writes the first directory's checkpoints and deletes its files."""
     return manager.directories.disk_of(manager.directories[0].path).ordered.threads
+
+
+def check_indexes(log: Log) -> None:
+    """Assert that every index entry points to its batch, and that every offset is found."""
+    for segment in log.segments:
+        found = {one.position: one for one in segment.batches()}
+        assert sum(one.size for one in found.values()) == segment.size
+        for entry in segment.offset_index.entries():
+            assert found[entry.position].last_offset == entry.offset
+            assert entry.offset < log.log_end_offset
+        for one in found.values():
+            assert segment.find_position(one.last_offset) == one.position
+        largest = max((one.max_timestamp for one in found.values()), default=-1)
+        assert segment.max_timestamp == largest

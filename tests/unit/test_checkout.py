@@ -1,10 +1,13 @@
-"""Python started in the checkout, where the ``kavka`` directory shadows an installed Kavka."""
+"""The layout of the checkout, whose ``kavka`` directory shadows an installed Kavka."""
 
+import re
 import subprocess
 import sys
 import tomllib
 
 from tests.lint import ROOT
+
+IMPORT = re.compile(r"^ *(?:from [\w.]+ )?import (?:\([^)]*\)|.*)", re.MULTILINE)
 
 
 def test_all_subpackages_are_importable_from_the_checkout() -> None:
@@ -25,3 +28,14 @@ def test_every_package_is_installed() -> None:
     )
     found = {".".join((package, *path.parts[:-1])) for package, path in modules}
     assert found == set(tool["packages"])
+
+
+def test_no_module_imports_from_a_test_module() -> None:
+    found = [
+        f"{path.relative_to(ROOT)}: {statement}"
+        for folder in ("tests", "bench")
+        for path in (ROOT / folder).rglob("*.py")
+        for statement in IMPORT.findall(path.read_text(encoding="utf-8"))
+        if re.search(r"\btest_", statement)
+    ]
+    assert not found, "move what is shared into a helper module"

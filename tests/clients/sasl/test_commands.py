@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.clients.sasl.conftest import USER, SaslBroker
-from tests.clients.sasl.test_java import OAUTH_MODULE, scram_file
+from tests.clients.sasl.java_properties import OAUTH_MODULE, scram_file
 from tests.support.cli import run
 
 FileOf = Callable[[str], str]

@@ -1,20 +1,24 @@
 """SASL with the stock Java clients and tools."""
 
 import re
-from collections.abc import Callable
 
 import pytest
 
 from tests.clients.sasl.conftest import (
     LISTED_PASSWORD,
     LISTED_USER,
-    PASSWORD,
     USER,
     SaslBroker,
     quoted,
 )
-from tests.clients.test_java_tools import CONFIGS, CONSOLE_CONSUMER, CONSOLE_PRODUCER, TOPICS
+from tests.clients.sasl.java_properties import (
+    OAUTH_MODULE,
+    FileOf,
+    escaped,
+    scram_file,
+)
 from tests.java import lines, run_tool
+from tests.support.kafka_tools import CONFIGS, CONSOLE_CONSUMER, CONSOLE_PRODUCER, TOPICS
 
 pytestmark = pytest.mark.java
 
@@ -23,15 +27,6 @@ OLD = "2.3"
 DELEGATION_TOKENS = "org.apache.kafka.tools.DelegationTokenCommand"
 OLD_PRODUCER = "kafka.tools.ConsoleProducer"
 OLD_CONSUMER = "kafka.tools.ConsoleConsumer"
-SCRAM_MODULE = "org.apache.kafka.common.security.scram.ScramLoginModule"
-OAUTH_MODULE = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule"
-
-FileOf = Callable[[str], str]
-
-
-def escaped(value: str) -> str:
-    """Escape a value for a properties file."""
-    return value.replace("\\", "\\\\")
 
 
 def plain_file(broker: SaslBroker, verified: bool) -> str:
@@ -45,16 +40,6 @@ security.protocol=SASL_SSL
 ssl.truststore.location={broker.certs}/client.truststore.jks
 ssl.truststore.password=dms@kafka
 ssl.endpoint.identification.algorithm={"https" if verified else ""}
-"""
-
-
-def scram_file(mechanism: str, user: str = USER, password: str = PASSWORD, extra: str = "") -> str:
-    return f"""\
-security.protocol=SASL_PLAINTEXT
-sasl.mechanism={mechanism}
-sasl.jaas.config={SCRAM_MODULE} required \\
-  username={escaped(quoted(user))} \\
-  password={escaped(quoted(password))}{extra};
 """
 
 

@@ -20,7 +20,7 @@ from kavka.protocol.messages.k36_sasl_authenticate import (
     SaslAuthenticateResponse,
 )
 from tests.clients.sasl.conftest import PLAIN_MODULE, set_password
-from tests.clients.sasl.test_java import FileOf, scram_file
+from tests.clients.sasl.java_properties import FileOf, scram_file
 from tests.java import lines, run_tool
 from tests.support.broker_process import free_port, running_broker, wait_for
 from tests.support.wire import WireClient

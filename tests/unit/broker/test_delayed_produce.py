@@ -7,7 +7,7 @@ from kavka.broker.produce.write import NO_RECORDS, Write
 from kavka.protocol.errors import ErrorCode
 from kavka.replication.partition import ACKS_ALL, Partition
 from kavka.storage.log.append import AppendInfo
-from tests.unit.replication.test_partition import Case
+from tests.support.partitions import Case
 
 VERSION = 9
 

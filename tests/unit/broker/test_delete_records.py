@@ -14,7 +14,7 @@ from kavka.protocol.messages.k21_delete_records import (
     DeleteRecordsTopicResult,
 )
 from kavka.replication.metadata import MetadataCache
-from tests.unit.replication.test_partition import Case
+from tests.support.partitions import Case
 
 
 class DeleteRequest:

@@ -13,18 +13,12 @@ from kavka.protocol import codec, headers
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k00_produce import ProduceResponse
 from kavka.protocol.messages.k01_fetch import FetchResponse
-from kavka.protocol.messages.k49_alter_client_quotas import (
-    AlterClientQuotasRequest,
-    AlterClientQuotasResponse,
-    EntityData,
-    EntryData,
-    OpData,
-)
 from kavka.protocol.records.batch import Record, build_batch
 from tests.support import secured
 from tests.support.admin import run_admin
 from tests.support.broker_process import wait_for
 from tests.support.wire import WireClient, fetch_request, produce_request
+from tests.unit.broker.quotas.clients import connect, limit
 
 OPEN: Final = {
     "authorizer.class.name": secured.AUTHORIZER,
@@ -44,22 +38,6 @@ def broker() -> Iterator[EmbeddedBroker]:
         with connect(broker) as client:
             client.create_topics("t", partitions=3)
         yield broker
-
-
-def connect(broker: EmbeddedBroker, name: str = "somebody") -> WireClient:
-    return WireClient(int(broker.bootstrap.rpartition(":")[2]), client_id=name)
-
-
-def limit(broker: EmbeddedBroker, name: str, key: str, value: float) -> None:
-    entry = EntryData(
-        entity=[EntityData(entity_type="client-id", entity_name=name)],
-        ops=[OpData(key=key, value=value)],
-    )
-    with connect(broker, "admin") as client:
-        request = AlterClientQuotasRequest(entries=[entry])
-        assert not client.call(request, AlterClientQuotasResponse, 0).entries[0].error_code
-    quotas = broker.parts.quotas
-    wait_for("the limit", lambda: quotas.produce_quota.limits or quotas.fetch_quota.limits)
 
 
 def poll(client: WireClient) -> FetchResponse:

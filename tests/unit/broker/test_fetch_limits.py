@@ -8,19 +8,24 @@ from kavka.broker.embed import EmbeddedBroker
 from kavka.config.limits import CONVERTED_FETCH_BYTES_MAX, FETCH_BYTES_MAX, MIB
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k01_fetch import (
-    FetchPartition,
     FetchRequest,
     FetchResponse,
-    FetchTopic,
 )
-from kavka.protocol.records.batch import Record, build_batch, iter_batches
+from kavka.protocol.records.batch import iter_batches
 from tests import encryption
 from tests.support.broker_process import wait_for
 from tests.support.wire import WireClient
-from tests.unit.broker.test_fast_path_quotas import limit
+from tests.unit.broker.fetch.harness import (
+    FOREVER_MS,
+    UNLIMITED,
+    batch,
+    batch_counts,
+    connect,
+    fill,
+    request,
+)
+from tests.unit.broker.quotas.clients import limit
 
-UNLIMITED = 2**31 - 1
-FOREVER_MS = 3_600_000  # a fetch that waits this out fails by the client's timeout
 STORAGE = pytest.mark.parametrize("encrypted", ["false", "true"], ids=["plain", "encrypted"])
 
 
@@ -28,10 +33,6 @@ STORAGE = pytest.mark.parametrize("encrypted", ["false", "true"], ids=["plain", 
 def broker() -> Iterator[EmbeddedBroker]:
     with EmbeddedBroker({"log.encryption.key.location": encryption.ONE}) as broker:
         yield broker
-
-
-def connect(broker: EmbeddedBroker, client_id: str = "wire") -> WireClient:
-    return WireClient(int(broker.bootstrap.rpartition(":")[2]), client_id=client_id)
 
 
 @pytest.fixture
@@ -43,38 +44,6 @@ def client(broker: EmbeddedBroker) -> Iterator[WireClient]:
 @pytest.fixture
 def topic(request: pytest.FixtureRequest) -> str:
     return "".join(c if c.isalnum() else "-" for c in request.node.name)
-
-
-def batch(size: int) -> bytes:
-    return build_batch([Record(0, 0, b"k", bytes(size), ())], base_offset=0)
-
-
-def fill(client: WireClient, topic: str, *partitions: Sequence[int], **config: str) -> None:
-    """Create a topic whose partitions hold one batch for each of the given value sizes."""
-    client.create_topics(topic, partitions=len(partitions), **config)
-    for index, sizes in enumerate(partitions):
-        for size in sizes:
-            response = client.produce(topic, batch(size), partition=index)
-            assert not response.responses[0].partition_responses[0].error_code
-
-
-def request(topic: str, offsets: Sequence[int], each: int = MIB, **fields: int) -> FetchRequest:
-    partitions = [
-        FetchPartition(partition=index, fetch_offset=offset, partition_max_bytes=each)
-        for index, offset in enumerate(offsets)
-    ]
-    fields = {"max_bytes": UNLIMITED, "max_wait_ms": 0, "min_bytes": 1, **fields}
-    return FetchRequest(topics=[FetchTopic(topic=topic, partitions=partitions)], **fields)
-
-
-def batch_counts(response: FetchResponse) -> list[int]:
-    """Count each partition's whole batches. Bytes without a whole batch stop the Java consumer."""
-    counts = []
-    for partition in response.responses[0].partitions:
-        assert not partition.error_code
-        counts.append(len(list(iter_batches(partition.records))))
-        assert counts[-1] or not len(partition.records), "the first batch is cut"
-    return counts
 
 
 def fetch(client: WireClient, fetch_request: FetchRequest, version: int = 12) -> list[int]:

@@ -33,14 +33,7 @@ from kavka.storage.log.truncation import truncate
 from kavka.storage.producers.manager import ProducerStateManager
 from tests.support.broker_process import wait_for
 from tests.support.logs import PartitionDir, topic_config
-from tests.unit.broker.test_fetch_limits import (
-    FOREVER_MS,
-    batch,
-    batch_counts,
-    connect,
-    fill,
-    request,
-)
+from tests.unit.broker.fetch.harness import FOREVER_MS, batch, batch_counts, connect, fill, request
 from tests.unit.storage.cleaner_support import Cleaning, end_transaction, keyed_batch, put
 
 TOPIC_ID = b"t" * 16

@@ -29,7 +29,7 @@ from kavka.runtime.thread_pool import ThreadPool
 from kavka.storage.compaction.cleaner import LogCleaner
 from kavka.storage.maintenance.scheduler import LogMaintenance
 from tests.support.broker_process import wait_for
-from tests.unit.broker.test_server import Client
+from tests.unit.broker.raw_client import Client
 
 ROOT = Path(__file__).resolve().parents[3]
 PACKAGES = ("broker", "replication", "storage", "kavka/runtime")

@@ -13,7 +13,7 @@ from kavka.management.alarms.channels import Channel, Log, Webhook
 from kavka.management.alarms.monitor import AlarmMonitor
 from kavka.management.alarms.rules import Rule
 from tests.support.receivers import Hook, Mailbox, running_hook, running_mailbox
-from tests.unit.management.test_health import LOST, OUTAGE, FailingStore, reading
+from tests.unit.management.outages import LOST, OUTAGE, FailingStore, reading
 
 RULE = Rule(name="Many", figure="topic_messages", comparison=">", threshold=5, periods=1)
 BOTH = ["raised", "cleared"]

@@ -21,7 +21,7 @@ from kavka.management.alarms.wording import summary_of
 from kavka.protocol.messages.k30007_describe_health import DescribeHealthResponse
 from tests.support.broker_process import free_port
 from tests.support.memory_store import MemoryStore
-from tests.unit.management.test_metric_values import broker
+from tests.support.monitoring_samples import broker
 
 DISK = ("1",)
 

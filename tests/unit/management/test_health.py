@@ -15,22 +15,12 @@ from kavka.management.alarms.monitor import AlarmMonitor
 from kavka.management.alarms.rules import BUILT_IN_RULES, Rule
 from kavka.management.http.logins import LoginManager
 from kavka.management.metrics.values import values
-from kavka.protocol.messages.k30002_read_management_data import ReadManagementDataResponse
-from kavka.protocol.messages.k30003_write_management_data import WriteManagementDataRequest
 from kavka.protocol.messages.k30007_describe_health import (
     DescribeHealthResponse,
     ShortIsr,
-    ZooKeeperState,
 )
-from kavka.protocol.topics import TopicPartition
-from tests.support.memory_store import AnyCredentials, MemoryStore
-from tests.unit.management.test_metric_values import broker
-
-LOST = ZooKeeperState.DISCONNECTED
-
-
-def report(node: int, zookeeper: int = ZooKeeperState.CONNECTED, **fields):
-    return DescribeHealthResponse(broker_id=node, zookeeper=zookeeper, has_console=True, **fields)
+from tests.support.memory_store import AnyCredentials
+from tests.unit.management.outages import LOST, OUTAGE, FailingStore, reading, report
 
 
 def facts(reports: dict, min_isr: int | None = 2, name: str = "t") -> Facts:
@@ -131,16 +121,6 @@ def test_the_capacity_threshold_blocks_only_user_partitions_led_by_the_full_brok
 # -- alarms ---------------------------------------------------------------------------------
 
 
-def reading(*, second_is_up: bool = True, zookeeper: int = ZooKeeperState.CONNECTED) -> Reading:
-    """Return a reading in which group g lags by 10 in each broker's partition."""
-    first = broker()._replace(report=report(1, zookeeper))
-    second = broker()._replace(report=report(2, zookeeper))
-    partitions = [Partition(index, index + 1, [index + 1], [index + 1], [], 0) for index in (0, 1)]
-    offsets = {TopicPartition("a.b", 0): 100, TopicPartition("a.b", 1): -3}
-    brokers = {1: first, 2: second if second_is_up else None}
-    return Reading(0.0, 1, brokers, {"a.b": Topic("a.b", None, False, partitions)}, {"g": offsets})
-
-
 def events(rule: Rule, readings: list[Reading]) -> list[tuple[str, tuple[str, ...]]]:
     window, open_, found = MetricWindow(), [], []
     for number, each in enumerate(readings):
@@ -187,21 +167,6 @@ def test_a_lower_bound_can_prove_only_that_a_value_is_too_high() -> None:
     partial = [reading(second_is_up=False)]
     assert events(rule_on("group_msgs", 5), partial) == [("raised", ())]
     assert events(rule_on("group_msgs", 15, "<"), partial) == []
-
-
-class FailingStore(MemoryStore):
-    """A broker that serves reads from its copy while the shared dict has the key "outage"."""
-
-    async def send(self, request, response, broker=None, *, timeout=None):
-        is_down = ("outage", "") in self.kept
-        assert not (is_down and isinstance(request, WriteManagementDataRequest)), "would time out"
-        result = await super().send(request, response, broker, timeout=timeout)
-        if isinstance(result, ReadManagementDataResponse):
-            result.cached = is_down
-        return result
-
-
-OUTAGE = {("outage", ""): (b"", 0)}
 
 
 @pytest.mark.parametrize("order", [(0, 1), (1, 0)])

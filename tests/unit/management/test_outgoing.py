@@ -23,9 +23,10 @@ from kavka.runtime import http_client
 from kavka.runtime.http_client import HttpClient, InvalidResponse, Origin, ProxyError, proxy_for
 from kavka.security.tls.context import server_context
 from kavka.testing.remote import RemoteControl
-from tests.console.test_channels import RAISED
 from tests.support.broker_process import free_port
 from tests.support.certificates import Certificates
+from tests.support.jwt_samples import document, key_ids, rsa_entry
+from tests.support.monitoring_samples import RAISED
 from tests.support.prerequisites import require_programs
 from tests.support.receivers import (
     Mailbox,
@@ -34,8 +35,6 @@ from tests.support.receivers import (
     running_mailbox,
     running_tinyproxy,
 )
-from tests.unit.broker.sasl.test_jwks import key_ids
-from tests.unit.broker.sasl.test_jwt import document, rsa_entry
 
 
 @pytest.fixture(autouse=True)

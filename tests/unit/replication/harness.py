@@ -8,6 +8,7 @@ from typing import Any
 
 from kavka.config.broker import BrokerConfig
 from kavka.config.listeners import Endpoint
+from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k04_leader_and_isr import (
     LeaderAndIsrPartitionError,
     LeaderAndIsrRequest,
@@ -24,6 +25,7 @@ from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
 from kavka.replication.controller.channels import ControlRequest, ControlResponse, LocalChannel
 from kavka.replication.controller.controller import Controller
+from kavka.replication.controller.operations import NewTopic
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.controller.producer_ids import ProducerIds
 from kavka.replication.metadata import MetadataCache
@@ -34,6 +36,7 @@ from kavka.runtime.clock import ManualClock
 
 NODE = 1
 TIMEOUT_MS = 10_000
+T0 = TopicPartition("t", 0)
 
 
 class FakeReplicas:
@@ -225,3 +228,15 @@ def run(harness: Harness, scenario: Callable[[], Coroutine[Any, Any, None]], *ot
             await harness.stop()
 
     asyncio.run(whole())
+
+
+async def create(
+    harness: Harness, name: str = "t", *replicas: list[int], timeout_ms: int = TIMEOUT_MS
+) -> None:
+    topic = NewTopic(name, assignment=dict(enumerate(replicas or ([NODE],))))
+    (created,) = await harness.controller.create_topics([topic], timeout_ms=timeout_ms)
+    assert created.error is None
+
+
+def code(error: KafkaError | None) -> ErrorCode:
+    return ErrorCode.NONE if error is None else error.code

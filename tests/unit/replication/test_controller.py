@@ -16,21 +16,7 @@ from kavka.replication.controller.operations import (
     NewTopic,
 )
 from kavka.replication.store.base import SetData, StoreUnavailable
-from tests.unit.replication.harness import NODE, TIMEOUT_MS, Harness, run
-
-T0 = TopicPartition("t", 0)
-
-
-async def create(
-    harness: Harness, name: str = "t", *replicas: list[int], timeout_ms: int = TIMEOUT_MS
-) -> None:
-    topic = NewTopic(name, assignment=dict(enumerate(replicas or ([NODE],))))
-    (created,) = await harness.controller.create_topics([topic], timeout_ms=timeout_ms)
-    assert created.error is None
-
-
-def code(error: KafkaError | None) -> ErrorCode:
-    return ErrorCode.NONE if error is None else error.code
+from tests.unit.replication.harness import NODE, T0, TIMEOUT_MS, Harness, code, create, run
 
 
 def test_the_only_broker_is_controller(tmp_path: Path) -> None:

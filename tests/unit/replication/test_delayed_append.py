@@ -14,7 +14,7 @@ from kavka.protocol.messages.k04_leader_and_isr import (
 from kavka.replication.purgatory import DelayedOperation
 from kavka.replication.replica_manager import ReplicaManager
 from kavka.runtime.clock import ManualClock
-from tests.unit.replication.test_partition import FakeLog
+from tests.support.partitions import FakeLog
 
 ME, OTHER, DEAD = 1, 2, 3
 ALL = [ME, OTHER, DEAD]

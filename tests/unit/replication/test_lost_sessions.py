@@ -14,8 +14,7 @@ from kavka.replication.controller.operations import ElectionType, NewPartitions,
 from kavka.replication.store.base import SessionEvent, SessionExpired, StoreClosed
 from kavka.replication.store.local import LocalStore
 from kavka.replication.store.retrying import SessionRetryingStore
-from tests.unit.replication.harness import NODE, TIMEOUT_MS, Harness, run
-from tests.unit.replication.test_controller import T0, code, create
+from tests.unit.replication.harness import NODE, T0, TIMEOUT_MS, Harness, code, create, run
 
 
 class FlakyStore:

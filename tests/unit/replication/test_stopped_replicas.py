@@ -19,7 +19,7 @@ from kavka.protocol.messages.k05_stop_replica import (
 from kavka.replication.partition import Partition
 from kavka.replication.replica_manager import ReplicaManager
 from kavka.runtime.clock import ManualClock
-from tests.unit.replication.test_partition import FakeLog
+from tests.support.partitions import FakeLog
 
 ME, OTHER = 1, 2
 

@@ -10,7 +10,7 @@ from kavka.storage.log.log import Log
 from kavka.storage.log.replay import read_marker
 from kavka.storage.log.txn_index import AbortedTxn
 from kavka.storage.producers.state import ProducerState
-from tests.unit.storage.test_log_model import check_indexes
+from tests.support.logs import check_indexes
 
 NEVER_EXPIRE = 1 << 60
 

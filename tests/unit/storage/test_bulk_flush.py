@@ -14,7 +14,7 @@ from kavka.storage.log import bulk_flush
 from kavka.storage.log.bulk_flush import VOLUME_SYNC_MIN, flush_all
 from tests.support.logs import PartitionDir, append, read_values, topic_config
 from tests.support.power_loss_fs import Killed, PowerLossFileSystem
-from tests.unit.storage.test_manager import Disks, step
+from tests.unit.storage.manager_support import Disks, step
 
 NAMES = ("/a", "/b", "/c")
 

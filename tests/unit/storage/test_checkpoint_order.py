@@ -17,8 +17,8 @@ from tests.support.logs import (
     read_values,
     topic_config,
 )
+from tests.unit.storage.manager_support import A0, Disks
 from tests.unit.storage.power_loss_world import Queue
-from tests.unit.storage.test_manager import A0, Disks
 
 
 @pytest.fixture

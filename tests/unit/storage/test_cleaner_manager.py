@@ -15,7 +15,7 @@ from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import truncate
 from kavka.storage.manager import LogManager
 from tests.unit.storage.cleaner_support import contents, put
-from tests.unit.storage.test_manager import Disks, disk_done, flushed, need
+from tests.unit.storage.manager_support import Disks, disk_done, flushed, need
 
 A, B, C = TopicPartition("a", 0), TopicPartition("b", 0), TopicPartition("c", 0)
 TIMEOUT = 30  # seconds

@@ -9,9 +9,8 @@ from hypothesis import strategies as st
 
 from kavka.protocol.records.batch import HEADER_SIZE
 from kavka.storage.log.deletion import delete_old_segments
-from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import truncate
-from tests.support.logs import PartitionDir, append, batch, read_values
+from tests.support.logs import PartitionDir, append, batch, check_indexes, read_values
 
 
 class Batch(NamedTuple):
@@ -271,20 +270,6 @@ class Model:
         if last is not None:
             assert entry is not None
             assert entry.last_sequence == last.sequence + len(last.values) - 1
-
-
-def check_indexes(log: Log) -> None:
-    """Assert that every index entry points to its batch, and that every offset is found."""
-    for segment in log.segments:
-        found = {one.position: one for one in segment.batches()}
-        assert sum(one.size for one in found.values()) == segment.size
-        for entry in segment.offset_index.entries():
-            assert found[entry.position].last_offset == entry.offset
-            assert entry.offset < log.log_end_offset
-        for one in found.values():
-            assert segment.find_position(one.last_offset) == one.position
-        largest = max((one.max_timestamp for one in found.values()), default=-1)
-        assert segment.max_timestamp == largest
 
 
 @settings(max_examples=120, deadline=None)

@@ -24,6 +24,7 @@ from kavka.runtime.clock import ManualClock
 AT_ONCE = GroupSettings(initial_rebalance_delay_ms=0)
 T0 = TopicPartition("t", 0)
 T1 = TopicPartition("t", 1)
+DAY = 86_400.0
 
 
 class Timers:
@@ -355,3 +356,8 @@ class Harness:
         )
         (only,) = results
         return only
+
+
+def subscription(*topics: str) -> bytes:
+    names = b"".join(len(t).to_bytes(2, "big") + t.encode() for t in topics)
+    return b"\x00\x03" + len(topics).to_bytes(4, "big") + names + b"\xff\xff\xff\xff"

@@ -7,14 +7,7 @@ from kavka.broker.groups.offsets.committed import CommittedOffset
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.records.batch import read_header
 from kavka.protocol.topics import TopicPartition
-from tests.unit.broker.groups.harness import T0, T1, Harness
-
-DAY = 86_400.0
-
-
-def subscription(*topics: str) -> bytes:
-    names = b"".join(len(t).to_bytes(2, "big") + t.encode() for t in topics)
-    return b"\x00\x03" + len(topics).to_bytes(4, "big") + names + b"\xff\xff\xff\xff"
+from tests.unit.broker.groups.harness import DAY, T0, T1, Harness, subscription
 
 
 def tombstones(harness: Harness, since: int = 0) -> list[object]:

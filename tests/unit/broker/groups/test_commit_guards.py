@@ -10,7 +10,7 @@ from kavka.broker.groups.offset_manager import CommitParams, PartitionErrors
 from kavka.broker.groups.offsets.committed import CommittedOffset
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import TopicPartition
-from tests.unit.broker.groups.consumer.test_coordinator import ConsumerHarness
+from tests.unit.broker.groups.consumer.harness import ConsumerHarness
 from tests.unit.broker.groups.harness import AT_ONCE, T0, T1, Harness
 
 PRODUCER = TransactionalProducer(7, 0)

@@ -5,7 +5,7 @@ from kavka.broker.groups.consumer.messages import HeartbeatParams
 from kavka.broker.groups.model import LeavingMember
 from kavka.broker.groups.rebalance_history import KEPT_PER_GROUP, RebalanceEvent, RebalanceHistory
 from kavka.protocol.errors import ErrorCode
-from tests.unit.broker.groups.consumer.test_coordinator import ConsumerHarness
+from tests.unit.broker.groups.consumer.harness import ConsumerHarness
 from tests.unit.broker.groups.harness import Harness
 
 

@@ -8,9 +8,8 @@ from kavka.broker.groups.consumer.messages import HeartbeatParams
 from kavka.broker.groups.offset_manager import CommitParams
 from kavka.broker.groups.offsets.committed import CommittedOffset
 from kavka.protocol.errors import ErrorCode
-from tests.unit.broker.groups.consumer.test_coordinator import ConsumerHarness
-from tests.unit.broker.groups.harness import T0, T1, Harness
-from tests.unit.broker.groups.test_cleanup import DAY, subscription
+from tests.unit.broker.groups.consumer.harness import ConsumerHarness
+from tests.unit.broker.groups.harness import DAY, T0, T1, Harness, subscription
 
 KINDS = ["simple", "classic", "consumer"]
 

@@ -21,7 +21,7 @@ from kavka.protocol.records.control import (
 )
 from kavka.protocol.records.record import Record
 from kavka.protocol.topics import TopicPartition
-from tests.unit.broker.groups.consumer.test_coordinator import ConsumerHarness
+from tests.unit.broker.groups.consumer.harness import ConsumerHarness
 from tests.unit.broker.groups.harness import T0, Harness, MemoryLog, View
 
 LOADING = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS

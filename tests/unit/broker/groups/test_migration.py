@@ -15,38 +15,10 @@ from kavka.broker.groups.consumer.member import (
 from kavka.broker.groups.consumer.messages import HeartbeatParams, HeartbeatResult
 from kavka.broker.groups.model import GroupState, JoinParams, JoinResult, LeavingMember, SyncResult
 from kavka.broker.groups.settings import ConsumerGroupSettings
-from kavka.protocol import codec
 from kavka.protocol.errors import ErrorCode
-from kavka.protocol.messages.consumer_protocol import (
-    ConsumerProtocolAssignment,
-    ConsumerProtocolSubscription,
-    TopicPartitions,
-)
-from kavka.protocol.records import consumer_protocol as embedded_protocol
-from tests.unit.broker.groups.consumer.test_coordinator import (
-    EVERYTHING,
-    TOPIC_ID,
-    ConsumerHarness,
-)
+from tests.unit.broker.groups.classic_payloads import assignment, partitions, subscription
+from tests.unit.broker.groups.consumer.harness import EVERYTHING, TOPIC_ID, ConsumerHarness
 from tests.unit.broker.groups.harness import PendingResponse
-
-
-def subscription(*owned: int, topic: str = "t") -> bytes:
-    partitions = [TopicPartitions(topic="t", partitions=list(owned))]
-    text = ConsumerProtocolSubscription(topics=[topic], owned_partitions=partitions)
-    return b"\0\3" + codec.encode(text, 3)
-
-
-def assignment(*partitions: int, user_data: bytes | None = None) -> bytes:
-    topics = [TopicPartitions(topic="t", partitions=list(partitions))]
-    return embedded_protocol.write_assignment(
-        ConsumerProtocolAssignment(assigned_partitions=topics, user_data=user_data), 3
-    )
-
-
-def partitions(data: bytes) -> list[int]:
-    (topic,) = embedded_protocol.read_assignment(data).assigned_partitions or [TopicPartitions()]
-    return topic.partitions
 
 
 class ClassicConsumer:

@@ -24,8 +24,8 @@ from kavka.broker.groups.model import (
     SyncResult,
 )
 from kavka.protocol.errors import ErrorCode
-from tests.unit.broker.groups.consumer.test_coordinator import TOPIC_ID, ConsumerHarness
-from tests.unit.broker.groups.test_migration import assignment, partitions, subscription
+from tests.unit.broker.groups.classic_payloads import assignment, partitions, subscription
+from tests.unit.broker.groups.consumer.harness import TOPIC_ID, ConsumerHarness
 
 PARTITIONS = range(4)
 

@@ -8,6 +8,7 @@ from struct import Struct
 from typing import Any, cast
 
 from kavka.audit.log import ANONYMOUS
+from kavka.broker.embed import EmbeddedBroker
 from kavka.broker.network.connection import Connection
 from kavka.broker.requests.dispatch import Dispatcher, offered_versions
 from kavka.broker.requests.request import Disconnect, Pending
@@ -33,6 +34,7 @@ from kavka.protocol.sasl.client import PlainClient, SaslClient, ScramClient
 from kavka.protocol.sasl.scram import MECHANISMS, ScramMechanism
 from kavka.protocol.schema import Message
 from kavka.runtime.clock import ManualClock
+from tests.support.wire import WireClient
 from tests.unit.broker.stub_broker import stub_broker
 
 SERVED = b"served by the dispatcher"
@@ -337,3 +339,7 @@ def scram_client(mechanism: str, user: str, password: str, *, token: bool = Fals
 
 def plain_client(user: str, password: str) -> PlainClient:
     return PlainClient(user, password)
+
+
+def connect(broker: EmbeddedBroker, listener: str) -> WireClient:
+    return WireClient(int(broker.addresses[listener].rpartition(":")[2]))

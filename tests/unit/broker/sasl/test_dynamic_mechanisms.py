@@ -8,16 +8,12 @@ from kavka.protocol.messages.k44_incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 )
-from tests.support.wire import WireClient
+from tests.unit.broker.sasl.harness import connect
 
 SETTINGS = {
     "listeners": "PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0",
     "sasl.enabled.mechanisms": "SCRAM-SHA-512",
 }
-
-
-def connect(broker: EmbeddedBroker, listener: str) -> WireClient:
-    return WireClient(int(broker.addresses[listener].rpartition(":")[2]))
 
 
 def offered(broker: EmbeddedBroker) -> list[str]:

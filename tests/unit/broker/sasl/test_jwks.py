@@ -15,7 +15,6 @@ import pytest
 from kavka.broker.embed import EmbeddedBroker
 from kavka.broker.requests.dispatch import client_versions
 from kavka.broker.security.authentication import Authentication
-from kavka.broker.security.sasl import settings
 from kavka.broker.security.sasl.jwks import JwksCache, JwksError
 from kavka.config.broker import BrokerConfig
 from kavka.config.jaas import LOGIN_MODULES
@@ -29,8 +28,8 @@ from kavka.security.tls.context import server_context
 from tests.support.broker_process import free_port, wait_for
 from tests.support.certificates import CLIENT_PASSWORD, Certificates
 from tests.support.cli import run
-from tests.unit.broker.sasl.test_dynamic_mechanisms import connect
-from tests.unit.broker.sasl.test_jwt import OTHER_RSA_KEY, document, first, rsa_entry, rsa_token
+from tests.support.jwt_samples import OTHER_RSA_KEY, document, first, key_ids, rsa_entry, rsa_token
+from tests.unit.broker.sasl.harness import connect
 
 
 @pytest.fixture(autouse=True)
@@ -75,19 +74,6 @@ def issuer(context: ssl.SSLContext | None = None) -> Iterator[str]:
         finally:
             server.shutdown()
             thread.join()
-
-
-def key_ids(url: str, jaas_options: str = "") -> list[str | None]:
-    module = LOGIN_MODULES["OAUTHBEARER"]
-    config = BrokerConfig(
-        {
-            "sasl.oauthbearer.jwks.endpoint.url": url,
-            "sasl.jaas.config": f"{module} required {jaas_options};",
-        }
-    )
-    keys = JwksCache(url, 60, 1, ManualClock(), settings.token_settings(config, "X").tls)
-    keys.load()
-    return [key.key_id for key in keys.keys]
 
 
 def test_http() -> None:

@@ -1,14 +1,12 @@
 """JWT validation and the OAUTHBEARER mechanism."""
 
-import json
-from base64 import urlsafe_b64encode
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 import pytest
 from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, padding, rsa, utils
+from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa, utils
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -21,48 +19,25 @@ from kavka.broker.security.sasl.oauthbearer import (
     UnsecuredTokenValidator,
 )
 from kavka.runtime.clock import ManualClock
+from tests.support.jwt_samples import (
+    CLAIMS,
+    NOW,
+    NOW_MS,
+    OTHER_RSA_KEY,
+    b64,
+    document,
+    first,
+    part,
+    rsa_entry,
+    rsa_token,
+    unsigned,
+)
 
-NOW_MS = 1_500_000_000_000
-NOW = NOW_MS // 1000
-CLAIMS = {"sub": "alice", "iat": NOW, "exp": NOW + 60}
-RSA_KEY = rsa.generate_private_key(65537, 2048)
-OTHER_RSA_KEY = rsa.generate_private_key(65537, 2048)
 EC_KEYS = {
     "ES256": (ec.generate_private_key(ec.SECP256R1()), "P-256", 32, hashes.SHA256()),
     "ES384": (ec.generate_private_key(ec.SECP384R1()), "P-384", 48, hashes.SHA384()),
     "ES512": (ec.generate_private_key(ec.SECP521R1()), "P-521", 66, hashes.SHA512()),
 }
-HASHES: Mapping[str, hashes.HashAlgorithm] = {
-    "256": hashes.SHA256(),
-    "384": hashes.SHA384(),
-    "512": hashes.SHA512(),
-}
-
-
-def b64(data: bytes) -> str:
-    return urlsafe_b64encode(data).rstrip(b"=").decode()
-
-
-def part(body: object) -> str:
-    return b64(json.dumps(body).encode())
-
-
-def unsigned(header: Mapping[str, object], claims: Mapping[str, object]) -> str:
-    return f"{part(header)}.{part(claims)}"
-
-
-def rsa_token(
-    algorithm: str = "RS256",
-    claims: Mapping[str, object] = CLAIMS,
-    key: rsa.RSAPrivateKey = RSA_KEY,
-    **header: object,
-) -> str:
-    text = unsigned({"alg": algorithm, "kid": "r", **header}, claims)
-    digest = HASHES[algorithm[2:]]
-    pad: padding.AsymmetricPadding = padding.PKCS1v15()
-    if algorithm.startswith("PS"):
-        pad = padding.PSS(padding.MGF1(digest), digest.digest_size)
-    return f"{text}.{b64(key.sign(text.encode(), pad, digest))}"
 
 
 def ec_token(algorithm: str) -> str:
@@ -70,19 +45,6 @@ def ec_token(algorithm: str) -> str:
     text = unsigned({"alg": algorithm, "kid": algorithm}, CLAIMS)
     r, s = utils.decode_dss_signature(key.sign(text.encode(), ec.ECDSA(digest)))
     return f"{text}.{b64(r.to_bytes(size, 'big') + s.to_bytes(size, 'big'))}"
-
-
-def rsa_entry(key: rsa.RSAPrivateKey = RSA_KEY, **more: object) -> dict[str, object]:
-    numbers = key.public_key().public_numbers()
-    size = (numbers.n.bit_length() + 7) // 8
-    return {
-        "kty": "RSA",
-        "kid": "r",
-        "use": "sig",
-        "e": "AQAB",
-        "n": b64(numbers.n.to_bytes(size, "big")),
-        **more,
-    }
 
 
 def ec_entry(algorithm: str) -> dict[str, object]:
@@ -95,10 +57,6 @@ def ec_entry(algorithm: str) -> dict[str, object]:
         "x": b64(numbers.x.to_bytes(size, "big")),
         "y": b64(numbers.y.to_bytes(size, "big")),
     }
-
-
-def document(*entries: Mapping[str, object]) -> bytes:
-    return json.dumps({"keys": entries}).encode()
 
 
 KEYS = parse_keys(document(rsa_entry(), *map(ec_entry, EC_KEYS)))
@@ -304,11 +262,6 @@ def unsecured(claims: Mapping[str, object] = CLAIMS) -> str:
 def mechanism(rules: jwt.ClaimRules | None = None) -> OAuthBearerMechanism:
     clock = ManualClock(NOW_MS)
     return OAuthBearerMechanism(UnsecuredTokenValidator(rules or jwt.ClaimRules(), clock))
-
-
-def first(token: str, authzid: str = "", more: str = "") -> bytes:
-    who = f"a={authzid}" if authzid else ""
-    return f"n,{who},\x01{more}auth=Bearer {token}\x01\x01".encode()
 
 
 @pytest.mark.parametrize(

@@ -11,32 +11,13 @@ from kavka.config.option import ConfigError
 from kavka.security.tls import pem, suites
 from kavka.security.tls.context import client_context, options_of, server_context
 from kavka.security.tls.stores import read_store
-from tests.support.certificates import PASSWORD, Certificates
+from tests.support.certificates import PASSWORD, Certificates, connect
 
 STRICT = {
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256": "ECDHE-ECDSA-AES128-SHA256",
     "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256": "ECDHE-RSA-AES128-SHA256",
     "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256": "ECDHE-RSA-AES128-GCM-SHA256",
 }
-
-
-def connect(
-    server: ssl.SSLContext, client: ssl.SSLContext, name: str | None = None
-) -> tuple[ssl.SSLObject, ssl.SSLObject]:
-    """Run a handshake in memory and return the server and client sessions."""
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    server_side = server.wrap_bio(to_server, to_client, server_side=True)
-    peer = client.wrap_bio(to_client, to_server, server_hostname=name)
-    todo = [peer, server_side]
-    for _ in range(10):
-        for session in [*todo]:
-            try:
-                session.do_handshake()
-                todo.remove(session)
-            except ssl.SSLWantReadError:
-                pass
-    assert not todo
-    return server_side, peer
 
 
 # -- suites and versions -----------------------------------------------------------------------

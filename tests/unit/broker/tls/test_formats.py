@@ -16,9 +16,8 @@ from kavka.config.option import ConfigError
 from kavka.security.tls.context import Options, client_context, server_context
 from kavka.security.tls.principal import distinguished_name
 from kavka.security.tls.stores import read_store, read_trusted
-from tests.support.certificates import Certificates
+from tests.support.certificates import Certificates, connect
 from tests.support.prerequisites import require_programs, unavailable
-from tests.unit.broker.tls.test_context import connect
 
 STORES = Path(__file__).parent / "stores"
 LEAF, CA = "CN=localhost", "CN=Test CA,O=Kavka"

@@ -16,8 +16,7 @@ from kavka.config.listeners import Endpoint
 from kavka.config.option import ConfigError
 from kavka.runtime.clock import ManualClock, SystemClock
 from kavka.security.tls.context import server_context
-from tests.support.certificates import PASSWORD, Certificates
-from tests.unit.broker.tls.test_context import connect
+from tests.support.certificates import PASSWORD, Certificates, connect
 
 LOCATION = "listener.name.ssl.ssl.keystore.location"
 

@@ -11,7 +11,7 @@ from kavka.broker.transactions.model import (
 )
 from kavka.broker.transactions.transaction import LAST_EPOCH_FOR_PRODUCERS, MAX_EPOCH, Transaction
 from kavka.protocol.errors import ErrorCode
-from tests.unit.broker.transactions.test_transaction import (
+from tests.unit.broker.transactions.driver import (
     CONCURRENT,
     FENCED,
     NONE,

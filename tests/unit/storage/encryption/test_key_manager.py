@@ -16,7 +16,7 @@ from kavka.storage.log.log import Log
 from kavka.storage.manager import LogManager
 from tests.encryption import ONE, TWO
 from tests.support.logs import append, read_values
-from tests.unit.storage.test_manager import Disks
+from tests.unit.storage.manager_support import Disks
 
 TP = TopicPartition("orders", 0)
 NEWEST_OF = {path: load(KeySource(LOCATION, path))[-1].id for path in (ONE, TWO)}

@@ -11,10 +11,9 @@ from kavka.storage.directories.meta import LogDirectoryError, Meta
 from kavka.storage.encryption.keys import Key, Keyring
 from kavka.storage.fs import FileSystem
 from kavka.storage.reencryption import ReencryptionError, ReencryptionResult, reencrypt
-from tests.support.logs import PartitionDir, append, read_values, topic_config
+from tests.support.logs import PartitionDir, append, check_indexes, read_values, topic_config
 from tests.support.power_loss_fs import Killed, PowerLossFileSystem
 from tests.unit.storage.cleaner_support import end_transaction
-from tests.unit.storage.test_log_model import check_indexes
 
 OLD, NEW = Key(b"o" * 32), Key(b"n" * 32)
 KEYS = Keyring((OLD, NEW))

@@ -12,7 +12,7 @@ from kavka.broker.groups.offsets.committed import CommittedOffset
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.records import consumer_groups as stored
 from kavka.protocol.topics import TopicPartition
-from tests.unit.broker.groups.consumer.test_coordinator import TOPIC_ID, ConsumerHarness
+from tests.unit.broker.groups.consumer.harness import TOPIC_ID, ConsumerHarness
 
 CURRENT_OF_A = stored.encode_key(
     stored.ConsumerGroupCurrentMemberAssignmentKey(group_id="g", member_id="a")

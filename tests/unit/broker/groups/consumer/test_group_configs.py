@@ -11,8 +11,8 @@ from kavka.replication import registration
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.store.local import LocalStore
 from kavka.runtime.clock import ManualClock
-from tests.unit.broker.groups.consumer.test_coordinator import ConsumerHarness
-from tests.unit.broker.groups.consumer.test_group import Driver
+from tests.unit.broker.groups.consumer.driver import Driver
+from tests.unit.broker.groups.consumer.harness import ConsumerHarness
 
 INTERVAL = "consumer.assignment.interval.ms"
 

@@ -13,9 +13,9 @@ from kavka.broker.groups.model import GroupState
 from kavka.broker.groups.settings import ConsumerGroupSettings
 from kavka.config import limits
 from kavka.protocol.errors import ErrorCode
-from tests.unit.broker.groups.consumer.test_coordinator import ConsumerHarness
-from tests.unit.broker.groups.consumer.test_group import Driver, rejection, slots, topic_id
-from tests.unit.broker.groups.test_cleanup import subscription
+from tests.unit.broker.groups.consumer.driver import Driver, rejection, slots, topic_id
+from tests.unit.broker.groups.consumer.harness import ConsumerHarness
+from tests.unit.broker.groups.harness import subscription
 
 
 def test_replication_timeout_is_retriable():

@@ -11,8 +11,8 @@ from kavka.broker.groups.consumer.topics import MetadataTopics
 from kavka.protocol.errors import KafkaError
 from kavka.replication.metadata import MetadataCache
 from kavka.runtime.regexes import TooSlow
-from tests.unit.broker.groups.consumer.test_coordinator import ConsumerHarness
-from tests.unit.broker.groups.consumer.test_group import topic_id
+from tests.unit.broker.groups.consumer.driver import topic_id
+from tests.unit.broker.groups.consumer.harness import ConsumerHarness
 
 
 class Topics:

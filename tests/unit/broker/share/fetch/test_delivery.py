@@ -15,7 +15,7 @@ from kavka.storage.log.fetch_slice import FetchSlice
 from tests.support.broker_process import wait_for
 from tests.support.wire_producer import TransactionalProducer, TransactionClient
 from tests.support.wire_share_consumer import acquired, base_offsets, only, partitions_of
-from tests.unit.broker.test_fast_path_quotas import limit
+from tests.unit.broker.quotas.clients import limit
 
 
 def start_waiting(broker, member, **fields):

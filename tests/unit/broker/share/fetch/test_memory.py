@@ -14,7 +14,7 @@ from kavka.protocol.messages.k01_fetch import FetchResponse
 from tests.support.broker_process import free_port, wait_for
 from tests.support.certificates import PASSWORD
 from tests.support.wire_share_consumer import Queue, acquired, partitions_of, port_of
-from tests.unit.broker.test_fetch_limits import UNLIMITED, batch_counts, request
+from tests.unit.broker.fetch.harness import UNLIMITED, batch_counts, request
 
 BATCH = 400_000
 

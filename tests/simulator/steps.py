@@ -1,0 +1,105 @@
+"""Settings, steps and checks for tests that control a simulated cluster directly."""
+
+from kavka.protocol.errors import ErrorCode
+from kavka.replication import znodes
+from kavka.replication.znodes import StateNode
+from tests.simulator.cluster import TP, Cluster
+from tests.simulator.store import SimStore
+
+RECORDS = 30
+SESSION_TIMEOUT = 18.0
+SILENT = 6.0  # virtual seconds within which a silent broker must be replaced
+RACK_AWARE = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
+OLD_PROTOCOL = {"inter_broker_protocol_version": "2.3"}
+
+
+def take_down(cluster, number):
+    cluster.nodes[number].kill(power=False)
+    wait_until_missed(cluster, number)
+
+
+def wait_until_missed(cluster, number):
+    others = [node for each, node in cluster.nodes.items() if each != number and node.is_ready]
+    cluster.wait(lambda: not any(n.process.broker.metadata.is_alive(number) for n in others))
+
+
+def state(cluster: Cluster) -> StateNode:
+    path = znodes.state_path(*TP)
+    return znodes.decode_state(path, cluster.zookeeper.tree.get(path)[0])
+
+
+def two_in_sync() -> Cluster:
+    """Return a cluster in which broker 3 is down and brokers 1 and 2 have all records."""
+    cluster = Cluster(min_insync_replicas="2")
+    cluster.nodes[3].kill(power=False)
+    cluster.wait(lambda: cluster.isr() == {1, 2})
+    for number in range(RECORDS):
+        assert cluster.produce(b"%d" % number) is ErrorCode.NONE
+    return cluster
+
+
+def assert_nothing_is_lost(cluster: Cluster) -> None:
+    cluster.wait(lambda: cluster.isr() == {1, 2, 3}, 30)
+    cluster.wait(cluster.replicas_match)
+    assert cluster.log(1).log_end_offset >= RECORDS
+    assert cluster.log(1).high_watermark >= RECORDS
+
+
+def assert_no_lone_ack_after_a_lost_isr_response(monkeypatch):
+    """Broker 1 adds 2 to the ISR and is isolated before ZooKeeper's response arrives.
+
+    Broker 2 is elected. When broker 1 retries, its ISR change is rejected, although that very
+    change made broker 2 the leader. With fast failover, broker 1 would read of its successor in
+    ZooKeeper and resign, which hides how it handles the rejection.
+    """
+    cluster = Cluster(fast_failover_enable="false")
+    for number in (2, 3):
+        cluster.nodes[number].kill(power=False)
+    cluster.wait(lambda: cluster.isr() == {1})
+    apply = SimStore._apply
+
+    def apply_and_cut(store: SimStore, *arguments: object) -> None:
+        apply(store, *arguments)
+        if store.broker_id == 1 and store.is_connected() and cluster.isr() == {1, 2}:
+            cluster.zookeeper.cut.add(1)
+            cluster.network.cut(1, 2)
+            store.drop()
+
+    monkeypatch.setattr(SimStore, "_apply", apply_and_cut)
+    cluster.nodes[2].start()
+    cluster.wait(lambda: cluster.leads(2))
+    cluster.world.run(cluster.world.now + 2)
+    sending = cluster.outside.start(cluster.send(b"only here", to=1))
+    cluster.zookeeper.cut.clear()
+    cluster.wait(sending.done)
+    assert cluster.log(2).log_end_offset == 0
+    assert sending.result() != ErrorCode.NONE, "acknowledged alone"
+    assert sending.result() == ErrorCode.REQUEST_TIMED_OUT
+
+
+def epoch_of(cluster: Cluster, broker: int) -> int | None:
+    stat = cluster.zookeeper.tree.exists(znodes.broker_path(broker))
+    return None if stat is None else stat.czxid
+
+
+def pass_time(cluster: Cluster, seconds: float) -> None:
+    cluster.world.run(cluster.world.now + seconds)
+
+
+def kill(cluster: Cluster, *numbers: int) -> None:
+    """Kill brokers in turn, letting each one's session expire before the next."""
+    for number in numbers:
+        cluster.nodes[number].kill(power=False)
+        cluster.world.run(cluster.world.now + 3)
+
+
+def start(cluster: Cluster, *numbers: int) -> None:
+    for number in numbers:
+        cluster.nodes[number].start()
+        cluster.wait(lambda number=number: cluster.nodes[number].is_ready)
+        cluster.world.run(cluster.world.now + 1)
+
+
+def produce(cluster: Cluster, count: int) -> None:
+    for _ in range(count):
+        assert cluster.produce(b"record", to=state(cluster).leader) is ErrorCode.NONE
