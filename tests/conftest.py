@@ -13,7 +13,7 @@ LONG_TEST_TIMEOUT = 2 * 60 * 60  # seconds; pyproject.toml has the timeout of al
 
 # Failed assertions in these helpers show their values, as those in tests do.
 pytest.register_assert_rewrite(
-    "tests.management",
+    "tests.cli",
     "tests.cluster",
     "tests.process",
     "tests.simulator.steps",

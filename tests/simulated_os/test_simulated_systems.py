@@ -144,8 +144,8 @@ MACOS_SUITE = {
     "serve": """tests/process/test_life.py tests/process/test_encryption.py
         tests/process/test_deleted_files.py tests/crash/test_kill.py""",
     "console": "tests/console",
-    "cli": """tests/management/test_commands.py tests/management/test_more_commands.py
-        tests/management/test_console_commands.py tests/management/test_doctor.py""",
+    "cli": """tests/cli/test_commands.py tests/cli/test_more_commands.py
+        tests/cli/test_console_commands.py tests/cli/test_doctor.py""",
     "instances": "tests/instances",
 }
 NEED_LINUX = (

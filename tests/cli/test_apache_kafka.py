@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.cli.comparison import MAIN, words
 from tests.java import run_tool
-from tests.management.comparison import MAIN, words
 from tests.support.cli import kavka
 from tests.support.kafka_node import RELEASE, KafkaNode
 

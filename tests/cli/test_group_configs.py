@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.management.comparison import same
+from tests.cli.comparison import same
 from tests.support.cli import kavka
 
 __all__ = ["same"]

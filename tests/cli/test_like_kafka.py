@@ -8,8 +8,8 @@ from confluent_kafka import Consumer, Producer, ShareConsumer, TopicPartition
 
 from kavka.client.admin import offsets, topics
 from kavka.protocol import topics as names
+from tests.cli.comparison import Same, same, words
 from tests.java import run_tool
-from tests.management.comparison import Same, same, words
 from tests.support.admin import produce_numbers, run_admin
 from tests.support.broker_process import BrokerProcess, wait_for
 from tests.support.cli import kavka

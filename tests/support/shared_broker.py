@@ -1,4 +1,4 @@
-"""Fixtures for the management tests: one broker per file, and unique topic names."""
+"""Fixtures for tests of the client and its users: one broker per file, and unique topic names."""
 
 import itertools
 import re

@@ -1,0 +1,1 @@
+"""Tests of the ``kavka`` commands against a running broker."""
