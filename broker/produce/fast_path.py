@@ -8,7 +8,7 @@ are appended in one write.
 
 The fast path has no rules of its own. Prefixes and responses come from the generated codec, batches
 are checked by ``AppendRules``, and permissions by :mod:`.decision`. A request that does not match,
-or that fails in any way, goes to the normal path unchanged. ``test_produce_fast_path.py`` checks
+or that fails in any way, goes to the normal path unchanged. ``test_fast_path.py`` checks
 that both paths give the same responses and logs; ``python -m bench fast-path`` measures the gain.
 """
 

@@ -26,11 +26,12 @@ PYTHONS = ("3.11", "3.12", "3.13", "3.14", "3.15")
 QUICK = ("-m", "not extra")
 TESTS_OF_LIBRARY_USERS = (
     "tests/unit/protocol/records/test_compression.py",
-    "tests/unit/test_regexes.py",
-    "tests/unit/broker/sasl/test_jwt.py",
-    "tests/unit/broker/sasl/test_jwks.py",
-    "tests/unit/broker/tls",
-    "tests/unit/management/test_uploads.py",
+    "tests/unit/runtime/test_regexes.py",
+    "tests/unit/broker/security/sasl/test_jwt.py",
+    "tests/unit/broker/security/sasl/test_jwks.py",
+    "tests/unit/broker/security/tls",
+    "tests/unit/security/tls",
+    "tests/unit/management/http/test_uploads.py",
     "tests/console/test_pages.py",
     "tests/console/test_server.py",
     "tests/schemas/test_json_schema.py",

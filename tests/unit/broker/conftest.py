@@ -4,13 +4,6 @@ import pytest
 
 from kavka.broker.fetch.delayed_fetch import DelayedFetch
 from kavka.broker.produce.fast_path import ProduceFastPath
-from tests.support.certificates import Certificates
-
-
-@pytest.fixture(scope="session")
-def certificates(tmp_path_factory: pytest.TempPathFactory) -> Certificates:
-    """A certificate authority, with key stores for a broker and a client."""
-    return Certificates(tmp_path_factory.mktemp("certificates"))
 
 
 @pytest.fixture

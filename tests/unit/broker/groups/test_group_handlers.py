@@ -28,8 +28,8 @@ from kavka.protocol.topics import (
     TRANSACTION_STATE_TOPIC,
     TopicPartition,
 )
-from tests.unit.broker.admin.harness import Admin, run
 from tests.unit.broker.groups.harness import AT_ONCE, T0, T1, Harness
+from tests.unit.broker.handlers.admin.harness import Admin, run
 from tests.unit.replication.conftest import tmp_path
 
 __all__ = ["tmp_path"]

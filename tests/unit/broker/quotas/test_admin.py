@@ -37,8 +37,8 @@ from kavka.protocol.messages.k49_alter_client_quotas import (
 )
 from kavka.replication import znodes
 from kavka.replication.controller.override_store import OverrideStore
-from tests.unit.broker.admin import harness as admin_harness
-from tests.unit.broker.admin.harness import Admin
+from tests.unit.broker.handlers.admin import harness as admin_harness
+from tests.unit.broker.handlers.admin.harness import Admin
 
 EXACT, DEFAULT, ANY = range(3)
 Named = dict[str, str | None]

@@ -28,7 +28,7 @@ from kavka.protocol.messages.k06_update_metadata import (
 from kavka.protocol.schema import ZERO_UUID
 from kavka.replication.controller.operations import NewTopic
 from kavka.replication.metadata import MetadataCache
-from tests.unit.broker.admin.harness import Admin, result_of, run
+from tests.unit.broker.handlers.admin.harness import Admin, result_of, run
 from tests.unit.replication.harness import NODE, TIMEOUT_MS
 
 VERSIONS = range(13)

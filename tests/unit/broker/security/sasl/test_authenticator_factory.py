@@ -19,7 +19,7 @@ from kavka.protocol.messages.k36_sasl_authenticate import SaslAuthenticateReques
 from kavka.protocol.sasl import scram
 from kavka.protocol.sasl.scram import ScramMechanism
 from kavka.runtime.clock import ManualClock
-from tests.unit.broker.sasl.harness import FakeConnection, FakeLoop
+from tests.unit.broker.security.sasl.harness import FakeConnection, FakeLoop
 
 MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule"
 ENDPOINT = Endpoint("SASL", "SASL_PLAINTEXT", "127.0.0.1", 9093)

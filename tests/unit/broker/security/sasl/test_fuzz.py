@@ -19,7 +19,7 @@ from kavka.broker.security.sasl.jwt import TokenError, ValidatedToken
 from kavka.protocol.headers import encode_request
 from kavka.protocol.messages.k17_sasl_handshake import SaslHandshakeRequest
 from kavka.protocol.messages.k36_sasl_authenticate import SaslAuthenticateRequest
-from tests.unit.broker.sasl.harness import Conversation, plain_client, scram_client
+from tests.unit.broker.security.sasl.harness import Conversation, plain_client, scram_client
 
 MECHANISMS = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", "GSSAPI", ""]
 

@@ -19,7 +19,7 @@ from kavka.protocol.messages.k75_describe_topic_partitions import (
     TopicRequest,
 )
 from kavka.replication.controller.operations import NewTopic
-from tests.unit.broker.admin.harness import Admin, run
+from tests.unit.broker.handlers.admin.harness import Admin, run
 from tests.unit.replication.harness import NODE, TIMEOUT_MS
 
 

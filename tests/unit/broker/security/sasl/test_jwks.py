@@ -29,7 +29,7 @@ from tests.support.broker_process import free_port, wait_for
 from tests.support.certificates import CLIENT_PASSWORD, Certificates
 from tests.support.cli import run
 from tests.support.jwt_samples import OTHER_RSA_KEY, document, first, key_ids, rsa_entry, rsa_token
-from tests.unit.broker.sasl.harness import connect
+from tests.unit.broker.security.sasl.harness import connect
 
 
 @pytest.fixture(autouse=True)

@@ -55,7 +55,7 @@ def test_the_call_that_blocks_the_loop_is_logged(lines: Lines) -> None:
 
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
         runner.run(main())
-    assert "test_loop_watchdog.py" in lines.lines[0]
+    assert "test_watchdog.py" in lines.lines[0]
     assert ":hold_up < " in lines.lines[0]
     for thread in watchers():
         thread.join()

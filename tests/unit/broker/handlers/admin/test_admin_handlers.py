@@ -52,7 +52,7 @@ from kavka.protocol.messages import (
 from kavka.protocol.schema import ZERO_UUID
 from kavka.replication import znodes
 from kavka.replication.controller.operations import NewTopic
-from tests.unit.broker.admin.harness import Admin, run
+from tests.unit.broker.handlers.admin.harness import Admin, run
 from tests.unit.replication.harness import NODE, TIMEOUT_MS
 
 

@@ -15,7 +15,7 @@ from kavka.wire_client import (
     ClientSecurity,
     handshake,
 )
-from tests.unit.broker.sasl.harness import SERVED, Conversation
+from tests.unit.broker.security.sasl.harness import SERVED, Conversation
 
 SIZE = Struct(">i")
 

@@ -10,7 +10,7 @@ from kavka.broker.security.sasl.scram_server import ScramServer
 from kavka.broker.security.users import CredentialCache
 from kavka.protocol.sasl import scram
 from kavka.protocol.sasl.scram import ScramMechanism
-from tests.unit.broker.sasl.harness import SECRET, sample_users
+from tests.unit.broker.security.sasl.harness import SECRET, sample_users
 
 SHA_256 = ScramMechanism.SHA_256
 

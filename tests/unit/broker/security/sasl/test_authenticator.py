@@ -12,7 +12,7 @@ from kavka.protocol.messages.k03_metadata import MetadataRequest
 from kavka.protocol.messages.k17_sasl_handshake import SaslHandshakeRequest
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
 from kavka.protocol.messages.k36_sasl_authenticate import SaslAuthenticateRequest
-from tests.unit.broker.sasl.harness import (
+from tests.unit.broker.security.sasl.harness import (
     DELAY,
     MAX_FRAME,
     SERVED,

@@ -24,7 +24,7 @@ from kavka.protocol.messages import (
 from kavka.protocol.messages import (
     k51_alter_user_scram_credentials as k51,
 )
-from tests.unit.broker.admin.harness import Admin, run
+from tests.unit.broker.handlers.admin.harness import Admin, run
 
 KEY = {"delegation.token.master.key": "master"}
 ALICE, BOB, CAROL = "User:alice", "User:bob", "User:carol"

@@ -10,7 +10,7 @@ import pytest
 from kavka.runtime import log_format, loggers
 from kavka.runtime.loggers import BURST, SOURCE_BURST, RateLimit
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 
 
 def written(limit, count, *, at=1000.0, name="kavka.network", text="Closed n=%d", **fields):

@@ -11,7 +11,7 @@ from jinja2 import nodes
 
 from kavka.management.web.languages import ENGLISH, LANGUAGES, catalogue
 
-ROOT = Path(__file__).resolve().parents[3]
+ROOT = Path(__file__).resolve().parents[4]
 MANAGEMENT = ROOT / "management"
 PLACEHOLDER = re.compile(r"%\((\w+)\)s")
 TRANSLATED = [language for language in LANGUAGES if language != ENGLISH]
