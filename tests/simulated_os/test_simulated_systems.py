@@ -150,10 +150,10 @@ MACOS_SUITE = {
 }
 NEED_LINUX = (
     # These connect from 127.0.0.2.
-    "test_rules_say_who_may_come_and_the_tester_says_why",
-    "test_refused_and_misdirected_connections_are_counted",
+    "test_source_rules_are_enforced_and_the_matching_rule_is_reported",
+    "test_rejected_and_misdirected_connections_are_counted",
     # This expects the metrics of disk traffic and of the event loop's load.
-    "test_every_figure_is_there_when_all_has_happened",
+    "test_all_metrics_are_exposed_after_produce_and_consume",
 )
 
 
