@@ -12,9 +12,9 @@ from confluent_kafka.admin import (
     NewTopic,
 )
 
-from tests.broker_process import BrokerProcess, free_port, wait_for
-from tests.cluster.zookeeper import running_zookeeper
-from tests.console.browser import Browser
+from tests.support.broker_process import BrokerProcess, free_port, wait_for
+from tests.support.browser import Browser
+from tests.support.zookeeper import running_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long]
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.broker_process import wait_for
+from tests.support.broker_process import wait_for
 
 _SCRIPT = """
 import os, time

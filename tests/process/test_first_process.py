@@ -9,8 +9,8 @@ import psutil
 import pytest
 
 from kavka.cli.image import layout
-from tests.broker_process import free_port
 from tests.process.lifecycle import IN_RECOVERY, launched, serve_command, unshare
+from tests.support.broker_process import free_port
 
 TERMINATED = 143
 

@@ -10,9 +10,9 @@ import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from kavka.security.tls.generate import CertificateGenerator, CertificateSubject
-from tests.broker_process import free_port, wait_for
-from tests.console.browser import Browser
 from tests.process.lifecycle import launched, serve_command, unshare
+from tests.support.broker_process import free_port, wait_for
+from tests.support.browser import Browser
 
 SHORT, FULL = "kafka-0", "kafka-0.kafka.example"
 

@@ -9,10 +9,10 @@ import pytest
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
 from kavka.config.limits import CONSOLE_CONNECTIONS_MAX
-from tests.broker_process import free_port, running_broker, wait_for
-from tests.console.browser import Browser
 from tests.process.lifecycle import IN_RECOVERY, launched, serve_command
-from tests.tls_broker import generate, values
+from tests.support.broker_process import free_port, running_broker, wait_for
+from tests.support.browser import Browser
+from tests.support.tls_broker import generate, values
 
 SLOW = f"""{IN_RECOVERY}
 from kavka.broker.console_host import host
