@@ -30,7 +30,7 @@ class Kavka(BrokerFixture):
         settings: Broker settings, named as in ``server.properties``. Values can be strings,
             numbers, booleans or lists.
         folder: A directory for the broker's data, which a later broker can open again. By default
-            the data is kept in memory.
+            the data is kept in memory. Not available on Windows.
         security: ``"PLAINTEXT"``, ``"SSL"``, ``"SASL_PLAINTEXT"`` or ``"SASL_SSL"``. Certificates
             are generated for you; :meth:`client_config` returns the matching client settings.
         users: SASL/PLAIN passwords by user name. The default users are ``alice`` and ``bob``.

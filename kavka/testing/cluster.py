@@ -317,6 +317,8 @@ class KavkaCluster(BrokerFixture):
     def move_leader(self, topic: str, partition: int = 0, *, to: int | None = None) -> int:
         """Make the broker ``to``, or any in-sync follower, a partition's leader. Return its id.
 
+        It also becomes the preferred replica.
+
         Raises:
             KafkaError: If the partition does not exist or has no such follower.
         """
@@ -382,7 +384,7 @@ class KavkaCluster(BrokerFixture):
     def isr(self, topic: str, partition: int = 0) -> list[int]:
         """Return the sorted ids of a partition's in-sync replicas, as its leader sees them.
 
-        The list is empty while the partition has no running leader.
+        The list is empty while the partition has no running leader. ``in_sync`` is an alias.
 
         Raises:
             LookupError: If the partition does not exist.

@@ -53,6 +53,9 @@ class Faults:
         An error fails only the selected topics and partitions of a request, unless it concerns the
         sender, as ``NOT_COORDINATOR`` does. The other actions affect the whole request.
 
+        Activating the fault raises ValueError if ``group`` or ``partition`` can never match, and
+        issues a RuntimeWarning if ``topic`` or ``broker`` cannot.
+
         Args:
             api: Kafka's name for the request type, such as ``"Produce"`` or ``"OffsetCommit"``.
             client_id: The client's ``client.id``.
