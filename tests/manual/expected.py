@@ -109,7 +109,6 @@ kavka topics --create --topic orders --partitions 1
 BENCHMARK = "a benchmark that takes minutes"
 CONTAINERS = "needs a container engine"
 SUITE = "would run the test suite recursively"
-USERS = "docs/security.md runs the same command, with a stopped broker"
 CLUSTER = "needs several brokers; tests/cluster/test_management.py does it"
 ROUTINE = "tests/cluster/test_routine_operations.py does it"
 LONG = "a long test"
@@ -176,14 +175,11 @@ EXPECTED = {
         },
     ),
     "docs/tools.md#console-commands": Expected(
-        f"{SECURED}{STORE_PASSWORD}\n{WITH_TOKEN}",
+        f"{SECURED}{WITH_TOKEN}",
         by_hand={"kavka capacity show": "grep '^export ' docs/tools.md > .exported"},
         shows={
             "kavka capacity show": "produce_reject",
-            "kavka certs replace --key-store certs/server.keystore.jks"
-            " --password-file password.txt": "Done: Replace certificates",
             "kavka export --topic orders --output orders.jsonl": "30 records",
-            "kavka audit list --result denied --since 2026-01-31T08:00:00": "audit.log: intact",
         },
     ),
     "docs/containers.md": Expected(
@@ -227,9 +223,7 @@ EXPECTED = {
             ),
         },
     ),
-    "docs/management.md": Expected(
-        CONSOLE, not_run={"kavka users set manager --config server.properties": USERS}
-    ),
+    "docs/management.md": Expected(CONSOLE),
     "docs/operations.md": Expected(
         SERVICE, by_hand={"kavka check /var/lib/kavka": "systemctl stop kavka"}
     ),
@@ -274,7 +268,6 @@ EXPECTED = {
             "python examples/scenarios/logs.py": "db-1.log: 100 lines",
         },
     ),
-    "docs/testing.md": Expected(not_run={"pip install /path/to/kavka": DOWNLOADS}),
     "docs/listeners.md#tls": Expected(
         TLS,
         by_hand={
