@@ -70,9 +70,12 @@ def _python() -> Iterator[str]:
             yield from _parameters(name, value.__init__)
             yield from _members(name, value)
     with kavka.testing.Kavka() as broker:
-        for name in ("faults", "clock", "disk"):
+        for name in ("faults", "chaos", "clock", "disk"):
             yield from _members(f"kavka.testing.Kavka.{name}", type(getattr(broker, name)))
         yield from _members("kavka.testing.Kavka.faults.on()", type(broker.faults.on(api="Fetch")))
+        schedule = broker.faults.on(api="Fetch").hold()
+        yield from _members("kavka.testing.Kavka.faults.on().hold()", type(schedule))
+        schedule.once()  # a fault that is never activated causes a warning
 
 
 def _members(owner: str, kind: type) -> Iterator[str]:
