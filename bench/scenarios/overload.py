@@ -16,7 +16,7 @@ from bench import overload_clients as clients
 from bench.background import Background
 from bench.brokers import BrokerFactory, Kavka, jvms_of
 from bench.clusters import Cluster, running_cluster
-from bench.measure import pinned_apart, resident_mb
+from bench.measure import pinned_apart, resident_mb, warm_memory
 from bench.overload_clients import Flood, Settings, sleep_until
 from bench.run import Run
 from bench.secured import Secured
@@ -33,6 +33,7 @@ LEAD_IN_SECONDS: Final = 4.0  # for the clients to connect, and the groups to fo
 ENDURANCE: Final = "endurance"
 ENDURANCE_SECONDS: Final = 300.0
 RECOVERY_SECONDS: Final = 5.0
+_TURN_MEGABYTES: Final = 800  # more than a turn needs for the page cache and its clients
 
 
 class Row(NamedTuple):
@@ -121,6 +122,7 @@ def _compare(run: Run, name: str, contenders: Sequence[Contender]) -> None:
         for each in contenders:
             broker = each.cluster.name
             print(f"  {name}: {broker}", flush=True)
+            warm_memory(_TURN_MEGABYTES)
             with pinned_apart(each.pids):
                 outcome = _measure(each, row, SECONDS * run.options.scale)
             results.add(f"{name}: written, records/s", broker, outcome.written)
