@@ -13,7 +13,7 @@ import contextlib
 import os
 import random
 from collections.abc import Callable, Iterator
-from functools import cache, partial
+from functools import cache, lru_cache, partial
 from typing import Final
 
 from kavka.config.broker import BrokerConfig
@@ -132,7 +132,7 @@ class LogManager:
 
     async def _start(self, topic_config: TopicConfigs) -> None:
         loop = asyncio.get_running_loop()
-        disk_of = self.directories.disk_of
+        disk_of = lru_cache(1024)(self.directories.disk_of)  # every synchronous flush asks
         self._flusher = Flusher(loop, lambda path: disk_of(path).flushes)
         self._remover = FileRemover(self._fs, loop, lambda path: disk_of(path).ordered)
         await self.key_manager.open()
