@@ -49,7 +49,7 @@ def _in_order(directories: Sequence[str]) -> tuple[str, list[str]]:
         found.append((owner.topic_partition, tail.first_offset, tail, path))
     found.sort()
     for (partition, _, lower, before), (other, first, upper, path) in pairwise(found):
-        # A log is truncated from its end. Higher offsets that went later were written anew, and
+        # A log is truncated from its end. Higher offsets that went later were written again, and
         # their markers belong to other transactions.
         if (other, first) != (partition, lower.last_offset + 1) or upper.time_ms > lower.time_ms:
             raise ValueError(f"{path} does not continue {before}; export them separately")
