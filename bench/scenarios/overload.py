@@ -29,10 +29,10 @@ from kavka.protocol.messages.k02_list_offsets import (
 )
 
 SECONDS: Final = 10.0
-LEAD_IN_SECONDS: Final = 4.0  # for the clients to connect, and the groups to form
 ENDURANCE: Final = "endurance"
 ENDURANCE_SECONDS: Final = 300.0
 RECOVERY_SECONDS: Final = 5.0
+_JOIN_SECONDS: Final = 1.0  # for the groups to form
 _TURN_MEGABYTES: Final = 800  # more than a turn needs for the page cache and its clients
 
 
@@ -45,6 +45,7 @@ class Row(NamedTuple):
     partitions: int = 100  # per topic
     secured: bool = False
     real_clients: bool = False  # they cannot saturate a whole core, so the broker gets a third
+    lead_in: float = 3.0  # seconds of load before the measurement, while the clients connect
 
 
 ROWS: Final = {
@@ -53,9 +54,9 @@ ROWS: Final = {
     "deep-200": Row(Flood(200, 500)),
     "deep-sasl-ssl": Row(Flood(50, 500), secured=True),
     "real-clients": Row(Flood(16, rate=20_000), real_clients=True),
-    "crowd": Row(Flood(2_880, rate=5_760), topics=60, partitions=5),
-    "cluster-acks-1": Row(Flood(50, 500, acks=1), brokers=3),
-    "cluster-acks-all": Row(Flood(50, 500), brokers=3),
+    "crowd": Row(Flood(2_880, rate=5_760), topics=60, partitions=5, lead_in=12),
+    "cluster-acks-1": Row(Flood(50, 500, acks=1), brokers=3, lead_in=8),
+    "cluster-acks-all": Row(Flood(50, 500), brokers=3, lead_in=8),
 }
 
 
@@ -160,13 +161,13 @@ def _measure(contender: Contender, row: Row, seconds: float, afterwards: float =
     cluster.create(quiet, 1)
     for topic in topics:
         cluster.create(topic, row.partitions)
-    start = time.monotonic() + LEAD_IN_SECONDS
+    start = time.monotonic() + _JOIN_SECONDS + row.lead_in
     end = start + seconds
     send = clients.send_real if row.real_clients else clients.send_raw
     reader = Background(partial(clients.read, settings, topics, start, end))
     bystander = Background(partial(clients.stand_by, settings, quiet, end + afterwards))
     newcomer = Background(partial(clients.arrive, settings, new, row.brokers, start + seconds / 10))
-    sleep_until(start - LEAD_IN_SECONDS * 0.75)
+    sleep_until(start - row.lead_in)
     load = [Background(partial(send, settings, topics, row.flood, end))]
     if row.real_clients:
         load.append(Background(partial(clients.limit_cpu, contender.pids[0], 1 / 3, end)))
