@@ -69,14 +69,14 @@ def _parse() -> argparse.Namespace:
     parser.add_argument(
         "--warm-up",
         type=float,
-        default=45.0,
+        default=240.0,
         metavar="SECONDS",
-        help="limit for each warm-up; the first gets this much per JVM (default: 45)",
+        help="limit for each warm-up; the first gets this much per JVM (default: 240)",
     )
     parser.add_argument(
         "--results",
         type=Path,
-        help="Markdown file in which to replace the measured sections, e.g. bench/RESULTS.md",
+        help="Markdown file in which to replace the measured tables, e.g. bench/RESULTS.md",
     )
     options = parser.parse_args()
     known = {name.replace("_", "-"): name for name in SCENARIOS}

@@ -1,4 +1,4 @@
-"""The results file, with one section per scenario that each new run replaces."""
+"""The results file, with one section per scenario whose table each new run replaces."""
 
 import datetime
 import re
@@ -15,15 +15,15 @@ class ResultsFile:
         self._path = path
 
     def replace(self, title: str, purpose: str, table: str, machine: str) -> None:
-        """Replace a scenario's section, or append it if it is new."""
+        """Replace a scenario's table and what follows it, or append a section if it is new."""
         text = self._path.read_text() if self._path.exists() else _HEAD
         today = datetime.datetime.now(datetime.UTC).date()
-        section = f"## {title}\n\n{purpose}\n\n{table}\n\n{today}; {machine}\n"
-        pattern = _section(title)
-        if pattern.search(text):
-            text = pattern.sub(lambda _: section + "\n", text)
+        measured = f"{table}\n\n{today}; {machine}\n\n"
+        if old := _section(title).search(text):
+            introduction = old[0].partition("\n| measurement")[0].rstrip()
+            text = f"{text[: old.start()]}{introduction}\n\n{measured}{text[old.end() :]}"
         else:
-            text = f"{text.rstrip()}\n\n{section}"
+            text = f"{text.rstrip()}\n\n## {title}\n\n{purpose}\n\n{measured}"
         self._path.write_text(text.rstrip() + "\n")
 
     def medians(self, title: str) -> dict[str, dict[str, float]]:

@@ -42,7 +42,8 @@ class Run:
     def warm_up(self, label: str, step: Callable[[], float], jvms: Sequence[int]) -> None:
         """Repeat ``step``, which returns its CPU cost, until the given JVMs are warm.
 
-        The evidence is printed and noted below the table. Without JVMs, one step is enough.
+        The evidence is printed, and a failure is noted below the table. Without JVMs, one step is
+        enough.
         """
         if not jvms:
             step()
@@ -50,9 +51,11 @@ class Run:
         cold = set(jvms) - self._warmed  # their compilers share the cores
         limit = self.options.warm_up * max(len(cold), 1)
         self._warmed.update(jvms)
-        evidence = f"Warm-up for {label}: {warm_up(step, jvms, limit)}."
+        outcome = warm_up(step, jvms, limit)
+        evidence = f"Warm-up for {label}: {outcome}."
         print(f"  {evidence}", flush=True)
-        self.results.note(evidence)
+        if not outcome.is_level:
+            self.results.note(evidence)
 
     def warm_up_each(
         self, label: str, step: Callable[[Broker], float], brokers: Sequence[Broker]

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from bench.brokers import Kavka
-from bench.measure import cpu_seconds
+from bench.measure import cpu_seconds, warm_memory
 from bench.run import Run
 from bench.scenarios.tls import CIPHER, cipher_ms, pump
 from bench.table import OURS
@@ -49,22 +49,23 @@ def _round(run: Run, broker: Kavka, client: Client, warm_up: bool) -> None:
         if not warm_up:
             run.results.add(what, broker_name, value)
 
-    cipher = cipher_ms()
     for label, size in SIZES.items():
         count = _count(run, size)
         for topic in TOPICS:
             name = f"{topic}{size}"
             frame = produce_frame(name, 0, batch_of(size))
+            column = OURS if topic == "encrypted" else topic
+            warm_memory(2 * BYTES >> 20)
             cpu = cpu_seconds(broker.pid)
             pump(client, frame, count)
             cpu = cpu_seconds(broker.pid) - cpu
-            what = f"produce batches of {label}, {topic}: CPU ms per MB"
-            add(what, cpu * 1e3 / (count * size / 1e6))
+            what = f"produce batches of {label}: CPU ms per MB"
+            add(what, cpu * 1e3 / (count * size / 1e6), column)
             fetch = fetch_frame(name, [(0, 0)])
             times = max(int(BYTES * run.options.scale) // FETCH, 10)
             cpu = cpu_seconds(broker.pid)
             pump(client, fetch, times)
             cpu = cpu_seconds(broker.pid) - cpu
-            what = f"consume 1 MB in batches of {label}, {topic}: CPU ms"
-            add(what, cpu * 1e3 / times)
-    add("the cipher alone: CPU ms per MB", cipher, CIPHER)
+            what = f"consume 1 MB in batches of {label}: CPU ms"
+            add(what, cpu * 1e3 / times, column)
+    add(CIPHER, cipher_ms())

@@ -1,4 +1,4 @@
-"""TLS and SASL: broker CPU per MB and per connection, versus plaintext and the cipher alone."""
+"""TLS and SASL: broker CPU per MB and per connection with TLS 1.3, versus plaintext and TLS 1.2."""
 
 import ssl
 import tempfile
@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from bench.brokers import Kavka
-from bench.measure import cpu_seconds
+from bench.measure import cpu_seconds, warm_memory
 from bench.run import Run
 from bench.table import OURS
 from bench.wire import Client, batch_of, fetch_frame, produce_frame
@@ -21,7 +21,7 @@ SIZES: Final = {"16 KB": 16 * KB, "64 KB": 64 * KB, "1 MB": 1_000_000}
 BYTES: Final = 200_000_000  # produced and consumed per measurement
 IN_FLIGHT: Final = 5
 CONNECTIONS: Final = 200
-CIPHER: Final = "AES-256-GCM alone"
+CIPHER: Final = "AES-256-GCM alone: CPU ms per MB"
 TLS_RECORD: Final = 16 * KB
 VERSIONS: Final = {"TLS 1.2": ssl.TLSVersion.TLSv1_2, "TLS 1.3": ssl.TLSVersion.TLSv1_3}
 
@@ -87,37 +87,32 @@ def _round(run: Run, server: _Secured, warm_up: bool) -> None:
 
     pid = server.broker.pid
     total = int(BYTES * run.options.scale)
-    cipher = cipher_ms()
     for version in ("", *VERSIONS):
-        how = version or "plaintext"
+        column = {"": "plaintext", "TLS 1.3": OURS}.get(version, version)
         for label, size in SIZES.items():
             frame = produce_frame(_topic(label), 0, batch_of(size))
             count = max(total // size, 10)
+            warm_memory(2 * BYTES >> 20)
             with server.connect(version) as client:
                 cpu = cpu_seconds(pid)
                 pump(client, frame, count)
                 cpu = cpu_seconds(pid) - cpu
-            what = f"produce {label}, {how}: CPU ms per MB"
-            add(what, cpu * 1e3 / (count * size / 1e6))
-            if version:
-                add(what, cipher, CIPHER)
+            add(f"produce {label}: CPU ms per MB", cpu * 1e3 / (count * size / 1e6), column)
         fetch = fetch_frame(_topic("1 MB"), [(0, 0)])
         count = max(total // SIZES["1 MB"], 10)
         with server.connect(version) as client:
             cpu = cpu_seconds(pid)
             pump(client, fetch, count)
             cpu = cpu_seconds(pid) - cpu
-        what = f"consume 1 MB, {how}: CPU ms per MB"
-        add(what, cpu * 1e3 / count)
-        if version:
-            add(what, cipher, CIPHER)
+        add("consume 1 MB: CPU ms per MB", cpu * 1e3 / count, column)
         for what, user in (("connection", False), ("connection with SASL", True)):
             cpu = cpu_seconds(pid)
             for _ in range(CONNECTIONS):
                 with server.connect(version, user=user) as client:
                     client.metadata([])
             cpu = cpu_seconds(pid) - cpu
-            add(f"{what}, {how}: CPU ms each", cpu * 1e3 / CONNECTIONS)
+            add(f"{what}: CPU ms each", cpu * 1e3 / CONNECTIONS, column)
+    add(CIPHER, cipher_ms())
 
 
 def _topic(label: str) -> str:

@@ -99,7 +99,7 @@ def run(run: Run) -> None:
     if not Kafka.available():
         run.results.note("Skipped: this scenario needs a JDK and Maven.")
         return
-    rows = [ROWS[name] for name in run.options.rows or ROWS]
+    rows = [ROWS[name] for name in run.options.rows or ROWS if name in ROWS]
     with java_clients() as jvm:
         for size in sorted({row.brokers for row in rows}):
             chosen = [row for row in rows if row.brokers == size]

@@ -90,3 +90,18 @@ def test_chart_shows_the_saved_medians_and_marks_where_kafka_wins(tmp_path: Path
     kinds = [(element.get("class"), element.text) for element in svg]
     assert [text for kind, text in kinds if kind == "ratio"] == ["0.50×", "0.75×"]
     assert [kind for kind, _ in kinds if kind in ("ahead", "behind")] == ["ahead", "behind"]
+
+
+def test_a_new_run_replaces_a_table_and_keeps_its_introduction(tmp_path: Path) -> None:
+    path = tmp_path / "results.md"
+    path.write_text("## startup\n\nWritten by hand.\n\n## copy\n\nAnother section.\n")
+    for value in (100, 200):
+        table = ResultTable()
+        table.add("ready, ms", "kavka", value)
+        ResultsFile(path).replace("startup", "Startup.", table.table(), f"machine {value}")
+
+    assert ResultsFile(path).medians("startup") == {"ready, ms": {"kavka": 200}}
+    text = path.read_text()
+    assert text.startswith("## startup\n\nWritten by hand.\n\n| measurement")
+    assert text.endswith("machine 200\n\n## copy\n\nAnother section.\n")
+    assert "100" not in text
