@@ -52,6 +52,7 @@ _kazoo_logger.setLevel(logging.ERROR)  # the store logs connection changes itsel
 _EPHEMERAL: Final = 1  # ZooKeeper's create flags
 _SEQUENCE: Final = 2
 _STOP_SECONDS: Final = 5.0  # how long to wait for the session to close
+_ABANDON_SECONDS: Final = 0.5  # the same, while there is no connection
 _BLOCKED_SECONDS: Final = 0.5  # without progress of the event loop, after which nothing is sent
 
 
@@ -254,18 +255,14 @@ class KazooAdapter:
             return
         self._is_closed = True
         client.remove_listener(self._on_state)
+        from kavka.replication.store.zookeeper_handler import stop_in_background
 
-        def stop() -> None:
-            client.stop()
-            client.close()
-
-        stopping = self._loop.run_in_executor(None, stop)
-        done, _ = await asyncio.wait((stopping,), timeout=_STOP_SECONDS)
-        if not done:
+        try:
+            async with asyncio.timeout(_STOP_SECONDS if client.connected else _ABANDON_SECONDS):
+                await asyncio.wrap_future(stop_in_background(client))
+        except TimeoutError:
             # kazoo's thread is stuck on an unresponsive connection. The session will expire.
             logger.warning("Timed out closing the ZooKeeper connection")
-        elif (error := stopping.exception()) is not None:
-            logger.warning("Failed to close the ZooKeeper connection error=%r", error)
 
     def submit(self, request: Request, done: OnResult) -> None:
         client = self._client

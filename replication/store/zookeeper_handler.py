@@ -22,6 +22,7 @@ import ssl
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from concurrent.futures import Future
 from threading import Thread
 from typing import Any
 
@@ -63,6 +64,23 @@ class _Server:
             logger.warning(
                 "Cannot reach a ZooKeeper server server=%s:%d error=%s", self.host, self.port, error
             )
+
+
+def stop_in_background(client: Any) -> Future[None]:
+    """Stop a kazoo client, in a thread that does not keep the process from exiting."""
+    stopped: Future[None] = Future()
+    stopped.set_running_or_notify_cancel()  # a caller that stops waiting must not cancel it
+
+    def stop() -> None:
+        try:
+            client.stop()
+            client.close()
+        except Exception as error:
+            logger.warning("Failed to close the ZooKeeper connection error=%r", error)
+        stopped.set_result(None)
+
+    Thread(target=stop, name="kavka-zookeeper-stop", daemon=True).start()
+    return stopped
 
 
 class _InlineQueue:

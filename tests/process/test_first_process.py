@@ -63,6 +63,20 @@ def test_sigterm_ends_the_wait_for_zookeeper(tmp_path):
         assert running.process.wait(60) == 0
 
 
+def test_a_stuck_zookeeper_connection_does_not_delay_the_exit(tmp_path):
+    patch = """
+from kavka.replication.store.zookeeper_handler import ConnectionHandler
+ConnectionHandler.create_connection = held(ConnectionHandler.create_connection)
+"""
+    settings = {
+        "zookeeper.connect": f"127.0.0.1:{free_port()}",
+        "zookeeper.connection.timeout.ms": "100",
+    }
+    with launched(tmp_path, serve_command(settings, patch)) as running:
+        assert running.process.wait(60) == 1
+        assert "ZooKeeper did not respond" in running.output()
+
+
 def test_a_second_sigterm_ends_a_shutdown(tmp_path):
     with first_process(tmp_path, serve_command(patch=IN_SHUTDOWN), "is ready") as (running, first):
         first.terminate()

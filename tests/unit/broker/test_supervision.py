@@ -54,7 +54,7 @@ SUPERVISED = {
     "broker/console_host/child.py": (1, "ManagementHost restarts the process"),
     "replication/store_monitor.py": (1, "awaits the task, or reports its failure"),
     "replication/store/local.py": (1, "reports a fatal error"),
-    "replication/store/zookeeper_handler.py": (1, "reports a fatal error"),
+    "replication/store/zookeeper_handler.py": (2, "reports a fatal error, or logs a failed close"),
     "storage/compaction/workers.py": (1, "starts another process for the next job"),
     "storage/compaction/process.py": (1, "runs in that process, and ends it"),
 }
