@@ -93,5 +93,6 @@ def _check_single_node(
     raise ConfigError(
         _ROLES,
         f"{problem}. For a standalone broker, set process.roles=broker,controller and list no "
-        f"other node. For a cluster, set zookeeper.connect and remove process.roles ({origins})",
+        f"other node. For a cluster, set zookeeper.connect and remove process.roles, as in "
+        f"Kavka's examples/compose.yaml ({origins})",
     )

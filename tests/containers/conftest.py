@@ -27,6 +27,12 @@ def machine():
         pytest.skip("only root can create network namespaces")
 
 
+@pytest.fixture(scope="session")
+def compose_program(machine):
+    """The scope makes pytest download it before the engine's fixture takes the network away."""
+    return podman.from_conda("docker-compose", "docker-compose")
+
+
 @pytest.fixture(scope="module")
 def running_engine(machine):
     with podman.engine():

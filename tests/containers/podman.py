@@ -27,6 +27,10 @@ from tests.support.broker_process import wait_for
 CHECKOUT = Path(__file__).resolve().parents[2]
 CACHE = Path.home() / ".cache" / "kavka-tests" / "containers"
 IMAGE = "localhost/kavka:latest"
+_CONTEXTS = {
+    IMAGE: CHECKOUT,
+    "docker.io/library/zookeeper:3.8": Path(__file__).with_name("zookeeper"),  # a stand-in
+}
 _RUN = Path("/run/kavka-tests")
 SOCKET = _RUN / "podman.sock"
 
@@ -113,9 +117,9 @@ def _debian(path: Path) -> None:
     (path / "etc/pip.conf").write_text("[global]\nno-index = true\nfind-links = /mnt/wheels\n")
 
 
-def _debs() -> Path:
-    """Download the Debian packages that the Containerfile names, and index them for apt."""
-    text = (CHECKOUT / "Containerfile").read_text()
+def _debs(context: Path) -> Path:
+    """Download the Debian packages that a Containerfile names, and index them for apt."""
+    text = (context / "Containerfile").read_text()
     names = re.findall(r"--no-install-recommends ([\w -]+)", text)[0].split()
 
     def download(path: Path) -> None:
@@ -139,18 +143,18 @@ def _wheels() -> Path:
     return cached("wheels", names, lambda path: run(*pip, "--dest", path, *names))
 
 
-def _build(debian: Path, debs: Path, wheels: Path) -> None:
+def _build(image: str, debian: Path, debs: Path, wheels: Path) -> None:
     base = f"localhost/{debian.name}"
     if run("podman", "image", "exists", base, check=False).returncode:
         run(
             "sh", "-c", f"tar -C {debian} -c . | podman import --change 'ENV LANG=C.UTF-8' - {base}"
         )
     podman(
-        "build", "--layers", "--pull-never", "--network=none", "--tag", IMAGE,
+        "build", "--layers", "--pull-never", "--network=none", "--tag", image,
         "--format=docker",  # the OCI format has no health check
         "--ulimit=nofile=4096:4096", "--ulimit=nproc=4096:4096",
         f"--volume={debs}:/mnt/debs:ro", f"--volume={wheels}:/mnt/wheels:ro",
-        f"--build-arg=BASE={base}", CHECKOUT,
+        f"--build-arg=BASE={base}", _CONTEXTS[image],
     )  # fmt: skip
 
 
@@ -190,7 +194,7 @@ def _run_health_checks(stop: threading.Event) -> None:
 
 @contextmanager
 def engine() -> Iterator[None]:
-    """Build the image and serve Docker's API. The calling thread is in the namespace meanwhile."""
+    """Build the images and serve Docker's API, with the calling thread in the namespace."""
     CACHE.mkdir(parents=True, exist_ok=True)
     _RUN.mkdir(exist_ok=True)
     with ExitStack() as cleanup:
@@ -198,9 +202,11 @@ def engine() -> Iterator[None]:
         fcntl.flock(lock, fcntl.LOCK_EX)  # the test files may run in parallel
         (CACHE / "containers.conf").write_text(_CONTAINERS_CONF)
         (CACHE / "storage.conf").write_text(_STORAGE_CONF)
-        inputs = cached("debian", "bookworm", _debian), _debs(), _wheels()
+        debian, wheels = cached("debian", "bookworm", _debian), _wheels()
+        debs = {image: _debs(context) for image, context in _CONTEXTS.items()}
         cleanup.enter_context(private_network())
-        _build(*inputs)
+        for image in _CONTEXTS:
+            _build(image, debian, debs[image], wheels)
         SOCKET.unlink(missing_ok=True)
         service = subprocess.Popen(
             ["podman", "system", "service", "--time=0", ENVIRONMENT["DOCKER_HOST"]],

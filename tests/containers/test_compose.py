@@ -13,7 +13,7 @@ import pytest
 from confluent_kafka.admin import AdminClient
 
 from tests.containers import clients
-from tests.containers.podman import from_conda, podman, run, states
+from tests.containers.podman import podman, run, states
 from tests.drills.network import CLIENTS
 from tests.support.broker_process import wait_for
 from tests.support.zookeeper import ZooKeeper
@@ -23,12 +23,6 @@ pytestmark = pytest.mark.long
 FILES = Path(__file__).with_name("compose")
 WITH_INITIAL_TOPIC = ("bitnami-kraft", "confluent-zookeeper", "wurstmeister")
 WITH_REGISTRY = ("broker-as-registry", "confluent-registry")
-
-
-@pytest.fixture(scope="session")
-def compose_program(machine):
-    """The scope makes pytest download it before the engine's fixture takes the network away."""
-    return from_conda("docker-compose", "docker-compose")
 
 
 @pytest.fixture(scope="module")

@@ -1,5 +1,6 @@
 """Configuration files that were written for Kafka in KRaft mode."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -77,6 +78,14 @@ def test_a_multi_node_quorum_is_rejected_with_all_lines_involved(
     message = caught.value.message
     assert "zookeeper.connect" in message and "process.roles=broker,controller" in message
     assert {n for n in range(1, 4) if f"{file}, line {n}" in message} == set(lines)
+
+
+def test_the_refusal_of_a_quorum_names_an_example_with_zookeeper(file: Path) -> None:
+    file.write_text("process.roles=broker,controller\ncontroller.quorum.voters=1@a:1,2@b:1\n")
+    with pytest.raises(ConfigError) as caught:
+        load(file)
+    (example,) = re.findall(r"examples/\S+", caught.value.message)
+    assert "ZOOKEEPER_CONNECT" in (Path(__file__).parents[3] / example).read_text()
 
 
 @pytest.mark.parametrize(
