@@ -186,6 +186,7 @@ EXPECTED = {
         not_run={
             "podman build --format docker -t kavka .": CONTAINERS,
             "podman run -d --name kavka --network apps": CONTAINERS,
+            "kubectl apply -f examples/kubernetes/zookeeper.yaml": CONTAINERS,
         }
     ),
     "docs/install.md": Expected(
