@@ -4,7 +4,7 @@ from typing import Final
 
 SCENARIOS: Final = {
     "workloads": 17,
-    "overload": 30,
+    "overload": 50,
     "batches": 2,
     "failover": 3,
     "startup": 0.5,
