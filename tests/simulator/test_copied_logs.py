@@ -7,11 +7,7 @@ from kavka.protocol.records.batch import Record, build_batch
 from kavka.replication.copied_logs import CopiedLogs
 from tests.simulator.cluster import TP, Cluster
 
-pytestmark = [
-    pytest.mark.simulator,
-    # Some coroutines of killed brokers try to clean up when they are dropped.
-    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
-]
+pytestmark = pytest.mark.simulator
 
 
 def restart_with_copies(cluster: Cluster, epochs: tuple[int, ...]) -> None:

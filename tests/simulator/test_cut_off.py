@@ -18,30 +18,22 @@ from tests.simulator.evictions import EvictionChecker
 from tests.simulator.scenario import Plan, simulate
 from tests.simulator.steps import SESSION_TIMEOUT, SILENT, pass_time
 
-pytestmark = [
-    pytest.mark.simulator,
-    # Some coroutines of killed brokers try to clean up when they are dropped.
-    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
-]
+pytestmark = pytest.mark.simulator
 
 
 @pytest.fixture
 def start(monkeypatch):
     """Return a function that starts three brokers with the default timeouts."""
     monkeypatch.setattr(store, "SESSION_TIMEOUT", SESSION_TIMEOUT)
-    clusters: list[Cluster] = []
 
     def start_cluster(**settings: str) -> Cluster:
         defaults = {"min_insync_replicas": "2", "replica_lag_time_max_ms": "30000"}
         cluster = Cluster(**defaults | settings, log_retention_ms="-1")
-        clusters.append(cluster)
         cluster.checker = EvictionChecker(cluster.zookeeper)
         assert cluster.produce(b"first") is ErrorCode.NONE
         return cluster
 
-    yield start_cluster
-    for cluster in clusters:
-        cluster.world.end()
+    return start_cluster
 
 
 def metadata(cluster: Cluster, broker: int) -> tuple[set[int], dict[str, int]]:

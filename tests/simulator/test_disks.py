@@ -15,11 +15,7 @@ from tests.simulator.cluster import Cluster
 from tests.simulator.node import Node
 from tests.simulator.scenario import Plan, Simulation
 
-pytestmark = [
-    pytest.mark.simulator,
-    # Some coroutines of killed brokers try to clean up when they are dropped.
-    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
-]
+pytestmark = pytest.mark.simulator
 
 
 def stop(cluster: Cluster, node: Node) -> None:
@@ -114,7 +110,6 @@ def test_a_coordinator_whose_disk_fails_while_loading_is_replaced(monkeypatch) -
     simulation._until("the next coordinator loads", 20, lambda: bool(failed))
     simulation.nemesis.heal()
     simulation._recover()  # offsets are committed again
-    simulation.world.end()
 
 
 def test_a_coordinator_resigns_when_its_log_directory_fails() -> None:
@@ -129,4 +124,3 @@ def test_a_coordinator_resigns_when_its_log_directory_fails() -> None:
     process.loop.call_soon(health.handle_error, OSError(errno.EIO, "broken"), "read")
     simulation.world.run(simulation.world.now + 0.01)
     assert resigned == [0]
-    simulation.world.end()

@@ -11,19 +11,14 @@ from tests.simulator.cluster import Cluster
 from tests.simulator.steps import epoch_of, pass_time
 from tests.simulator.store import SimStore
 
-pytestmark = [
-    pytest.mark.simulator,
-    # Some coroutines of killed brokers try to clean up when they are dropped.
-    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
-]
+pytestmark = pytest.mark.simulator
 
 
 @pytest.fixture
 def cluster():
     cluster = Cluster()
     cluster.challenger = SimStore(cluster.zookeeper, 0, cluster.outside)
-    yield cluster
-    cluster.world.end()
+    return cluster
 
 
 def member(cluster: Cluster, broker: int) -> Member:

@@ -18,11 +18,7 @@ from tests.simulator.scenario import Plan, simulate
 from tests.simulator.steps import SESSION_TIMEOUT, SILENT, epoch_of, pass_time
 from tests.simulator.world import InvariantViolation
 
-pytestmark = [
-    pytest.mark.simulator,
-    # Some coroutines of killed brokers try to clean up when they are dropped.
-    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
-]
+pytestmark = pytest.mark.simulator
 
 FAST = 2.0  # virtual seconds
 
@@ -34,8 +30,7 @@ def cluster(monkeypatch):
     cluster = Cluster(min_insync_replicas="2", replica_lag_time_max_ms="30000")
     cluster.checker = EvictionChecker(cluster.zookeeper)
     assert cluster.produce(b"first") is ErrorCode.NONE
-    yield cluster
-    cluster.world.end()
+    return cluster
 
 
 def reject(cluster: Cluster, broker: int) -> None:

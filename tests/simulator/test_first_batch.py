@@ -6,11 +6,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import Record, build_batch, read_header
 from tests.simulator.cluster import TP, Cluster
 
-pytestmark = [
-    pytest.mark.simulator,
-    # Some coroutines of killed brokers try to clean up when they are dropped.
-    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
-]
+pytestmark = pytest.mark.simulator
 
 
 def append(cluster: Cluster, *sequences: int, producer: int = 1) -> ErrorCode:

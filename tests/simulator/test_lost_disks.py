@@ -25,11 +25,7 @@ from tests.simulator.steps import (
     two_in_sync,
 )
 
-pytestmark = [
-    pytest.mark.simulator,
-    # Some coroutines of killed brokers try to clean up when they are dropped.
-    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
-]
+pytestmark = pytest.mark.simulator
 
 
 def elect_unclean(cluster: Cluster) -> None:

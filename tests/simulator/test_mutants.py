@@ -6,11 +6,7 @@ from tests.simulator.mutants import HIDDEN_CHANGE, MUTANTS, Mutant, broken
 from tests.simulator.scenario import simulate
 from tests.simulator.steps import assert_no_lone_ack_after_a_lost_isr_response
 
-pytestmark = [
-    pytest.mark.simulator,
-    # Some coroutines of killed brokers try to clean up when they are dropped.
-    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
-]
+pytestmark = pytest.mark.simulator
 
 CLUSTERS = 60
 

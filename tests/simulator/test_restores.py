@@ -29,11 +29,7 @@ from tests.simulator.steps import OLD_PROTOCOL, kill, produce, start, state
 from tests.simulator.store import EMPTY
 from tests.support.power_loss_fs import PowerLossFileSystem
 
-pytestmark = [
-    pytest.mark.simulator,
-    # Some coroutines of killed brokers try to clean up when they are dropped.
-    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
-]
+pytestmark = pytest.mark.simulator
 
 ALL = (1, 2, 3)
 OTHER = TopicPartition("other", 0)

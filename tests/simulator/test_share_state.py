@@ -8,10 +8,7 @@ from kavka.protocol.messages import k49_alter_client_quotas as k49
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC, TopicPartition
 from tests.simulator.cluster import Cluster
 
-pytestmark = [
-    pytest.mark.simulator,
-    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
-]
+pytestmark = pytest.mark.simulator
 
 STATE = TopicPartition(SHARE_GROUP_STATE_TOPIC, 0)
 KEYS = [SharePartitionKey("g", b"0123456789abcdef", index) for index in range(3)]

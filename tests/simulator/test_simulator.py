@@ -13,11 +13,7 @@ import pytest
 from tests.simulator.mutants import SCRIPTED
 from tests.simulator.scenario import Plan, simulate
 
-pytestmark = [
-    pytest.mark.simulator,
-    # Some coroutines of killed brokers try to clean up when they are dropped.
-    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
-]
+pytestmark = pytest.mark.simulator
 
 SEEDS = int(os.environ.get("KAVKA_SIMULATOR_SEEDS", "6"))
 

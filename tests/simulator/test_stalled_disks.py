@@ -14,11 +14,7 @@ from kavka.replication.znodes import TopicNode
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.world import Loop, SimWorkers
 
-pytestmark = [
-    pytest.mark.simulator,
-    # Some coroutines of killed brokers try to clean up when they are dropped.
-    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
-]
+pytestmark = pytest.mark.simulator
 
 
 class StallingCluster(Cluster):
@@ -63,16 +59,12 @@ class StallingCluster(Cluster):
 
 @pytest.fixture
 def start(monkeypatch):
-    clusters: list[StallingCluster] = []
-
     def start_cluster(**settings: str) -> StallingCluster:
-        clusters.append(StallingCluster(monkeypatch, min_insync_replicas="2", **settings))
-        assert clusters[-1].produce(b"first") is ErrorCode.NONE
-        return clusters[-1]
+        cluster = StallingCluster(monkeypatch, min_insync_replicas="2", **settings)
+        assert cluster.produce(b"first") is ErrorCode.NONE
+        return cluster
 
-    yield start_cluster
-    for cluster in clusters:
-        cluster.world.end()
+    return start_cluster
 
 
 def test_a_stalled_leader_hands_over_what_others_can_lead_every_time(start) -> None:

@@ -20,10 +20,7 @@ from tests.simulator.restores import restore_disk, snapshot
 from tests.simulator.store import SimStore
 from tests.support.logs import append, batch
 
-pytestmark = [
-    pytest.mark.simulator,
-    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
-]
+pytestmark = pytest.mark.simulator
 
 VALUES = [b"%0100d" % number for number in range(100)]
 

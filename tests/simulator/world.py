@@ -14,7 +14,7 @@ import traceback
 from asyncio import events
 from collections import deque
 from collections.abc import Callable, Coroutine
-from typing import Any
+from typing import Any, ClassVar
 
 START_MS = 1_600_000_000_000
 CALLS_AT_ONE_MOMENT = 200_000  # more callbacks than this indicate a livelock
@@ -23,6 +23,10 @@ STOP_CHECK_INTERVAL = 0.01  # virtual seconds between checks of the stop conditi
 
 class InvariantViolation(AssertionError):
     """An invariant was violated, or an unexpected error occurred."""
+
+
+class SimulationEnded(BaseException):
+    """Unwinds a coroutine that is still suspended when the simulation ends."""
 
 
 class Handle:
@@ -58,7 +62,10 @@ class Handle:
 class World:
     """The virtual clock, the random number generator and the event queue."""
 
+    unfinished: ClassVar[set["World"]] = set()
+
     def __init__(self, seed: int) -> None:
+        self.unfinished.add(self)
         self.random = random.Random(seed)
         self.now = 0.0
         self.slowness = 0.0  # probability that a thread pool job or ZooKeeper message is delayed
@@ -146,6 +153,7 @@ class World:
 
     def end(self) -> None:
         """End the simulation and close all unfinished coroutines."""
+        self.unfinished.discard(self)
         for loop in self.loops:
             loop.kill()
             loop.drop()
@@ -202,12 +210,10 @@ class Loop(asyncio.AbstractEventLoop):
             coro = task.get_coro()
             for _ in range(0 if task.done() else 100):
                 try:
-                    coro.close()
-                except RuntimeError:
-                    continue
-                except Exception:  # cleanup can fail at an arbitrary point
-                    pass
-                break
+                    # close() would abandon an inner coroutine that awaits during its cleanup.
+                    coro.throw(SimulationEnded())
+                except BaseException:  # cleanup can fail or be cancelled at an arbitrary point
+                    break
 
     def pause(self) -> None:
         self.paused = True
