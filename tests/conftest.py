@@ -4,7 +4,7 @@ import gc
 import os
 
 import pytest
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
 from kavka.runtime.loggers import RATE_LIMIT
 from tests.long_parts import PARTS, part_of
@@ -21,12 +21,6 @@ pytest.register_assert_rewrite(
     "tests.unit",
 )
 
-# CI uses the same examples every time, so that a change cannot fail by bad luck. Other runs draw
-# new examples, to find the remaining bugs.
-settings.register_profile("ci", derandomize=True)
-if os.environ.get("CI"):
-    settings.load_profile("ci")
-
 
 @pytest.fixture(autouse=True)
 def fresh_log_rate_limit() -> None:
@@ -42,8 +36,29 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     if config.getoption("--part") and not config.getoption("--long"):
         raise pytest.UsageError("--part needs --long")
+    # A module-level import would load tests.support before it is registered for rewriting.
+    from tests.support import scale
+
+    scale.is_long = config.getoption("--long")
+    settings.register_profile(
+        "kavka",
+        max_examples=scale.scaled(100),
+        # CI uses the same examples every time, so that a change cannot fail by bad luck. Other runs
+        # draw new examples, to find the remaining bugs.
+        derandomize=bool(os.environ.get("CI")),
+        # Hypothesis's time limits fail on a busy machine.
+        deadline=None,
+        suppress_health_check=[HealthCheck.too_slow],
+    )
+    settings.load_profile("kavka")
 
 
+def grows_with_long(item: pytest.Item) -> bool:
+    """Return whether a test uses Hypothesis, or is in a module that uses ``scaled``."""
+    return bool(item.get_closest_marker("hypothesis")) or hasattr(item.module, "scaled")
+
+
+@pytest.hookimpl(trylast=True)  # after Hypothesis has marked its tests
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Select the tests that ``--long`` and ``--part`` ask for, and give the long ones more time."""
     part = config.getoption("--part")
@@ -53,7 +68,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(pytest.mark.timeout(LONG_TEST_TIMEOUT))
             wanted = config.getoption("--long") and part in (None, part_of(item.nodeid))
         else:
-            wanted = part is None
+            wanted = part is None or (part == part_of(item.nodeid) and grows_with_long(item))
         (selected if wanted else deselected).append(item)
     config.hook.pytest_deselected(items=deselected)
     items[:] = selected

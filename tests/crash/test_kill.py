@@ -8,11 +8,12 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
 from tests.support.broker_process import BrokerProcess
 from tests.support.confluent import create
+from tests.support.scale import scaled
 
 pytestmark = pytest.mark.crash
 
 TOPIC = "kept"
-COUNT = 100_000
+COUNT = scaled(100_000, default=50_000)
 
 
 @pytest.mark.parametrize("flush", ["default", "every-message"])

@@ -4,6 +4,7 @@ import pytest
 
 from tests.differential import brokers, logs, runner
 from tests.support.broker_process import running_broker
+from tests.support.scale import scaled
 
 pytestmark = pytest.mark.java
 
@@ -22,7 +23,7 @@ def assert_no_findings(ports, seeds):
 
 
 def test_short_run_has_no_findings(ports):
-    assert_no_findings(ports, range(70))
+    assert_no_findings(ports, range(scaled(70, default=20)))
 
 
 def test_broker_with_another_limit_is_reported(ports, tmp_path):

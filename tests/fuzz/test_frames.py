@@ -1,4 +1,4 @@
-"""Sends tens of thousands of random and mutated frames while a normal client must keep working.
+"""Sends random and mutated frames while a normal client must keep working.
 
 To run longer, or to repeat a run::
 
@@ -34,11 +34,12 @@ from tests.fuzz.sessions import FuzzRun
 from tests.fuzz.values import TOPICS, Values
 from tests.support.broker_process import BrokerProcess
 from tests.support.memory import KIB, MIB, peak_bytes
+from tests.support.scale import scaled
 from tests.support.wire import WireClient
 
 pytestmark = pytest.mark.fuzz
 
-FRAMES = int(os.environ.get("KAVKA_FUZZ_FRAMES", "4000"))
+FRAMES = int(os.environ.get("KAVKA_FUZZ_FRAMES", scaled(4000)))
 # CI uses a fixed seed; see tests/conftest.py.
 _ANY_SEED = 1 if os.environ.get("CI") else secrets.randbelow(10**9)
 SEED = int(os.environ.get("KAVKA_FUZZ_SEED", _ANY_SEED))

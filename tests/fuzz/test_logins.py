@@ -19,10 +19,11 @@ from kavka.protocol.messages.k36_sasl_authenticate import SaslAuthenticateReques
 from tests.fuzz.bystander import Bystander
 from tests.support.broker_process import BrokerProcess, free_port, running_broker
 from tests.support.memory import MIB, peak_bytes
+from tests.support.scale import scaled
 
 pytestmark = pytest.mark.fuzz
 
-LOGINS = int(os.environ.get("KAVKA_FUZZ_LOGINS", "3000"))
+LOGINS = int(os.environ.get("KAVKA_FUZZ_LOGINS", scaled(3000)))
 SEED = int(
     os.environ.get("KAVKA_FUZZ_SEED", 1 if os.environ.get("CI") else secrets.randbelow(10**9))
 )

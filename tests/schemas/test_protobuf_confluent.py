@@ -8,6 +8,7 @@ from pathlib import Path
 
 from kavka.schemas import InvalidSchema, parse_schema
 from tests.schemas.lenient_protobuf import schema_pair
+from tests.support.scale import scaled
 
 # One line per seed, from Confluent Schema Registry 8.5: whether it accepts the old and the new
 # schema, whether they are the same, and whether the new one can read the old one's data.
@@ -46,7 +47,7 @@ def test_verdicts_agree_with_confluent():
 
 
 def test_accepted_schema_is_compatible_with_itself_and_comes_back_whole():
-    for seed in range(100):
+    for seed in range(scaled(100)):
         source, schema = parsed_pair(seed)[0]
         if schema is None:
             continue

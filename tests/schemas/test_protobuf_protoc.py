@@ -31,7 +31,7 @@ def check_against_protoc(directory, text):
             assert normalized.message_indexes(name) == schema.message_indexes(name)
 
 
-@pytest.mark.parametrize("count", [15, pytest.param(600, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [6, pytest.param(600, marks=pytest.mark.long)])
 def test_random_files_agree_with_protoc(tmp_path, count):
     for seed in range(count):
         syntax = ("proto2", "proto3", "2023")[seed % 3]

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from kavka.schemas import InvalidRecord, limits
 from kavka.schemas.schemaless import decode_msgpack, decode_protobuf
+from tests.support.scale import scaled
 
 JSON = st.recursive(
     st.none()
@@ -23,7 +24,7 @@ JSON = st.recursive(
 UUID = "123e4567-e89b-12d3-a456-426614174000"
 
 
-@settings(max_examples=60, derandomize=True, deadline=None)
+@settings(max_examples=scaled(60), derandomize=True, deadline=None)
 @given(JSON)
 def test_msgpack_returns_what_was_encoded(value: object) -> None:
     assert repr(decode_msgpack(msgspec.msgpack.encode(value))) == repr(value)

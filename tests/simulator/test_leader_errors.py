@@ -10,6 +10,7 @@ from kavka.protocol.errors import ErrorCode
 from kavka.replication.fetching import reconciliation
 from kavka.replication.fetching.followed_partitions import FollowedPartitions
 from tests.simulator.cluster import Cluster
+from tests.support.scale import scaled
 
 pytestmark = pytest.mark.simulator
 
@@ -50,7 +51,7 @@ def inject_random_errors(cluster: Cluster, patch: pytest.MonkeyPatch, injected: 
     patch.setattr(reconciliation, "read_offsets", with_errors(reconciliation.read_offsets))
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(scaled(12)))
 def test_followers_catch_up_when_the_leader_stops_returning_errors(seed: int) -> None:
     synced = {"log_flush_interval_messages": "1"} if seed % 2 else {}
     cluster = Cluster(partitions=4, **synced)

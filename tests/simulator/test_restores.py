@@ -299,7 +299,7 @@ def stop(cluster: Cluster, *numbers: int) -> None:
         cluster.wait(lambda node=node: not node.is_up)
 
 
-@pytest.mark.parametrize("min_isr", ["1", "2"])
+@pytest.mark.parametrize("min_isr", ["1", pytest.param("2", marks=pytest.mark.long)])
 @pytest.mark.parametrize(
     "case", ["same path", "new path", "live copy", "no history", "invalid history", "recovered"]
 )

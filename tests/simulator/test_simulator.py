@@ -1,7 +1,7 @@
 """Simulated clusters keep their invariants under faults.
 
-For more seeds, run ``KAVKA_SIMULATOR_SEEDS=1000 pytest tests/simulator``. To see one seed's event
-trace, run ``python -m tests.simulator SEED``.
+For more seeds, run ``KAVKA_SIMULATOR_SEEDS=1000 pytest --long`` on this file. To see one seed's
+event trace, run ``python -m tests.simulator SEED``.
 """
 
 import os
@@ -11,7 +11,8 @@ import sys
 import pytest
 
 from tests.simulator.mutants import SCRIPTED
-from tests.simulator.scenario import Plan, simulate
+from tests.simulator.scenario import SCHEDULES, Plan, simulate
+from tests.support.scale import scaled
 
 pytestmark = pytest.mark.simulator
 
@@ -20,13 +21,13 @@ SEEDS = int(os.environ.get("KAVKA_SIMULATOR_SEEDS", "6"))
 
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_invariants_hold_under_random_faults(seed: int) -> None:
-    result = simulate(seed)
+    result = simulate(seed, Plan.of(seed)._replace(schedules=scaled(SCHEDULES, default=2)))
     assert result.problem is None, "\n".join(result.trace[-80:])
     assert result.acknowledged > 20
 
 
 @pytest.mark.parametrize("plan", SCRIPTED, ids=["one", "three"])
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", range(scaled(2)))
 def test_no_record_is_lost_while_the_last_complete_replica_is_down(plan: Plan, seed: int) -> None:
     result = simulate(seed, plan)
     assert result.problem is None, "\n".join(result.trace[-80:])

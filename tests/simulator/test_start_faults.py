@@ -12,6 +12,7 @@ from tests.simulator.network import Network
 from tests.simulator.node import Node
 from tests.simulator.store import ZooKeeper
 from tests.simulator.world import Loop, World
+from tests.support.scale import scaled
 
 pytestmark = pytest.mark.simulator
 
@@ -88,7 +89,7 @@ class Start:
 
 @pytest.mark.parametrize("expire", [False, True], ids=["connection", "session"])
 def test_a_start_survives_the_loss_of_any_response(expire, caplog):
-    for number in itertools.count():
+    for number in itertools.count(step=scaled(1, default=3) if expire else 1):
         start = Start()
         if not start.lose_response(number, expire=expire):
             break

@@ -7,9 +7,15 @@ import pytest
 
 from tests.soak.scenario import LAST_EPOCH, Plan, Soak
 from tests.support.broker_process import BrokerProcess
+from tests.support.scale import scaled
 from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 
-SHORT = Plan(backlog_bytes=120_000_000, partitions=50, first_epoch=LAST_EPOCH - 50, steps=(1, 2, 1))
+SHORT = Plan(
+    backlog_bytes=scaled(120_000_000, default=60_000_000),
+    partitions=50,
+    first_epoch=LAST_EPOCH - 50,
+    steps=(1, 2, 1),
+)
 FULL = Plan(
     backlog_bytes=1_000_000_000,
     partitions=200,

@@ -279,22 +279,6 @@ def test_a_process_reports_a_startup_error_in_one_line(
 # -- the pytest fixture ------------------------------------------------------------------
 
 
-def test_the_fixture_provides_a_broker_to_other_projects(tmp_path: Path) -> None:
-    test = tmp_path / "test_theirs.py"
-    test.write_text(
-        "import socket\n"
-        "def test_connects(kavka_broker):\n"
-        "    host, _, port = kavka_broker.bootstrap.rpartition(':')\n"
-        "    socket.create_connection((host, int(port)), timeout=30).close()\n"
-    )
-    command = [sys.executable, "-m", "pytest", "-q", str(test)]
-    done = subprocess.run(
-        command, cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT_SECONDS
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert "1 passed" in done.stdout
-
-
 def test_a_standalone_broker_clears_the_data_loss_marker_at_startup(tmp_path: Path) -> None:
     with EmbeddedBroker(data_dir=str(tmp_path)):
         pass

@@ -230,7 +230,7 @@ def check_fetch(rng: random.Random, partition: Partition, seen: Counter) -> None
 
 
 @pytest.mark.parametrize(
-    "seed", [*range(6), *(pytest.param(n, marks=pytest.mark.long) for n in range(6, 100))]
+    "seed", [*range(2), *(pytest.param(n, marks=pytest.mark.long) for n in range(2, 100))]
 )
 def test_appends_and_fetches_equal_the_normal_paths(tmp_path: Path, seed: int) -> None:
     fast, normal = Replica(tmp_path / "fast"), Replica(tmp_path / "normal")

@@ -42,16 +42,16 @@ EXCEPTIONS = {
 
 def system_calls(source: str) -> Iterator[str]:
     """Yield the full name and line of each call that accesses the operating system."""
-    tree = ast.parse(source)
+    nodes = list(ast.walk(ast.parse(source)))
     names: dict[str, str] = {}
-    for node in ast.walk(tree):
+    for node in nodes:
         if isinstance(node, ast.Import):
             names.update({each.asname or each.name: each.name for each in node.names})
         elif isinstance(node, ast.ImportFrom) and not node.level:
             names.update(
                 {each.asname or each.name: f"{node.module}.{each.name}" for each in node.names}
             )
-    for node in ast.walk(tree):
+    for node in nodes:
         if not isinstance(node, ast.Call):
             continue
         path, called = [], node.func
@@ -83,17 +83,14 @@ def test_only_listed_modules_access_the_system(package: str) -> None:
     found = {}
     for path in sorted((ROOT / package).rglob("*.py")):
         name = str(path.relative_to(ROOT))
-        calls = list(system_calls(path.read_text()))
-        if calls and not any(name.startswith(one) for one in EXCEPTIONS):
+        if name.startswith(tuple(EXCEPTIONS)):
+            continue
+        if calls := list(system_calls(path.read_text())):
             found[name] = calls
     assert not found, "take it from the World (broker/world.py), or name the reason in this test"
 
 
 def test_every_listed_exception_is_needed() -> None:
-    unused = set(EXCEPTIONS)
-    for package in PACKAGES:
-        for path in (ROOT / package).rglob("*.py"):
-            name = str(path.relative_to(ROOT))
-            if any(system_calls(path.read_text())):
-                unused -= {one for one in EXCEPTIONS if name.startswith(one)}
-    assert not unused
+    for name in EXCEPTIONS:
+        paths = (ROOT / name).rglob("*.py") if name.endswith("/") else [ROOT / name]
+        assert any(any(system_calls(path.read_text())) for path in paths), name

@@ -7,8 +7,8 @@ code enum), so each strategy is narrowed to the values that kio's type can repre
 
 import dataclasses
 import io
-from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
+from functools import cache
 from importlib import import_module
 from types import NoneType, UnionType
 from typing import Any, get_args, get_origin
@@ -72,9 +72,8 @@ def kio_entity(cls: type[Message], folder: str, module: str, version: int) -> An
     return getattr(import_module(f"{path}.{module}"), cls.__name__)
 
 
-def paired_fields(
-    cls: type[Struct], entity: Any, version: int
-) -> Iterator[tuple[Field, Any, KioType]]:
+@cache
+def paired_fields(cls: type[Struct], entity: Any, version: int) -> list[tuple[Field, Any, KioType]]:
     """Pair Kavka's fields of one version with kio's, asserting that the names match."""
     ours = [field for field in cls.FIELDS if field.present(version)]
     theirs = dataclasses.fields(entity)
@@ -83,8 +82,7 @@ def paired_fields(
     for mine, other in names:
         bare = mine.replace("_", "")
         assert other.replace("_", "") in (bare, bare.removesuffix("ms")), names
-    for field, other in zip(ours, theirs, strict=True):
-        yield field, other, kio_type(other.type)
+    return [(field, other, kio_type(other.type)) for field, other in zip(ours, theirs, strict=True)]
 
 
 Narrowings = dict[tuple[type[Struct], str], KioType]

@@ -50,6 +50,7 @@ from kavka.protocol.schema import (
     uint32,
     uuid,
 )
+from tests.support.scale import scaled
 
 
 def all_messages() -> list[type[Message]]:
@@ -164,7 +165,7 @@ def test_every_truncation_is_malformed(message: Message, version: int) -> None:
             codec.decode(type(message), whole[:size], version)
 
 
-@settings(max_examples=300, deadline=None, database=None)
+@settings(max_examples=scaled(300), deadline=None, database=None)
 @given(cls=st.sampled_from(MESSAGES), data=st.data())
 def test_random_bytes_decode_or_are_malformed(cls: type[Message], data: st.DataObject) -> None:
     version = data.draw(st.integers(cls.MIN_VERSION, cls.MAX_VERSION))
@@ -188,7 +189,7 @@ def test_large_messages_are_encoded_in_chunks(version: int) -> None:
     assert len(chunks) > 10
 
 
-@settings(max_examples=200, deadline=None, database=None)
+@settings(max_examples=scaled(200), deadline=None, database=None)
 @given(position=st.integers(0, 10_000), value=st.integers(0, 255), version=st.integers(0, 12))
 def test_a_damaged_frame_decodes_or_is_malformed(position: int, value: int, version: int) -> None:
     frame = bytearray(codec.encode(metadata(), version))

@@ -15,6 +15,7 @@ from kavka.protocol.messages.consumer_protocol import (
     ConsumerProtocolSubscription,
 )
 from kavka.protocol.schema import Message, Struct
+from tests.support.scale import scaled
 from tests.unit.protocol.kio_oracle import (
     Narrowings,
     kio_decode,
@@ -83,7 +84,10 @@ def test_encodes_and_decodes_like_kio(cls: type[Message], folder: str, module: s
     assert set(entities) == set(schema_name_map[folder]), "a version that only kio has"
 
     @settings(
-        max_examples=30, deadline=None, suppress_health_check=list(HealthCheck), database=None
+        max_examples=scaled(30),
+        deadline=None,
+        suppress_health_check=list(HealthCheck),
+        database=None,
     )
     @given(structs(cls, narrow))
     def check(message: Message) -> None:

@@ -18,6 +18,7 @@ from kavka.protocol.messages.k18_api_versions import (
     ApiVersionsResponse,
 )
 from kavka.protocol.messages.k47_offset_delete import OffsetDeleteRequest
+from tests.support.scale import scaled
 from tests.unit.protocol.kio_oracle import kio_encode
 
 API_VERSIONS_V3 = "0000001700120003000000070003636c6900046c696204312e3000"
@@ -119,7 +120,7 @@ def test_truncated_response_header_is_malformed() -> None:
             headers.parse_response_header(12, 4, frame[:size])
 
 
-@settings(max_examples=50, deadline=None, database=None)
+@settings(max_examples=scaled(50), deadline=None, database=None)
 @given(
     correlation_id=st.integers(-(1 << 31), (1 << 31) - 1),
     client_id=st.none() | st.text(max_size=10),

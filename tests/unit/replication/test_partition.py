@@ -15,6 +15,7 @@ from hypothesis.stateful import (
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication.isr import IsrChange, StoredState
 from tests.support.partitions import LAG_MAX, ME, Case
+from tests.support.scale import scaled
 
 
 def test_the_high_watermark_follows_the_log_end_with_an_isr_of_one() -> None:
@@ -441,7 +442,7 @@ class LeaderMachine(RuleBasedStateMachine):
 
 
 TestLeader = LeaderMachine.TestCase
-TestLeader.settings = settings(deadline=None, max_examples=60, stateful_step_count=60)
+TestLeader.settings = settings(deadline=None, max_examples=scaled(60), stateful_step_count=60)
 
 
 # -- the fast path for idle partitions ------------------------------------------------------

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from kavka.replication.purgatory import TICK_SECONDS, DelayedOperation, Purgatory
 from kavka.runtime.clock import ManualClock
+from tests.support.scale import scaled
 
 
 class FakeLoop:
@@ -141,7 +142,7 @@ def test_shutdown_expires_every_operation() -> None:
     assert len(purgatory) == 0
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(200), deadline=None)
 @given(
     st.lists(
         st.one_of(

@@ -5,6 +5,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kavka.replication.rate import Rate
+from tests.support.scale import scaled
 
 
 class Sampled:
@@ -44,7 +45,7 @@ EVENTS = st.lists(
 )
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(200), deadline=None)
 @given(EVENTS, st.integers(1, 11), st.sampled_from((1.0, 2.0)))
 def test_rates_match_kafkas_sampling(
     events: list[tuple[int, int, bool]], samples: int, size: float

@@ -56,9 +56,9 @@ EXCEPTIONS = {
 
 
 def optional_facilities(source):
-    tree = ast.parse(source)
+    nodes = list(ast.walk(ast.parse(source)))
     modules, used, found = {}, set(), set()
-    for node in ast.walk(tree):
+    for node in nodes:
         if isinstance(node, ast.Import):
             modules.update({each.asname or each.name: each.name for each in node.names})
             found |= OPTIONAL_MODULES & {each.name for each in node.names}
@@ -67,7 +67,7 @@ def optional_facilities(source):
             found |= OPTIONAL_MODULES & {node.module}
         elif isinstance(node, ast.Constant) and isinstance(node.value, str):
             found.update(re.findall(r"^(/proc|/sys)/", node.value))
-    for node in ast.walk(tree):
+    for node in nodes:
         if isinstance(node, ast.Attribute):
             owner = getattr(node.value, "id", None)
             used.add((modules.get(owner), node.attr))

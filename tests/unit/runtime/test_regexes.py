@@ -8,6 +8,7 @@ import re2
 
 from kavka.runtime import regexes
 from kavka.runtime.regexes import Regex, TooSlow, name_filter
+from tests.support.scale import scaled
 
 NAMES = ["a", "b", "A", "ab", "aa", "aab", "a.b", "a-b", "a_1", "1", "-", ".", "B.a-1", "a" * 249]
 SYNTAX = r"""
@@ -67,7 +68,7 @@ def test_known_differences_between_dialects(regex, each_method):
     assert by_kavka(regex) == by_re2(regex)
 
 
-@pytest.mark.parametrize("count", [2_000, pytest.param(100_000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [scaled(2_000), pytest.param(100_000, marks=pytest.mark.long)])
 def test_random_expressions_match_as_in_re2(count, each_method):
     chance = random.Random(count)
     matched = 0
@@ -84,7 +85,7 @@ def test_random_expressions_match_any_text_as_in_re2(each_method):
     texts = [*NAMES[:-1], "é", "É", "я", "aя", "яa", "αβ", "٣", "a\nb", "\n", "a b", "😀"]
     tokens = [*TOKENS, *"éяα😀", "[а-я]", r"\x{44f}"]
     chance = random.Random(1)
-    for _ in range(1_000):
+    for _ in range(scaled(1_000)):
         regex = "".join(chance.choices(tokens, k=chance.randint(1, 4)))
         regex = chance.choice(["{}", "{}.*", ".*{}", "[{}]+"]).format(regex)
         regex = chance.choice(["", "", "(?i)", "(?m)", "(?s)"]) + regex

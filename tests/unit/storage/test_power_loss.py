@@ -16,11 +16,12 @@ import pytest
 
 from kavka.storage.fs import PAGE_SIZE, File
 from tests.support.power_loss_fs import Impossible, Killed, PowerLossFileSystem
+from tests.support.scale import scaled
 from tests.unit.storage.power_loss_world import World
 
-SCHEDULES = int(os.environ.get("KAVKA_POWER_LOSS_SCHEDULES", "200"))
+SCHEDULES = int(os.environ.get("KAVKA_POWER_LOSS_SCHEDULES", scaled(200, default=40)))
 SEED = os.environ.get("KAVKA_POWER_LOSS_SEED")
-PARTS = 10
+PARTS = scaled(10, default=2)
 
 
 def play(seed: int) -> World:

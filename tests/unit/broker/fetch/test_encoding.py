@@ -17,6 +17,7 @@ from kavka.protocol.messages.k01_fetch import (
     PartitionData,
 )
 from kavka.storage.log.txn_index import AbortedTxn
+from tests.support.scale import scaled
 
 int16 = st.integers(-(2**15), 2**15 - 1)
 int32 = st.integers(-(2**31), 2**31 - 1)
@@ -97,7 +98,7 @@ def declared(
     )
 
 
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=scaled(400), deadline=None)
 @given(st.integers(0, 17), int16, int32, st.lists(partition_reads(), max_size=8))
 def test_every_version_equals_the_schema(
     version: int, error: int, session_id: int, reads: list[PartitionRead]

@@ -24,6 +24,7 @@ from kavka.broker.groups.offsets.committed import CommittedOffset
 from kavka.broker.groups.settings import GroupSettings
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import TopicPartition
+from tests.support.scale import scaled
 from tests.unit.broker.groups.harness import Harness
 
 GROUP = "g"
@@ -431,4 +432,4 @@ def check_group(group: ClassicGroup) -> None:
 
 
 TestSchedules = Schedules.TestCase
-TestSchedules.settings = settings(max_examples=120, stateful_step_count=40, deadline=None)
+TestSchedules.settings = settings(max_examples=scaled(120), stateful_step_count=40, deadline=None)

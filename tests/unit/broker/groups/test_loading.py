@@ -21,6 +21,7 @@ from kavka.protocol.records.control import (
 )
 from kavka.protocol.records.record import Record
 from kavka.protocol.topics import TopicPartition
+from tests.support.scale import scaled
 from tests.unit.broker.groups.consumer.harness import ConsumerHarness
 from tests.unit.broker.groups.harness import T0, Harness, MemoryLog, View
 
@@ -104,7 +105,7 @@ def outlook(offsets: GroupOffsets) -> Iterator[object]:
 
 @pytest.mark.parametrize("decodes_in_between", [False, True])
 def test_loaded_offsets_match_a_full_replay(decodes_in_between: bool) -> None:
-    for seed in range(200):
+    for seed in range(scaled(200)):
         rng = random.Random(seed)
         batches = random_history(rng)
         replay = GroupReplay()

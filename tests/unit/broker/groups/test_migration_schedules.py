@@ -24,6 +24,7 @@ from kavka.broker.groups.model import (
     SyncResult,
 )
 from kavka.protocol.errors import ErrorCode
+from tests.support.scale import scaled
 from tests.unit.broker.groups.classic_payloads import assignment, partitions, subscription
 from tests.unit.broker.groups.consumer.harness import TOPIC_ID, ConsumerHarness
 
@@ -137,7 +138,7 @@ class ModernConsumer:
         self.harness.groups.consumers.heartbeat("g", beat, lambda _: None)
 
 
-@pytest.mark.parametrize("seed", [*range(20), 58])
+@pytest.mark.parametrize("seed", [*range(scaled(20)), 58])
 def test_partition_never_has_two_owners(seed: int) -> None:
     rng = random.Random(seed)
     ids = map(str, count())

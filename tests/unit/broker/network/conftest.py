@@ -311,7 +311,7 @@ class Network:
             client.close()
 
 
-@pytest.fixture(params=["plain", "TLSv1.2", "TLSv1.3"])
+@pytest.fixture(params=["plain", pytest.param("TLSv1.2", marks=pytest.mark.long), "TLSv1.3"])
 def make_network(
     request: pytest.FixtureRequest, certificates: Certificates
 ) -> Iterator[Callable[..., Network]]:

@@ -17,6 +17,7 @@ from kavka.broker.network.scheduler import BUDGET_SECONDS, Account
 from kavka.config.limits import RECEIVE_BUFFER_BYTES
 from kavka.protocol import headers
 from kavka.protocol.messages.k00_produce import ProduceRequest
+from tests.support.scale import scaled
 
 from .conftest import Command, FileSlice, Network, frame, response
 
@@ -47,7 +48,9 @@ def test_a_frame_split_at_any_byte_is_reassembled(network: Network, payload: int
 
 
 @settings(
-    deadline=None, max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture]
+    deadline=None,
+    max_examples=scaled(60),
+    suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
 )
 @given(
     sizes=st.lists(st.integers(0, 3000), min_size=1, max_size=12),
@@ -193,7 +196,9 @@ def test_responses_are_sent_in_request_order(network: Network) -> None:
 
 
 @settings(
-    deadline=None, max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture]
+    deadline=None,
+    max_examples=scaled(60),
+    suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
 )
 @given(
     commands=st.lists(
@@ -588,7 +593,7 @@ def test_a_connection_reset_is_not_logged(network: Network, lines) -> None:
 @pytest.mark.parametrize("tcp", [False, True])
 def test_slices_are_sent_from_their_files(network: Network, tmp_path, tcp: bool) -> None:
     path = tmp_path / "segment"
-    content = bytes(i * 7 % 251 for i in range(3_000_000))
+    content = bytes(i * 7 % 251 for i in range(251)) * 12_000
     path.write_bytes(content)
     spans = [(10, 100), (200, 2_500_000), (5, 0), (2_000_000, 20_000)]
     network.service.slices = [FileSlice(str(path), at, size) for at, size in spans]

@@ -5,6 +5,8 @@ from contextlib import suppress
 
 import pytest
 
+from tests.support.scale import scaled
+
 from .conftest import Command, Network, frame, response
 
 REQUESTS = 40
@@ -53,7 +55,7 @@ def delayed_answer(number: int) -> bytes:
     return bytes(0 if number % 5 else 70_000)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(scaled(3)))
 def test_no_request_is_lost_or_reordered(make_network, seed: int) -> None:
     rng, network = random.Random(seed), make_network(budget=8_000, in_flight=3)
     service = network.service

@@ -19,6 +19,7 @@ from kavka.runtime.loggers import SOURCE_BURST
 from kavka.security.tls.context import server_context
 from kavka.security.tls.principal import PrincipalMappingError, distinguished_name
 from tests.support.certificates import Certificates, Contexts
+from tests.support.scale import scaled
 from tests.unit.broker.network.tls_client import TlsClient
 
 from .conftest import Command, Network, frame, response
@@ -398,7 +399,9 @@ def test_a_certificate_that_no_rule_matches_is_rejected(
 
 
 @settings(
-    deadline=None, max_examples=120, suppress_health_check=[HealthCheck.function_scoped_fixture]
+    deadline=None,
+    max_examples=scaled(120),
+    suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
 )
 @given(
     kinds=st.lists(

@@ -14,6 +14,7 @@ from kavka.protocol.messages.k00_produce import (
     TopicProduceResponse,
 )
 from kavka.storage.log.append import AppendInfo
+from tests.support.scale import scaled
 
 int64 = st.integers(-1, 2**63 - 1)
 results = st.tuples(st.integers(-(2**31), 2**31 - 1), int64, int64, int64)
@@ -26,7 +27,7 @@ def written(index: int, base_offset: int, append_time: int, log_start_offset: in
     return write
 
 
-@settings(max_examples=40, deadline=None, derandomize=True)
+@settings(max_examples=scaled(40), deadline=None, derandomize=True)
 @given(st.lists(st.tuples(names, st.lists(results, max_size=3), st.sampled_from([1, 50]))))
 def test_every_version_equals_the_schema(drawn) -> None:
     topics, writes = [], []

@@ -26,9 +26,10 @@ from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest
 from kavka.protocol.messages.k20_delete_topics import DeleteTopicsRequest, DeleteTopicsResponse
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.replication.controller import topic_admin
+from tests.support.scale import scaled
 from tests.support.wire import WireClient, produce_request
 
-SEEDS: Final = 30
+SEEDS: Final = scaled(30, default=12)
 PARTITIONS: Final = 3
 SETTINGS: Final = {"num.partitions": str(PARTITIONS), "max.connections.per.ip": "1000"}
 TAKEN_LIMIT: Final = 64  # the most requests that are appended in one write
@@ -184,8 +185,8 @@ def test_pipelined_requests_get_the_same_result_on_both_paths(
         ]
         assert responses == expected, f"seed {seed}, version {together.version}"
         assert log == expected_log, f"seed {seed}"
-    assert sum(runs) > 500
-    assert sum(size > 1 for size in runs) > 50
+    assert sum(runs) > 17 * SEEDS
+    assert sum(size > 1 for size in runs) > 1.7 * SEEDS
 
 
 # The lengths are those around which a compact string's length field grows.

@@ -16,6 +16,7 @@ from kavka.broker.quotas.entities import (
 from kavka.broker.quotas.meters import ClientQuota
 from kavka.broker.quotas.usage import EXPIRE_SECONDS, QuotaWindow, UsageTable
 from kavka.replication.rate import Rate
+from tests.support.scale import scaled
 
 WINDOW = QuotaWindow(11, 1.0)
 D = "<default>"
@@ -60,7 +61,7 @@ def naive(
     return default, ("", client)
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(200), deadline=None)
 @given(LIMITS, st.sampled_from((None, 1000.0)))
 def test_precedence_and_usage_keys_match_kafka(
     given_limits: dict[tuple[str, str], int], default: float | None

@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 
 from kavka.broker.quotas.rates import TokenBucket
 from kavka.broker.quotas.usage import QuotaWindow
+from tests.support.scale import scaled
 
 WINDOW = QuotaWindow(11, 1.0)
 
@@ -27,7 +28,7 @@ class Model:
         self.tokens = min(rate * 11, self.tokens - value)
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(
     st.lists(st.tuples(st.floats(0, 20), st.integers(0, 200), st.sampled_from((0.5, 5.0, 5.0)))),
 )

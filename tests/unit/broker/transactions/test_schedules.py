@@ -13,6 +13,7 @@ from kavka.broker.transactions.model import TransactionImage, TransactionState
 from kavka.broker.transactions.transaction import LAST_EPOCH_FOR_PRODUCERS
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import TopicPartition
+from tests.support.scale import scaled
 from tests.unit.broker.transactions.simulation import PARTITIONS, TIMEOUT_MS, Producer, Simulation
 
 NUMBERS = st.integers(0, 7)
@@ -159,7 +160,7 @@ class Schedules(RuleBasedStateMachine):
 
 TestSchedules = Schedules.TestCase
 TestSchedules.settings = settings(
-    max_examples=150,
+    max_examples=scaled(150),
     stateful_step_count=60,
     deadline=None,
     suppress_health_check=[HealthCheck.filter_too_much, HealthCheck.too_slow],

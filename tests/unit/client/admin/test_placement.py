@@ -8,11 +8,12 @@ from hypothesis import strategies as st
 
 from kavka.client.admin.placement import ReplicaPlacer
 from kavka.client.consumer.assignors import assign_ranges
+from tests.support.scale import scaled
 
 BROKERS = st.dictionaries(st.integers(1, 9), st.none(), min_size=1, max_size=6)
 
 
-@settings(max_examples=50)
+@settings(max_examples=scaled(50))
 @given(BROKERS, BROKERS, st.integers(1, 30), st.integers(1, 3), st.randoms())
 def test_replicas_are_spread_evenly(before, after, partitions, factor, random) -> None:
     factor = min(factor, len(before), len(after))

@@ -17,6 +17,7 @@ from kavka.protocol.messages.k01_fetch import PartitionData
 from kavka.protocol.records.batch import HEADER_SIZE, assemble_batch, build_batch
 from kavka.protocol.records.record import Record
 from kavka.protocol.topics import TopicPartition
+from tests.support.scale import scaled
 
 TP = TopicPartition("orders", 0)
 WORDS = ["paid", "Zoë", "a/b", "a\nb", 'q"', "null", "TRUE", "7", "007", "1e2", "x y", "", "😀"]
@@ -133,7 +134,7 @@ def test_the_prefilter_finds_what_the_plain_scan_finds(seed: int) -> None:
 
     async def check() -> None:
         matched = ruled_out = 0
-        for _ in range(400):
+        for _ in range(scaled(400)):
             names = [chance.choice(NAMES) if chance.random() < 0.2 else None for _ in "kv"]
             decoder = decoder_for(*names, chance.choice([None, Schemas()]))
             texts = [chance.choice(OPERANDS).encode() for _ in "kc"]
@@ -151,7 +152,7 @@ def test_the_prefilter_finds_what_the_plain_scan_finds(seed: int) -> None:
             assert (matches, scanned) == (expected, len(records)), (names, criteria)
             matched += len(matches)
             ruled_out += scanned - decoded
-        assert matched > 1_000 and ruled_out > 10_000
+        assert matched > scaled(1_000) and ruled_out > scaled(10_000)
 
     asyncio.run(check())
 

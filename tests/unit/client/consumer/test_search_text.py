@@ -24,6 +24,7 @@ from kavka.protocol.records.batch import build_batch
 from kavka.protocol.records.record import Record
 from kavka.protocol.topics import TopicPartition
 from kavka.schemas import parse_schema, serialize
+from tests.support.scale import scaled
 
 WORDS = [
     "Müller",
@@ -126,7 +127,7 @@ async def finds(record, decoder, **criteria):
     return bool(await matcher.select(chunk.records))
 
 
-@pytest.mark.parametrize("rounds", [20, pytest.param(500, marks=pytest.mark.long)])
+@pytest.mark.parametrize("rounds", [scaled(20), pytest.param(500, marks=pytest.mark.long)])
 def test_any_part_of_a_displayed_value_finds_its_record(rounds):
     chance, schemas = random.Random(rounds), codec()
 

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records import batch as b
 from kavka.protocol.records.batch import BatchHeader, Record, build_batch, iter_records, read_header
+from tests.support.scale import scaled
 
 TWO_RECORDS = bytes.fromhex(
     "000000000000000000000045ffffffff02f27fb3c80000000000010000015d3ef798000000015d3ef79805ff"
@@ -216,7 +217,7 @@ def record_lists(draw: st.DrawFn, min_size: int = 1) -> list[Record]:
     return out
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=scaled(150), deadline=None)
 @given(record_lists(), st.integers(0, 100), st.sampled_from([0, 1, 2, 3, 4]), st.data())
 def test_records_round_trip_through_a_batch(
     records: list[Record], before: int, codec: int, data: st.DataObject
@@ -247,7 +248,7 @@ def test_records_round_trip_through_a_batch(
     assert decode(built) == records
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(200), deadline=None)
 @given(record_lists(), st.sampled_from([0, 1, 2, 3, 4]), st.data())
 def test_mutated_batches_raise_only_kafka_errors(
     records: list[Record], codec: int, data: st.DataObject
@@ -295,7 +296,7 @@ def oracle_batches(records: list[Record], codec: int) -> Iterator[bytes]:
         yield bytes(builder.build())
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=scaled(40), deadline=None)
 @given(record_lists(), st.sampled_from([0, 1, 2, 3, 4]))
 def test_batches_from_client_libraries_are_decoded(records: list[Record], codec: int) -> None:
     records = [r._replace(offset=n, timestamp=T + n) for n, r in enumerate(records)]
@@ -309,7 +310,7 @@ def test_batches_from_client_libraries_are_decoded(records: list[Record], codec:
             )
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=scaled(40), deadline=None)
 @given(record_lists(), st.sampled_from([0, 1, 2, 3, 4]))
 def test_client_libraries_decode_kavka_batches(records: list[Record], codec: int) -> None:
     from aiokafka.record.memory_records import MemoryRecords as Aio

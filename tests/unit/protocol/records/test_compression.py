@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records import compression as c
 from kavka.protocol.records.compression import GZIP, LZ4, NONE, SNAPPY, ZSTD, compress, decompress
+from tests.support.scale import scaled
 
 LIMIT = 1 << 24
 CODECS = [GZIP, SNAPPY, LZ4, ZSTD]
@@ -26,7 +27,7 @@ def error_of(codec: int, data: bytes, limit: int = LIMIT, magic: int = 2) -> Err
     return caught.value.code
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=scaled(150), deadline=None)
 @given(st.sampled_from([NONE, *CODECS]), st.binary(max_size=2000), st.integers(1, 60))
 def test_every_codec_round_trips(codec: int, seed: bytes, times: int) -> None:
     data = seed * times
@@ -273,7 +274,7 @@ def test_snappy_block_with_a_false_declared_size_is_rejected() -> None:
 # -- hostile bytes ----------------------------------------------------------------------------
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(300), deadline=None)
 @given(
     st.sampled_from(CODECS),
     st.binary(min_size=1, max_size=300),
@@ -295,7 +296,7 @@ def test_mutated_streams_raise_only_kafka_errors(
         )
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(200), deadline=None)
 @given(st.sampled_from(CODECS), st.binary(max_size=200))
 def test_random_bytes_raise_only_kafka_errors(codec: int, junk: bytes) -> None:
     try:

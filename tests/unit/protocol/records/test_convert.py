@@ -19,6 +19,7 @@ from kavka.protocol.records.convert import (
 from kavka.protocol.records.legacy import build_message_set, read_message, read_records
 from kavka.protocol.records.record_checks import RecordsRejected
 from kavka.protocol.records.validate import ValidatedAppend, validate
+from tests.support.scale import scaled
 
 T = 1_500_000_000_000
 LIMIT = 1 << 24
@@ -264,7 +265,7 @@ def record_lists(draw: st.DrawFn) -> list[Record]:
     return [Record(n, draw(times), draw(octets), draw(octets)) for n in range(count)]
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=scaled(150), deadline=None)
 @given(
     record_lists(),
     st.sampled_from([0, 1]),
@@ -286,7 +287,7 @@ def test_records_survive_up_and_down_conversion(
         assert down_convert(view, magic, 0, LIMIT) == build_message_set(expected, magic)
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(200), deadline=None)
 @given(
     record_lists(),
     st.sampled_from([0, 1, 2]),

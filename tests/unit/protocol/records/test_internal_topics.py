@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from kavka.protocol import codec
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records import internal_topics as t
+from tests.support.scale import scaled
 
 T = 1_500_000_000_000
 
@@ -245,7 +246,7 @@ def test_values_of_unknown_versions_are_rejected(decode: Callable[[bytes], objec
         decode(b"\0\5" + bytes(100))
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(200), deadline=None)
 @given(st.sampled_from(DECODERS), st.data())
 def test_mutated_records_raise_only_kafka_errors(
     case: tuple[Callable[[bytes], object], bytes], data: st.DataObject

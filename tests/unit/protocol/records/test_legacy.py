@@ -19,6 +19,7 @@ from kavka.protocol.records.legacy import (
     read_message,
     read_records,
 )
+from tests.support.scale import scaled
 
 T = 1_500_000_000_000
 LIMIT = 1 << 20
@@ -194,7 +195,7 @@ def record_lists(draw: st.DrawFn) -> list[Record]:
     return out
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=scaled(150), deadline=None)
 @given(record_lists(), st.sampled_from([0, 1]), st.sampled_from([0, 1, 2, 3]))
 def test_records_round_trip_through_a_message_set(
     records: list[Record], magic: int, codec: int
@@ -205,7 +206,7 @@ def test_records_round_trip_through_a_message_set(
     assert read_all(data) == records
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(200), deadline=None)
 @given(record_lists(), st.sampled_from([0, 1]), st.sampled_from([0, 1, 2, 3]), st.data())
 def test_mutated_sets_raise_only_kafka_errors(
     records: list[Record], magic: int, codec: int, data: st.DataObject
@@ -236,7 +237,7 @@ def builders(magic: int, codec: int, records: list[Record]) -> Iterator[bytes]:
 FORMATS_OF_LIBRARIES = [(0, 0), (0, 1), (0, 2), (1, 0), (1, 1), (1, 2), (1, 3)]
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=scaled(40), deadline=None)
 @given(record_lists(), st.sampled_from(FORMATS_OF_LIBRARIES))
 def test_message_sets_are_compatible_with_client_libraries(
     records: list[Record], chosen: tuple[int, int]

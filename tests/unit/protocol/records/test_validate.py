@@ -17,6 +17,7 @@ from kavka.protocol.records.convert import convert_append
 from kavka.protocol.records.legacy import build_message_set
 from kavka.protocol.records.record_checks import MAX_RECORD_ERRORS, RecordsRejected, check_records
 from kavka.protocol.records.validate import ValidatedAppend, validate, validate_slow_path
+from tests.support.scale import scaled
 
 NOW = 1_500_000_000_000
 CODECS = [0, 1, 2, 3, 4]
@@ -404,7 +405,7 @@ record_lists = st.lists(
 ).map(lambda rs: [r._replace(offset=n) for n, r in enumerate(rs)])
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=scaled(150), deadline=None)
 @given(record_lists)
 def test_check_records_agrees_with_iter_records(items: list[Record]) -> None:
     data = build_batch(items, base_offset=0)
@@ -420,7 +421,7 @@ def test_every_timestamp_is_accepted_without_bounds(timestamp: int) -> None:
     assert check_records(data[61:], read_header(data), rules(), NOW).sequential
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(200), deadline=None)
 @given(record_lists, st.data())
 def test_check_records_rejects_what_iter_records_rejects(
     items: list[Record], data: st.DataObject
@@ -441,7 +442,7 @@ def test_check_records_rejects_what_iter_records_rejects(
     assert outcomes[0] == outcomes[1]
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(200), deadline=None)
 @given(
     record_lists,
     st.sampled_from(CODECS),
@@ -471,7 +472,7 @@ def test_mutated_requests_raise_only_kafka_errors(
             assert error.code is not ErrorCode.INVALID_RECORD
 
 
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=scaled(400), deadline=None)
 @given(
     st.sampled_from(CODECS),
     st.lists(st.tuples(st.integers(0, 60), st.integers(0, 255)), max_size=3),

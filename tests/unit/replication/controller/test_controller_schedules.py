@@ -21,6 +21,7 @@ from kavka.replication import znodes
 from kavka.replication.controller.operations import ElectionType, NewPartitions, NewTopic
 from kavka.replication.store.base import BadVersion, NoNode
 from kavka.replication.znodes import StateNode
+from tests.support.scale import scaled
 from tests.unit.replication.harness import NODE, Harness
 
 OTHERS = (2, 3, 4)
@@ -219,7 +220,7 @@ class Cluster:
 
 
 @given(SCHEDULES)
-@settings(deadline=None, max_examples=60, suppress_health_check=[HealthCheck.too_slow])
+@settings(deadline=None, max_examples=scaled(60), suppress_health_check=[HealthCheck.too_slow])
 def test_the_cluster_converges_after_any_schedule(schedule: list[tuple[Any, bool]]) -> None:
     shm = Path("/dev/shm")
 

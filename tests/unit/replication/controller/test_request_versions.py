@@ -31,6 +31,7 @@ from kavka.protocol.messages.k06_update_metadata import (
 from kavka.replication.controller import request_versions
 from kavka.replication.controller.channels import ControlRequest
 from kavka.replication.controller.network_channel import fixed_versions
+from tests.support.scale import scaled
 
 IDS = st.lists(st.integers(0, 5), max_size=3, unique=True)
 NAMES = st.lists(st.sampled_from(["a", "b", "c"]), min_size=1, unique=True)
@@ -103,7 +104,7 @@ def over_the_wire(request: ControlRequest, version: int) -> ControlRequest:
     return received
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=scaled(40), deadline=None)
 @given(leader_and_isr(), st.integers(0, 7))
 def test_leader_and_isr_round_trips_in_every_version(
     request: LeaderAndIsrRequest, version: int
@@ -148,7 +149,7 @@ def test_leader_and_isr_round_trips_in_every_version(
     }
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=scaled(40), deadline=None)
 @given(NAMES, INDEXES, st.integers(0, 8))
 def test_update_metadata_round_trips_in_every_version(
     names: list[str], indexes: list[int], version: int
@@ -190,7 +191,7 @@ def test_update_metadata_round_trips_in_every_version(
     assert (endpoint.host, endpoint.port, endpoint.listener) == ("h", 9092, "PLAINTEXT")
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=scaled(60), deadline=None)
 @given(
     st.dictionaries(
         st.sampled_from(["a", "b"]),

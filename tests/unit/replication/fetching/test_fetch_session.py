@@ -16,6 +16,7 @@ from kavka.replication.fetching.session import (
     SessionRequest,
 )
 from kavka.runtime.clock import ManualClock
+from tests.support.scale import scaled
 
 TPS = [TopicPartition(topic, index) for topic in ("a", "b") for index in range(3)]
 
@@ -143,7 +144,7 @@ steps = st.lists(
 )
 
 
-@settings(deadline=None, max_examples=150)
+@settings(deadline=None, max_examples=scaled(150))
 @given(steps)
 def test_both_sides_agree_after_any_lost_requests(
     script: list[tuple[str, TopicPartition | None, int]],

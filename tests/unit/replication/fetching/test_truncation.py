@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 
 from kavka.replication.fetching.reconciliation import truncation
 from kavka.storage.log.epochs import EpochEndOffset, LeaderEpochCache
+from tests.support.scale import scaled
 
 # A record is identified by its leader epoch and the offset at which that leader wrote it.
 Record = tuple[int, int]
@@ -164,7 +165,7 @@ def common(one: Replica, other: Replica) -> int:
     return length
 
 
-@settings(deadline=None, max_examples=300)
+@settings(deadline=None, max_examples=scaled(300))
 @given(histories)
 def test_truncation_removes_exactly_the_diverging_records(
     history: list[tuple[int, int, tuple[int, int, int, int]]],

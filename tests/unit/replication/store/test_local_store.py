@@ -22,6 +22,7 @@ from kavka.replication.store.base import (
     WatchEvent,
 )
 from kavka.replication.store.local import LocalStore
+from tests.support.scale import scaled
 from tests.support.store_model import (
     CLOCK,
     StoreMachine,
@@ -29,7 +30,7 @@ from tests.support.store_model import (
 )
 
 StoreMachine.TestCase.settings = settings(
-    max_examples=30,
+    max_examples=scaled(30),
     stateful_step_count=20,
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow],

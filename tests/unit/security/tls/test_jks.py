@@ -19,6 +19,7 @@ from kavka.security.tls.entries import (
     WrongPassword,
 )
 from tests.support.prerequisites import require_module
+from tests.support.scale import scaled
 
 try:
     from cryptography.hazmat.decrepit.ciphers.algorithms import TripleDES
@@ -76,7 +77,7 @@ def test_reads_jceks_from_keytool() -> None:
         jks.read(JCEKS, "another", "key-secret")
 
 
-@settings(deadline=None, max_examples=60)
+@settings(deadline=None, max_examples=scaled(60))
 @given(position=st.integers(0, len(JCEKS) - 1), value=st.integers(0, 255))
 def test_a_damaged_jceks_store_raises_only_key_store_error(position: int, value: int) -> None:
     data = bytearray(JCEKS)
@@ -116,13 +117,13 @@ stores = st.builds(
 )
 
 
-@settings(deadline=None, max_examples=100)
+@settings(deadline=None, max_examples=scaled(100))
 @given(store=stores, password=st.text(max_size=20))
 def test_round_trip(store: Store, password: str) -> None:
     assert jks.read(write(store, password), password) == store
 
 
-@settings(deadline=None, max_examples=200)
+@settings(deadline=None, max_examples=scaled(200))
 @given(position=st.integers(0, len(KEYTOOL_JKS) - 1), bit=st.integers(0, 7))
 def test_a_flipped_bit_is_detected(position: int, bit: int) -> None:
     data = bytearray(KEYTOOL_JKS)
@@ -131,7 +132,7 @@ def test_a_flipped_bit_is_detected(position: int, bit: int) -> None:
         jks.read(bytes(data), "store-secret", "key-secret")
 
 
-@settings(deadline=None, max_examples=200)
+@settings(deadline=None, max_examples=scaled(200))
 @given(
     cut=st.integers(0, len(KEYTOOL_JKS)),
     position=st.integers(0, len(KEYTOOL_JKS) - 1),

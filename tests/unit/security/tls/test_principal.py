@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 from kavka.config.option import ConfigError
 from kavka.security.tls.principal import PrincipalRules, distinguished_name
+from tests.support.scale import scaled
 
 KEY = ec.generate_private_key(ec.SECP256R1())
 A = x509.NameAttribute
@@ -87,14 +88,14 @@ def test_names_match_java(relative: "list[list[x509.NameAttribute[str]]]", text:
     assert distinguished_name(certificate(*relative)) == text
 
 
-@settings(deadline=None, max_examples=200)
+@settings(deadline=None, max_examples=scaled(200))
 @given(st.binary(max_size=300))
 def test_random_bytes_raise_value_error(data: bytes) -> None:
     with pytest.raises(ValueError):
         distinguished_name(data)
 
 
-@settings(deadline=None, max_examples=200)
+@settings(deadline=None, max_examples=scaled(200))
 @given(position=st.integers(0, 250), value=st.integers(0, 255))
 def test_a_damaged_certificate_raises_only_value_error(position: int, value: int) -> None:
     data = bytearray(certificate([A(N.COMMON_NAME, "a")]))

@@ -12,6 +12,7 @@ from kavka.storage.encryption.keys import KEY_BYTES, Key
 from kavka.storage.log.log import Log
 from tests.support.logs import PartitionDir
 from tests.support.power_loss_fs import Killed, PowerLossFileSystem
+from tests.support.scale import scaled
 from tests.unit.storage.cleaner_support import (
     Cleaning,
     contents,
@@ -183,7 +184,7 @@ def test_a_kill_anywhere_in_a_pass_loses_nothing(seed: int) -> None:
         world.check(world.load(world.fs))
 
 
-@pytest.mark.parametrize("seed", (2, 4, 5, 6))
+@pytest.mark.parametrize("seed", (2, 5, *(pytest.param(n, marks=pytest.mark.long) for n in (4, 6))))
 def test_a_power_loss_anywhere_in_a_pass_loses_nothing(seed: int) -> None:
     world = World(seed)
     checked = 0
@@ -199,7 +200,7 @@ def test_a_power_loss_anywhere_in_a_pass_loses_nothing(seed: int) -> None:
     assert checked > 5
 
 
-@pytest.mark.parametrize("seed", range(8, 11))
+@pytest.mark.parametrize("seed", range(8, 8 + scaled(3)))
 def test_an_interrupted_recovery_loses_nothing(seed: int) -> None:
     for world in kills(seed, SHARE / 5):
         fs = lose(world.fs, world.rng)

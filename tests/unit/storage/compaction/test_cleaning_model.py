@@ -14,6 +14,7 @@ from kavka.protocol.records.batch import BatchHeader, iter_batches, read_header
 from kavka.storage.log.log import Log
 from kavka.storage.log.queries import aborted_transactions
 from tests.support.logs import PartitionDir, records
+from tests.support.scale import scaled
 from tests.unit.storage.cleaner_support import (
     Cleaning,
     contents,
@@ -220,7 +221,7 @@ def history(**topic: Any) -> Iterator[History]:
 
 
 @given(st.lists(STEPS, min_size=1, max_size=45), st.sampled_from((300, 700, 100_000)))
-@settings(max_examples=120, deadline=None)
+@settings(max_examples=scaled(120), deadline=None)
 def test_compaction_matches_a_dict_model(steps: list[tuple[Any, ...]], segment_bytes: int) -> None:
     with history(segment_bytes=segment_bytes) as one:
         for step in steps:
@@ -256,7 +257,7 @@ def test_compaction_matches_a_dict_model(steps: list[tuple[Any, ...]], segment_b
 
 
 @given(st.lists(STEPS, min_size=1, max_size=40))
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=scaled(60), deadline=None)
 def test_tombstones_and_markers_are_eventually_removed(steps: list[tuple[Any, ...]]) -> None:
     """With no delete retention, they are removed within three passes."""
     with history(segment_bytes=100_000, delete_retention_ms=0) as one:

@@ -5,13 +5,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kavka.storage.compaction.offset_map import SLOT_BYTES, OffsetMap
+from tests.support.scale import scaled
 
 
 @given(
     st.lists(st.tuples(st.binary(max_size=3), st.integers(0, 2**62)), max_size=200),
     st.integers(201, 400),
 )
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=scaled(60), deadline=None)
 def test_the_map_behaves_like_a_dict(puts: list[tuple[bytes, int]], slots: int) -> None:
     offsets = OffsetMap(slots * SLOT_BYTES + SLOT_BYTES * 20)
     expected: dict[bytes, int] = {}

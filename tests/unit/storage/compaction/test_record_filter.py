@@ -24,6 +24,7 @@ from kavka.storage.compaction.record_filter import (
     filter_message_set,
     spans,
 )
+from tests.support.scale import scaled
 
 LIMIT: Final = 1 << 20
 CODECS: Final = (0, 1, 2, 3, 4)
@@ -46,7 +47,7 @@ RECORDS: Final = st.builds(
     st.booleans(),
     st.integers(0, 2**40),
 )
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=scaled(150), deadline=None)
 def test_retained_records_are_unchanged(
     drawn: list[tuple[Record, int, bool]], codec: int, append_time: bool, base_offset: int
 ) -> None:

@@ -19,6 +19,7 @@ from kavka.storage.log.topic_id import write_topic_id
 from kavka.storage.producers.entry import BatchMetadata, ProducerEntry
 from kavka.storage.producers.snapshots import decode_snapshot, encode_snapshot
 from tests.support.logs import PartitionDir, append
+from tests.support.scale import scaled
 from tests.unit.storage.inspect_support import FS, NOW, end_transaction, write_directory
 
 END = 71  # end offset of the log that write_directory writes
@@ -412,7 +413,7 @@ def test_any_changed_byte_is_found(data: Path, suffix: str) -> None:
     rng = random.Random(suffix)
     for path in sorted((data / "orders-0").glob(f"*{suffix}")):
         whole = path.read_bytes()
-        for _ in range(20):
+        for _ in range(scaled(20)):
             at = rng.randrange(len(whole))
             patch(path, at, bytes([whole[at] ^ (1 << rng.randrange(8))]))
             assert check(data)[0], f"byte {at} of {path.name}"

@@ -15,6 +15,7 @@ from kavka.storage.inspect.check import check_directory
 from kavka.storage.inspect.decoders import decode_offsets_record, decode_transaction_record
 from kavka.storage.inspect.dump import Dumper, DumpOptions
 from kavka.storage.inspect.dump_log import LogDumpOptions
+from tests.support.scale import scaled
 from tests.unit.storage.inspect_support import FS, NOW, write_directory
 
 
@@ -59,7 +60,7 @@ def fix_checksum(data: bytes) -> bytes:
     return data
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(scaled(3)))
 def test_no_file_contents_cause_a_stack_trace(data: Path, seed: int) -> None:
     rng = random.Random(seed)
     reported: list[str] = []

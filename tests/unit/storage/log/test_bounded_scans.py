@@ -12,6 +12,7 @@ from kavka.storage.log.queries import aborted_transactions
 from kavka.storage.log.segment import Segment
 from kavka.storage.maintenance.retention import expire
 from tests.support.logs import PartitionDir, max_timestamp_offset, offset_for_timestamp
+from tests.support.scale import scaled
 from tests.unit.storage.cleaner_support import Cleaning, OneLog, end_transaction, put
 
 PAIR = (b"key", b"value")
@@ -76,7 +77,7 @@ def transactional(log, producer_id, *pairs):
 # -- searches by time -----------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(scaled(12)))
 def test_searches_agree_with_a_full_scan(new_partition_dir, seed):
     rng = random.Random(seed)
     log = new_partition_dir(

@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 from kavka.storage.checkpoints import CorruptCheckpoint, EpochEntry
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.epochs import LeaderEpochCache
+from tests.support.scale import scaled
 
 PATH = "leader-epoch-checkpoint"
 
@@ -116,7 +117,7 @@ def test_truncate_from_start_removes_earlier_epochs(
         )
     )
 )
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=scaled(150), deadline=None)
 def test_entries_stay_ascending_and_lookup_agrees(steps: list[tuple[str, int, int]]) -> None:
     epochs = cache()
     for action, epoch, offset in steps:

@@ -13,6 +13,7 @@ from kavka.storage.log.index import (
     TimeIndex,
     TimestampOffset,
 )
+from tests.support.scale import scaled
 
 FS = FileSystem()
 
@@ -76,7 +77,7 @@ def _ascending(pairs: list[tuple[int, int]], first: int, second: int) -> list[tu
 
 
 @given(steps, st.lists(st.integers(0, 2**26), min_size=1), st.data())
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=scaled(60), deadline=None)
 def test_offset_index_matches_a_list_model(
     tmp_path_factory: pytest.TempPathFactory,
     pairs: list[tuple[int, int]],
@@ -114,7 +115,7 @@ def test_offset_index_matches_a_list_model(
 
 
 @given(steps, st.lists(st.integers(-1, 2**26), min_size=1), st.integers(1000, 2**22))
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=scaled(60), deadline=None)
 def test_time_index_matches_a_list_model(
     tmp_path_factory: pytest.TempPathFactory,
     pairs: list[tuple[int, int]],

@@ -11,6 +11,7 @@ from kavka.protocol.records.batch import HEADER_SIZE
 from kavka.storage.log.deletion import delete_old_segments
 from kavka.storage.log.truncation import truncate
 from tests.support.logs import PartitionDir, append, batch, check_indexes, read_values
+from tests.support.scale import scaled
 
 
 class Batch(NamedTuple):
@@ -272,7 +273,7 @@ class Model:
             assert entry.last_sequence == last.sequence + len(last.values) - 1
 
 
-@settings(max_examples=120, deadline=None)
+@settings(max_examples=scaled(120), deadline=None)
 @given(st.lists(OPERATIONS, max_size=50))
 def test_a_log_matches_a_list_of_batches(operations: list[tuple[str, int, int]]) -> None:
     with tempfile.TemporaryDirectory() as directory:

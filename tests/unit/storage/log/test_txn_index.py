@@ -8,6 +8,7 @@ from kavka.storage.fs import File, FileSystem
 from kavka.storage.log.index import CorruptIndex
 from kavka.storage.log.txn_index import AbortedTxn, TransactionIndex
 from kavka.storage.producers.manager import CompletedTxn
+from tests.support.scale import scaled
 
 FS = FileSystem()
 # As Kafka writes it.
@@ -64,7 +65,7 @@ def test_collect_returns_the_overlapping_transactions(tmp_path: Path) -> None:
 
 
 @given(st.data())
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 def test_no_aborted_transaction_is_missed(
     tmp_path_factory: pytest.TempPathFactory, data: st.DataObject
 ) -> None:

@@ -20,6 +20,7 @@ from kavka.storage.producers.manager import (
     Duplicate,
     ProducerStateManager,
 )
+from tests.support.scale import scaled
 from tests.unit.storage.producer_support import EndMarker, batch, control
 
 EXPIRATION = 50
@@ -294,7 +295,7 @@ steps = st.tuples(
 
 
 @given(st.lists(steps, min_size=5, max_size=60), st.sampled_from([0, MODULUS - 7]))
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(300), deadline=None)
 def test_producer_state_matches_the_model(
     tmp_path_factory: pytest.TempPathFactory,
     schedule: list[tuple[str, int, int, float]],

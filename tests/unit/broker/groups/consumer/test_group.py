@@ -20,6 +20,7 @@ from kavka.broker.groups.model import GroupState
 from kavka.config.broker import BrokerConfig
 from kavka.config.group import resolve
 from kavka.protocol.errors import ErrorCode
+from tests.support.scale import scaled
 from tests.unit.broker.groups.consumer.driver import (
     READS,
     REBALANCE_MS,
@@ -342,4 +343,6 @@ class RandomSchedules(RuleBasedStateMachine):
 
 
 TestRandomSchedules = RandomSchedules.TestCase
-TestRandomSchedules.settings = settings(max_examples=60, stateful_step_count=30, deadline=None)
+TestRandomSchedules.settings = settings(
+    max_examples=scaled(60), stateful_step_count=30, deadline=None
+)

@@ -28,6 +28,7 @@ from kavka.protocol.messages.k06_update_metadata import (
 from kavka.protocol.schema import ZERO_UUID
 from kavka.replication.controller.operations import NewTopic
 from kavka.replication.metadata import MetadataCache
+from tests.support.scale import scaled
 from tests.unit.broker.handlers.admin.harness import Admin, result_of, run
 from tests.unit.replication.harness import NODE, TIMEOUT_MS
 
@@ -342,7 +343,7 @@ STEPS = st.lists(
 
 
 @given(STEPS)
-@settings(deadline=None, max_examples=60)
+@settings(deadline=None, max_examples=scaled(60))
 def test_responses_from_cached_parts_equal_fully_encoded_ones(steps: list[Step]) -> None:
     cache, cached = MetadataCache("cluster"), MetadataResponseCache()
     for step in steps:

@@ -19,6 +19,7 @@ from kavka.broker.security.acl.model import (
     Resource,
     ResourcePattern,
 )
+from tests.support.scale import scaled
 
 ALLOW, DENY = Permission.ALLOW, Permission.DENY
 LITERAL, PREFIXED = PatternType.LITERAL, PatternType.PREFIXED
@@ -91,7 +92,7 @@ class Model:
         return any(e.permission is ALLOW and e.operation in asked for e in fitting)
 
 
-@settings(deadline=None, max_examples=300)
+@settings(deadline=None, max_examples=scaled(300))
 @given(
     st.sets(bindings, max_size=8),
     st.sampled_from(PRINCIPALS),
@@ -113,7 +114,7 @@ def test_decisions_match_the_model(
     assert decide(about, principal, host, operation) is expected
 
 
-@settings(deadline=None, max_examples=200)
+@settings(deadline=None, max_examples=scaled(200))
 @given(st.sets(bindings, max_size=8), st.sampled_from(PRINCIPALS), st.booleans())
 def test_decide_any_allows_when_some_topic_name_is_allowed(
     acls: set[AclBinding], principal: str, open_by_default: bool
@@ -137,7 +138,7 @@ def test_decide_any_allows_when_some_topic_name_is_allowed(
         )
 
 
-@settings(deadline=None, max_examples=200)
+@settings(deadline=None, max_examples=scaled(200))
 @given(st.lists(st.tuples(patterns, st.sets(entries, max_size=3)), max_size=12))
 def test_the_table_holds_the_latest_entries(
     changes: list[tuple[ResourcePattern, set[AclEntry]]],
@@ -167,7 +168,7 @@ filters = st.builds(
 )
 
 
-@settings(deadline=None, max_examples=200)
+@settings(deadline=None, max_examples=scaled(200))
 @given(filters, st.sets(bindings, max_size=10))
 def test_a_fully_specified_filter_selects_exactly_one_acl(
     wanted: AclBindingFilter, acls: set[AclBinding]

@@ -19,6 +19,7 @@ from kavka.broker.security.sasl.jwt import TokenError, ValidatedToken
 from kavka.protocol.headers import encode_request
 from kavka.protocol.messages.k17_sasl_handshake import SaslHandshakeRequest
 from kavka.protocol.messages.k36_sasl_authenticate import SaslAuthenticateRequest
+from tests.support.scale import scaled
 from tests.unit.broker.security.sasl.harness import Conversation, plain_client, scram_client
 
 MECHANISMS = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", "GSSAPI", ""]
@@ -73,7 +74,7 @@ FRAMES = st.one_of(
 )
 
 
-@settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=scaled(150), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(FRAMES, max_size=8))
 def test_fuzzed_frames_never_authenticate(frames: list[bytes]) -> None:
     conversation = fuzzed_conversation()
@@ -86,7 +87,7 @@ def test_fuzzed_frames_never_authenticate(frames: list[bytes]) -> None:
     assert not conversation.dispatcher.served
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=scaled(150), deadline=None)
 @given(st.sampled_from(MECHANISMS[:4]), st.integers(0, 1), st.lists(TOKENS, min_size=1, max_size=4))
 def test_fuzzed_tokens_never_authenticate(
     mechanism: str, version: int, tokens: list[bytes]
@@ -113,7 +114,7 @@ def fuzzed_conversation() -> Conversation:
     return conversation
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=scaled(60), deadline=None)
 @given(st.sampled_from(["SCRAM-SHA-256", "SCRAM-SHA-512"]), st.data())
 def test_changing_one_byte_of_a_scram_proof_message_fails(
     mechanism: str, data: st.DataObject
@@ -131,7 +132,7 @@ def test_changing_one_byte_of_a_scram_proof_message_fails(
     assert not conversation.authenticated and conversation.connection.closed
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=scaled(60), deadline=None)
 @given(
     st.one_of(st.sampled_from(["alice", "dora", "bob", "carol@x"]), st.text(min_size=1)),
     st.one_of(st.sampled_from(["alice's", "d", "bob's", "carol's"]), st.text(min_size=1)),
@@ -227,4 +228,4 @@ class TwoSteps:
 
 
 TestExchange = ExchangeMachine.TestCase
-TestExchange.settings = settings(max_examples=60, stateful_step_count=12, deadline=None)
+TestExchange.settings = settings(max_examples=scaled(60), stateful_step_count=12, deadline=None)

@@ -32,6 +32,7 @@ from tests.support.jwt_samples import (
     rsa_token,
     unsigned,
 )
+from tests.support.scale import scaled
 
 EC_KEYS = {
     "ES256": (ec.generate_private_key(ec.SECP256R1()), "P-256", 32, hashes.SHA256()),
@@ -198,7 +199,7 @@ def test_malformed_tokens(text: str) -> None:
     rejected(text)
 
 
-@settings(deadline=None, max_examples=80)
+@settings(deadline=None, max_examples=scaled(80))
 @given(st.text(alphabet="eyJhbGciOiJSUzI1NiJ9.-_=", max_size=80))
 def test_fuzzed_tokens_are_rejected(text: str) -> None:
     rejected(text)

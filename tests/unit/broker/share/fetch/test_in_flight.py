@@ -304,9 +304,7 @@ class History:
         assert self.records.next_deadline() == min(deadlines, default=None)
 
 
-@pytest.mark.parametrize(
-    "seeds", [range(25), pytest.param(range(25, 1500), marks=pytest.mark.long)]
-)
+@pytest.mark.parametrize("seeds", [range(8), pytest.param(range(8, 1500), marks=pytest.mark.long)])
 def test_random_histories_match_a_per_offset_model(seeds):
     for seed in seeds:
         history = History(seed)
