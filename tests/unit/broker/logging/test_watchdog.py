@@ -9,6 +9,7 @@ import pytest
 
 from kavka.broker.logging.watchdog import SETTING, LoopWatchdog
 from kavka.config.broker import BrokerConfig
+from kavka.runtime.loggers import RATE_LIMIT
 from kavka.runtime.platform import new_event_loop
 
 
@@ -48,14 +49,17 @@ def test_the_call_that_blocks_the_loop_is_logged(lines: Lines) -> None:
         LoopWatchdog(config, asyncio.get_running_loop())
         assert not watchers()  # off by default
         config.set_dynamic_default({SETTING: "20"})
-        while not lines.lines:  # a busy machine may delay the first ping
-            hold_up()
-            await asyncio.to_thread(lines.came.wait, 1)
+        # A busy machine may delay the first ping, and stall the loop elsewhere too.
+        async with asyncio.timeout(60):
+            while not any(":hold_up < " in line for line in lines.lines):
+                RATE_LIMIT.reset()
+                lines.came.clear()
+                hold_up()
+                await asyncio.to_thread(lines.came.wait, 1)
         config.set_dynamic_default({SETTING: "0"})
 
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
         runner.run(main())
-    assert "test_watchdog.py" in lines.lines[0]
-    assert ":hold_up < " in lines.lines[0]
+    assert "test_watchdog.py" in next(line for line in lines.lines if ":hold_up < " in line)
     for thread in watchers():
         thread.join()

@@ -78,6 +78,7 @@ def test_shutdown_waits_for_tasks_until_a_timeout() -> None:
 
         run_in_background(broker, note())
         never = respond_in_task(broker, asyncio.Event().wait())
+        await asyncio.sleep(0)  # starts the timer of note() first, even if the process then stalls
         await Dispatcher(broker).drain(0.2)
         assert seen == ["kept"]
         assert isinstance(never.error, Disconnect)
