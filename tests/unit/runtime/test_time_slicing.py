@@ -47,6 +47,7 @@ def steps_during_a_page(page_seconds, step_seconds=0.001):
     world.run(page_seconds + 1)
     tasks[0].cancel()
     world.run(world.now + 1)
+    world.end()
     return counts
 
 

@@ -315,7 +315,7 @@ class Network:
 def make_network(
     request: pytest.FixtureRequest, certificates: Certificates
 ) -> Iterator[Callable[..., Network]]:
-    """Return a network factory. Each test runs with plaintext and with both TLS versions."""
+    """Return a network factory. Each test runs with plaintext and with TLS."""
     made: list[Network] = []
     contexts = None if request.param == "plain" else certificates.contexts(request.param)
 

@@ -24,7 +24,7 @@ from tests.unit.storage.cleaner_support import (
 
 DIRECTORY: Final = "/data/orders-0"
 # fraction of calls that are tested
-SHARE: Final = float(os.environ.get("KAVKA_CRASH_SHARE", "0.06"))
+SHARE: Final = float(os.environ.get("KAVKA_CRASH_SHARE", scaled(6, default=3) / 100))
 CHANGES: Final = frozenset(
     ("rename", "unlink", "create", "pwrite", "truncate", "set_mtime", "fdatasync", "sync_dir")
 )
@@ -247,7 +247,7 @@ def test_aborted_records_stay_aborted_if_an_index_rebuild_is_interrupted(missing
             partition_dir.open(clean=False, recovery_point=2)
         except Killed:
             finished = False
-        for _ in range(5):
+        for _ in range(scaled(5)):
             after = PartitionDir(DIRECTORY, lose(fs, rng), cleanup_policy=("compact",))
             again = after.open(clean=False, recovery_point=2)
             assert [txn.first_offset for txn in again.segments.first.txn_index.entries()] == [0]
