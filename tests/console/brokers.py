@@ -1,6 +1,7 @@
 """Helpers that give a broker data to show, and that reach its console."""
 
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import psutil
@@ -15,8 +16,14 @@ from tests.support.wire import WireClient
 
 
 def consoles(broker: BrokerProcess) -> list[psutil.Process]:
-    children = psutil.Process(broker.pid).children()
-    return [each for each in children if "kavka.management" in each.cmdline()]
+    """Return the broker's management processes, which have its log as their stdout."""
+    stdout = 1, str(broker.log_path.resolve())
+    found = []
+    for process in psutil.Process().children(recursive=True):
+        with suppress(psutil.Error):  # it has just ended
+            if stdout in ((file.fd, file.path) for file in process.open_files()):
+                found.append(process)
+    return found
 
 
 def fill(broker: BrokerProcess, topic: str, *counts: int, **settings: str) -> None:

@@ -9,7 +9,7 @@ from confluent_kafka import Producer
 from kavka.client.admin.acls import Acl, create_acls
 from tests.support import secured
 from tests.support.admin import run_admin
-from tests.support.broker_process import BrokerProcess
+from tests.support.broker_process import BrokerProcess, wait_for
 from tests.support.browser import Browser
 from tests.support.console_api import API, log_in
 
@@ -160,4 +160,5 @@ def test_a_session_survives_a_console_restart(
     assert log_in(logged_out, "alice") == 204
     [process] = consoles(closed_broker)
     process.kill()
+    wait_for("the end of the process", lambda: not process.is_running())
     assert logged_out.get(f"{API}/me").json["name"] == "alice"

@@ -5,6 +5,7 @@ import http.client
 import os
 import signal
 import socket
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -21,6 +22,13 @@ from tests.console.conftest import ANYWHERE
 from tests.support.admin import run_admin
 from tests.support.broker_process import BrokerProcess, free_port, running_broker, wait_for
 from tests.support.browser import Browser
+
+
+@pytest.fixture(scope="module", autouse=True)
+def real_consoles() -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(BrokerProcess, "fork_console", False)
+        yield
 
 
 def test_the_process_starts_on_the_first_request(tmp_path: Path) -> None:
@@ -50,6 +58,7 @@ def test_the_process_restarts_after_a_kill_without_affecting_clients(
     assert browser.get("/").status == 200
     [first] = consoles(broker)
     os.kill(first.pid, signal.SIGKILL)
+    wait_for("the end of the process", lambda: not first.is_running())
     produce()
     assert browser.get("/").status == 200
     [second] = consoles(broker)

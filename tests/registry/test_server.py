@@ -7,7 +7,6 @@ import socket
 import subprocess
 import sys
 
-import psutil
 import pytest
 from click.testing import CliRunner
 from confluent_kafka.admin import (
@@ -26,6 +25,7 @@ from kavka.client.connection import ClusterClient
 from kavka.config.broker import BrokerConfig
 from kavka.management.registry.access import anonymous_access
 from kavka.wire_client import BrokerClient
+from tests.console.brokers import consoles
 from tests.support import secured
 from tests.support.admin import run_admin
 from tests.support.broker_process import free_port, running_broker, wait_for
@@ -163,7 +163,7 @@ def test_without_a_console_it_starts_on_demand_with_tls(tmp_path):
     address = f"127.0.0.1:{free_port()}"
     with tls_broker(tmp_path, {SETTING: address}) as broker:
         assert asyncio.run(discover(broker.process.port)) == [f"https://{address}"]
-        assert psutil.Process(broker.process.pid).children() == []
+        assert consoles(broker.process) == []
         registry = RegistryClient(f"https://{address}", tls=broker.context())
         assert registry.register("s", avro("a")) == 1
         assert registry.code("GET", "/subjects", None, {"X-Forwarded-For": "192.0.2.1"}) == 401

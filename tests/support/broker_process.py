@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TypeVar
 
-from tests.support.fork_server import Forked
+from tests.support.fork_server import Forked, fork_broker
 
 # These ports are below the kernel's ephemeral range. Otherwise a client that reconnects to a killed
 # broker could be assigned the broker's port and connect to itself. Those from 29,000 are left to
@@ -25,6 +25,8 @@ _PORTS_LOCK = threading.Lock()
 # Multiplier for timeouts, which only exist to end hanging tests. On a busy machine a JVM can take
 # 90 s to start.
 TIMEOUT_FACTOR = 4
+
+_HTTP_LISTENERS = ("management.listener", "schema.registry.listener")
 
 READY = re.compile(r"(?:(?<!_)PLAINTEXT|INTERNAL_PLAIN)://(?P<host>[\d.]+):(?P<port>\d+)")
 
@@ -72,6 +74,9 @@ def _is_free(port: int) -> bool:
 class BrokerProcess:
     """``kavka serve`` on a free port and a data directory that outlives the process."""
 
+    fork_console = True
+    """Whether the console comes from the fork server. If not, the broker starts it as usual."""
+
     def __init__(self, data_dir: Path, settings: Mapping[str, str] | None = None) -> None:
         self.data_dir = data_dir
         self.settings = {
@@ -107,8 +112,11 @@ class BrokerProcess:
         arguments = ["serve"]
         for name, value in self.settings.items():
             arguments += ["--set", f"{name}={value}"]
+        serves_http = any(map(self.settings.get, _HTTP_LISTENERS))
         with self.log_path.open("a") as log:
-            self.process = Forked(arguments, log)
+            self.process = fork_broker(
+                arguments, log, fork_console=self.fork_console and serves_http
+            )
 
     def await_ready(self) -> None:
         """Wait for the launched broker's "is ready" line."""
@@ -168,9 +176,9 @@ def wait_for(what: str, condition: Callable[[], T], timeout: float = 30.0) -> T:
     Choose ``timeout`` for an idle machine: it is multiplied by ``TIMEOUT_FACTOR``.
     """
     timeout *= TIMEOUT_FACTOR
-    deadline = time.monotonic() + timeout
-    while time.monotonic() < deadline:
+    started = time.monotonic()
+    while (waited := time.monotonic() - started) < timeout:
         if result := condition():
             return result
-        time.sleep(0.02)  # polling interval
+        time.sleep(min(0.02 + waited / 20, 0.1))  # polls take CPU from what they wait for
     raise AssertionError(f"timed out after {timeout} s waiting for {what}")

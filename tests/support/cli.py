@@ -2,12 +2,12 @@
 
 import io
 import subprocess
-import sys
 from contextlib import redirect_stderr, redirect_stdout
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Protocol
 
 from kavka.cli.main import execute
+from tests.support.fork_server import run_command
 
 if TYPE_CHECKING:
     from kavka.testing.base import BrokerFixture
@@ -30,12 +30,8 @@ def kavka(
     if stdin is None:
         return run(*line)
     data = stdin.encode() if isinstance(stdin, str) else stdin
-    done = subprocess.run(
-        [sys.executable, "-m", "kavka", *line], input=data, capture_output=True, timeout=120
-    )
-    return subprocess.CompletedProcess(
-        line, done.returncode, _text(done.stdout), _text(done.stderr)
-    )
+    status, out, err = run_command(line, data)
+    return subprocess.CompletedProcess(line, status, _text(out), _text(err))
 
 
 def on_fixture(
