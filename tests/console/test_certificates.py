@@ -204,6 +204,7 @@ def zipped(browser: Browser, path: str) -> dict[str, bytes]:
 
 
 KEYTOOL = """
+export JAVA_TOOL_OPTIONS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
 keytool -genkey -keystore server.keystore.jks -alias localhost -validity 3650 -keyalg RSA \
     -dname CN=Unknown -storepass Nests-9-up -keypass Nests-9-up
 openssl req -new -x509 -keyout ca-key -out ca-cert -days 3650 -passout pass:Nests-9-up -subj /CN=ca

@@ -5,6 +5,7 @@ KAVKA_API_EXAMPLES sets the number of requests per operation.
 
 import os
 
+import pytest
 import schemathesis
 from hypothesis import HealthCheck, Phase, given, settings
 from schemathesis.checks import load_all_checks
@@ -20,6 +21,7 @@ EXCLUDED = ("records:follow", "/channels", "console:restart")
 """The live tail never ends, and channels would send notifications to generated addresses."""
 
 
+@pytest.mark.long
 def test_every_response_matches_the_schema(broker: BrokerProcess) -> None:
     load_all_checks()
     schema = schemathesis.openapi.from_url(f"{broker.console}/openapi.json")

@@ -49,6 +49,7 @@ def test_one_broker_becomes_two(browser: Browser, instance: Folder) -> None:
 
 @pytest.mark.cluster
 @needs_zookeeper
+@pytest.mark.long
 def test_a_foreign_zookeeper_on_the_chosen_port_is_not_used(home, tmp_path, monkeypatch) -> None:
     folder = created(home, "outrun", brokers=1, max_brokers=2)
     with running_zookeeper(tmp_path) as other:

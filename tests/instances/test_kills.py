@@ -142,8 +142,19 @@ def created(home: Home, brokers: int = 1, *, finished: bool = True) -> Folder:
     return folder
 
 
-def at_each_change(begin: Callable[[], Folder], check: Callable[[Folder], None]) -> None:
-    """Repeat an operation, killing its supervisor at every fourth side effect.
+@pytest.fixture(
+    params=[range(10, 30), pytest.param(range(EVERY, EVERY + 1), marks=pytest.mark.long)],
+    ids=["sparse", "dense"],
+)
+def gaps(request: pytest.FixtureRequest) -> range:
+    """The possible numbers of side effects from one kill point to the next."""
+    return request.param
+
+
+def at_each_change(
+    begin: Callable[[], Folder], check: Callable[[Folder], None], gaps: range
+) -> None:
+    """Repeat an operation, killing its supervisor at a later side effect each time.
 
     The first kill point is random. After each kill, a new supervisor completes the operation.
     """
@@ -151,14 +162,15 @@ def at_each_change(begin: Callable[[], Folder], check: Callable[[Folder], None])
     killed = True
     while killed:
         folder = begin()
+        print("kill point", at)
         killed = supervise(folder, at)
         if folder.try_read() is not None:
             assert not supervise(folder, 0)
         check(folder)
-        at += EVERY
+        at += random.choice(gaps)
 
 
-def test_creation_resumes_after_a_kill(home: Home) -> None:
+def test_creation_resumes_after_a_kill(home: Home, gaps: range) -> None:
     def begin() -> Folder:
         if (old := home.folder("orders")).try_read() is not None:
             operations.submit(old, Operation.DELETE, "me")
@@ -168,10 +180,10 @@ def test_creation_resumes_after_a_kill(home: Home) -> None:
     def check(folder: Folder) -> None:
         assert (folder.read().state, running(folder)) == (State.RUNNING, ["broker-1"])
 
-    at_each_change(begin, check)
+    at_each_change(begin, check, gaps)
 
 
-def test_a_failed_creation_leaves_nothing_behind(home: Home) -> None:
+def test_a_failed_creation_leaves_nothing_behind(home: Home, gaps: range) -> None:
     (home.path / "fail").touch()
 
     def check(folder: Folder) -> None:
@@ -180,7 +192,7 @@ def test_a_failed_creation_leaves_nothing_behind(home: Home) -> None:
         assert found.error == "broker-1 failed to start: no room"
         assert [path.name for path in folder.path.iterdir()] == ["instance.json"]
 
-    at_each_change(lambda: created(home, finished=False), check)
+    at_each_change(lambda: created(home, finished=False), check, gaps)
 
 
 def test_creation_retries_on_other_ports_after_a_conflict(
@@ -207,7 +219,7 @@ def test_creation_retries_on_other_ports_after_a_conflict(
     assert str(found.nodes[0].clients) != lost.read_text()
 
 
-def test_restart_and_freeze_resume_after_a_kill(home: Home) -> None:
+def test_restart_and_freeze_resume_after_a_kill(home: Home, gaps: range) -> None:
     folder = created(home, 2)
     for operation, state in (
         (Operation.RESTART, State.RUNNING),
@@ -232,10 +244,10 @@ def test_restart_and_freeze_resume_after_a_kill(home: Home) -> None:
             frozen = found.state is State.FROZEN
             assert running(folder) == ([] if frozen else ["broker-1", "broker-2", "zookeeper"])
 
-        at_each_change(begin, check)
+        at_each_change(begin, check, gaps)
 
 
-def test_scaling_and_its_rollback_resume_after_a_kill(home: Home) -> None:
+def test_scaling_and_its_rollback_resume_after_a_kill(home: Home, gaps: range) -> None:
     fail = home.path / "fail"
     folder = created(home, 2)
 
@@ -270,12 +282,12 @@ def test_scaling_and_its_rollback_resume_after_a_kill(home: Home) -> None:
         assert len(running(folder)) == 3
         assert not [*folder.path.glob("broker-3*"), *folder.path.glob("broker-4*")]
 
-    at_each_change(undo, is_as_before)
+    at_each_change(undo, is_as_before, gaps)
     fail.unlink()
-    at_each_change(grow, has_grown)
+    at_each_change(grow, has_grown, gaps)
 
 
-def test_expansion_to_a_cluster_resumes_after_a_kill(home: Home) -> None:
+def test_expansion_to_a_cluster_resumes_after_a_kill(home: Home, gaps: range) -> None:
     def begin() -> Folder:
         if (old := home.folder("orders")).try_read() is not None:
             operations.submit(old, Operation.DELETE, "me")
@@ -293,10 +305,12 @@ def test_expansion_to_a_cluster_resumes_after_a_kill(home: Home) -> None:
             assert f"broker.rack={'aba'[number - 1]}\n" in settings
             assert settings.rindex("replication.factor=3") > settings.find("replication.factor=1")
 
-    at_each_change(begin, check)
+    at_each_change(begin, check, gaps)
 
 
-def test_a_new_broker_inherits_settings_before_its_first_start(home: Home, monkeypatch) -> None:
+def test_a_new_broker_inherits_settings_before_its_first_start(
+    home: Home, gaps: range, monkeypatch
+) -> None:
     monkeypatch.setattr(
         operations, "plan_external_listeners", lambda *_, **__: {3: {"listeners": "own"}}
     )
@@ -321,10 +335,10 @@ def test_a_new_broker_inherits_settings_before_its_first_start(home: Home, monke
         operations.recover_extension(folder, Operation.UNDO, "me")
         supervise(folder, 0)
 
-    at_each_change(begin, check)
+    at_each_change(begin, check, gaps)
 
 
-def test_deletion_resumes_after_a_kill(home: Home) -> None:
+def test_deletion_resumes_after_a_kill(home: Home, gaps: range) -> None:
     def begin() -> Folder:
         folder = created(home)
         operations.submit(folder, Operation.DELETE, "me")
@@ -334,7 +348,7 @@ def test_deletion_resumes_after_a_kill(home: Home) -> None:
         assert folder.try_read() is None
         assert not running(folder)
 
-    at_each_change(begin, check)
+    at_each_change(begin, check, gaps)
     assert {path.name for path in home.path.iterdir()} == {".lock", JOURNAL}
 
 

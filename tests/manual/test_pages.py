@@ -8,14 +8,25 @@ from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
+import click
 import pytest
 
+from kavka.cli.main import cli
 from tests.manual import reference
 from tests.manual.__main__ import ALONE
 from tests.manual.blocks import PAGES, ROOT, anchors
 from tests.manual.expected import EXPECTED, SECTIONS, Expected
 
 COMMANDS = {section: {block.name for block in found} for section, found in SECTIONS.items()}
+# The pages that a new user follows. Running the others is a long test.
+FIRST_PAGES = (
+    "README.md",
+    "examples/README.md",
+    "docs/api.md",
+    "docs/install.md",
+    "docs/security.md",
+    "docs/testing.md",
+)
 
 
 def has_commands_to_run(section: str) -> bool:
@@ -48,10 +59,29 @@ def runs(request: pytest.FixtureRequest) -> Iterator[dict[str, Future]]:
     pool.shutdown(cancel_futures=True)
 
 
-@pytest.mark.parametrize("section", list(filter(has_commands_to_run, COMMANDS)))
+@pytest.mark.parametrize(
+    "section",
+    [
+        pytest.param(each, marks=() if each in FIRST_PAGES else pytest.mark.long)
+        for each in filter(has_commands_to_run, COMMANDS)
+    ],
+)
 def test_commands_work_as_written(runs: dict[str, Future], section: str) -> None:
     done = runs[section].result()
     assert done.returncode == 0, done.stdout
+
+
+def test_all_pages_use_existing_commands_and_options() -> None:
+    text = "".join(block.text for found in SECTIONS.values() for block in found)
+    lines = re.findall(r"(?:^|\| )kavka ([a-z][^|#\n]*)", text.replace("\\\n", ""), re.MULTILINE)
+    assert len(lines) > 50
+    for line in lines:
+        command, words = cli, line.split()
+        while isinstance(command, click.Group) and words and not words[0].startswith("-"):
+            command = command.get_command(click.Context(command), words.pop(0))
+        assert command is not None, line
+        known = {name for each in command.params for name in (*each.opts, *each.secondary_opts)}
+        assert set(re.findall(r" (--[\w.-]+)", line)) <= {*known, "--help"}, line
 
 
 def test_expectations_refer_to_existing_blocks() -> None:

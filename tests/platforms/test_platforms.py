@@ -39,7 +39,12 @@ TESTS_OF_LIBRARY_USERS = (
 
 
 def test_without_optional_facilities():
-    Environment([sys.executable], simulated_os.environment("bare")).check(*QUICK)
+    """``tests/simulated_os`` covers a broker with data on disk."""
+    # The plugins of this project's other test dependencies take seconds to load.
+    plugins = ("--disable-plugin-autoload", "-pkavka.testing", "-ptimeout")
+    Environment([sys.executable], simulated_os.environment("bare")).check(
+        *QUICK, *plugins, "-k", "not on_disk"
+    )
 
 
 def test_newest_python(wheel):

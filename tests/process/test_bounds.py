@@ -260,7 +260,14 @@ def decompression_bomb(codec: int) -> bytes:
     return batch_of(compression.compress(codec, bytes(300 * MIB)), codec, 1)
 
 
-@pytest.mark.parametrize("codec", [compression.GZIP, compression.LZ4, compression.ZSTD])
+@pytest.mark.parametrize(
+    "codec",
+    [
+        pytest.param(compression.GZIP, marks=pytest.mark.long),
+        pytest.param(compression.LZ4, marks=pytest.mark.long),
+        compression.ZSTD,
+    ],
+)
 @pytest.mark.parametrize(
     "configs",
     [{"cleanup_policy": "compact"}, {"compression_type": "snappy"}],

@@ -4,8 +4,6 @@ import contextlib
 import json
 import re
 import socket
-import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from urllib.request import Request, urlopen
 
@@ -13,6 +11,7 @@ from confluent_kafka import Consumer, Producer
 
 from bench.wire import batch_of, produce_many_frame
 from tests.support.broker_process import free_port, running_broker, wait_for
+from tests.support.cli import kavka
 from tests.support.wire import WireClient
 
 CONNECTIONS = 20
@@ -56,8 +55,7 @@ def test_a_saturated_broker_serves_others_and_names_the_cause(tmp_path) -> None:
         return json.loads(call("/api/v1/health"))["checks"]["saturation"]["state"]
 
     def doctor() -> str:
-        command = [sys.executable, "-m", "kavka", "doctor", "--bootstrap-server", broker.bootstrap]
-        return subprocess.run(command, capture_output=True, text=True).stdout
+        return kavka(broker, "doctor").stdout
 
     def alarms() -> str:
         call("/api/v1/alarms:evaluate", "POST")

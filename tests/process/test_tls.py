@@ -7,7 +7,6 @@ import ssl
 import struct
 import subprocess
 import threading
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -275,16 +274,15 @@ def test_a_handshake_storm_does_not_block_other_clients(tmp_path: Path) -> None:
             attackers = [threading.Thread(target=storm, args=(n,)) for n in range(4)]
             for attacker in attackers:
                 attacker.start()
-            responses = 0
-            end = time.monotonic() + 4
-            while time.monotonic() < end:
-                check_api_versions(good)
-                responses += 1
-            with tls_client(broker) as late:  # a new handshake during the storm
-                check_api_versions(late)
-            stop.set()
-            for attacker in attackers:
-                attacker.join()
-        # The bounds are loose because all clients share one interpreter; see bench.tls_storm.
-        assert begun > 200
-        assert responses > 5
+            try:
+                wait_for("the storm", lambda: begun > 100)
+                responses = 0
+                while begun < 600 or responses < 20:
+                    check_api_versions(good)
+                    responses += 1
+                with tls_client(broker) as late:  # a new handshake during the storm
+                    check_api_versions(late)
+            finally:
+                stop.set()
+                for attacker in attackers:
+                    attacker.join()
