@@ -399,7 +399,8 @@ _ROWS: Final[tuple[_Row, ...]] = (
     ("controlled.shutdown.enable", BOOLEAN, True, None, MEDIUM, FIXED,
      "Move leadership to other brokers before shutting down."),
     ("controlled.shutdown.max.retries", INT, 3, None, MEDIUM, FIXED,
-     "Maximum retries of a controlled shutdown. Without ZooKeeper, there is at most one."),
+     "Maximum retries of a controlled shutdown. Unless this or the backoff is set, the "
+     "broker also gives up after 10 seconds without ZooKeeper."),
     ("controlled.shutdown.retry.backoff.ms", LONG, 5000, None, MEDIUM, FIXED,
      "Backoff between retries of a controlled shutdown."),
     ("controller.socket.timeout.ms", INT, 30000, None, MEDIUM, FIXED,

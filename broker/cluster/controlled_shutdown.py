@@ -26,6 +26,10 @@ if TYPE_CHECKING:
 log = get_logger("kavka.cluster")
 
 _PROPAGATION_SECONDS: Final = 2.0
+# Longer than a ZooKeeper election, and well within the grace period of a Kubernetes pod.
+_OUTAGE_SECONDS: Final = 10.0
+_RETRIES: Final = "controlled.shutdown.max.retries"
+_BACKOFF: Final = "controlled.shutdown.retry.backoff.ms"
 # Errors after which controlled shutdown is retried.
 _FAILURES: Final = (
     BrokerUnavailable,
@@ -61,7 +65,7 @@ class ControlledShutdown:
         self._fence = fence
         self._connected = asyncio.Event()  # set while ZooKeeper is connected
         self._connected.set()
-        self._outage: asyncio.Timeout | None = None  # ends a request that ZooKeeper holds up
+        self._outage: asyncio.Timeout | None = None  # ends the attempts if ZooKeeper stays away
         store.on_session_event(self._on_session)
 
     def _on_session(self, event: SessionEvent) -> None:
@@ -69,12 +73,16 @@ class ControlledShutdown:
             self._connected.set()
         else:
             self._connected.clear()
+        self._time_outage()
+
+    def _time_outage(self) -> None:
+        """Start or stop the outage timeout, according to the state of the connection."""
         if self._outage is None or self._outage.expired():
             return
         if self._connected.is_set():
             self._outage.reschedule(None)
         elif self._outage.when() is None:
-            self._outage.reschedule(asyncio.get_running_loop().time() + self._backoff)
+            self._outage.reschedule(asyncio.get_running_loop().time() + self._outage_seconds)
 
     async def run(self) -> None:
         """Move this broker's leaderships to other replicas, as far as possible."""
@@ -82,13 +90,24 @@ class ControlledShutdown:
         if not config.get_bool("controlled.shutdown.enable") or self._fence.broker_epoch < 0:
             return
         self._replicas.retire()
-        tries = 1 + config.get_int("controlled.shutdown.max.retries")
+        try:
+            async with asyncio.timeout(None) as self._outage:
+                self._time_outage()
+                await self._request_with_retries()
+        except TimeoutError:
+            log.warning("Controlled shutdown failed, stopping anyway: ZooKeeper cannot be reached")
+        finally:
+            self._outage = None
+
+    async def _request_with_retries(self) -> None:
+        config = self._config
+        tries = 1 + config.get_int(_RETRIES)
         for number in range(tries):
+            await self._connected.wait()  # the controller needs ZooKeeper to move leaderships
             controller_id = self._metadata.controller_id
             try:
-                await self._require_zookeeper()
                 async with asyncio.timeout(config.get_int("controller.socket.timeout.ms") / 1000):
-                    remaining = await self._request_while_connected()
+                    remaining = await self._request_shutdown()
             except _FAILURES as error:
                 log.warning(
                     "Controlled shutdown failed attempt=%d max_attempts=%d error=%s",
@@ -107,8 +126,7 @@ class ControlledShutdown:
                     tries,
                     remaining,
                 )
-            # One retry outlasts a ZooKeeper election. More would use up a container's grace period.
-            if self._alone or (number and not self._connected.is_set()):
+            if self._alone:
                 break
             if number + 1 < tries and self._connected.is_set():
                 await self._before_next_try(controller_id)
@@ -122,7 +140,16 @@ class ControlledShutdown:
     @property
     def _backoff(self) -> float:
         """The delay between attempts, in seconds."""
-        return self._config.get_int("controlled.shutdown.retry.backoff.ms") / 1000
+        return self._config.get_int(_BACKOFF) / 1000
+
+    @property
+    def _outage_seconds(self) -> float:
+        """The longest wait for ZooKeeper to return."""
+        if self._alone:
+            return self._backoff
+        if self._config.is_set(_RETRIES) or self._config.is_set(_BACKOFF):
+            return (1 + self._config.get_int(_RETRIES)) * self._backoff
+        return _OUTAGE_SECONDS
 
     async def _before_next_try(self, controller_id: int) -> None:
         """Wait for the backoff, or until the controller changes or no other broker is alive."""
@@ -130,25 +157,6 @@ class ControlledShutdown:
         await metadata.wait_until(
             lambda: metadata.controller_id != controller_id or self._alone, self._backoff
         )
-
-    async def _require_zookeeper(self) -> None:
-        """Wait for the ZooKeeper connection, without which the controller cannot move leaderships.
-
-        Raises StoreError if the connection is not restored within the retry backoff.
-        """
-        try:
-            async with asyncio.timeout(self._backoff):
-                await self._connected.wait()
-        except TimeoutError:
-            raise StoreError("ZooKeeper cannot be reached") from None
-
-    async def _request_while_connected(self) -> int:
-        """Request the shutdown. Raises TimeoutError if ZooKeeper is lost for the retry backoff."""
-        try:
-            async with asyncio.timeout(None) as self._outage:
-                return await self._request_shutdown()
-        finally:
-            self._outage = None
 
     async def _request_shutdown(self) -> int:
         """Send a ControlledShutdown request; return how many partitions this broker still leads."""

@@ -113,7 +113,7 @@ def test_brokers_stop_together_with_zookeeper(brokers, zookeeper):
     zookeeper.stop()
     for each in brokers:
         assert each.process.wait(100) == 0
-        assert each.log().count("Controlled shutdown failed attempt=") == 2
+        assert "stopping anyway: ZooKeeper cannot be reached" in each.log()
         assert (each.data_dir / ".kafka_cleanshutdown").exists()
 
 
