@@ -11,6 +11,8 @@ from kavka.runtime.loggers import get_logger
 log = get_logger("kavka.network")
 
 _LOOKUP_SECONDS: Final = 2.0
+# Installers and WSL write these to /etc/hosts on a machine without a domain.
+_PLACEHOLDER_DOMAINS: Final = ("", "localdomain")
 
 
 @cache
@@ -25,7 +27,8 @@ def full_host_name() -> str:
         with suppress(OSError, UnicodeError):
             found = socket.getfqdn()
             # The reverse lookup can return any name of the address, even localhost.
-            if found.lower().startswith(f"{names[0].lower()}."):
+            other, _, domain = found.lower().partition(f"{names[0].lower()}.")
+            if not other and domain not in _PLACEHOLDER_DOMAINS:
                 socket.getaddrinfo(found, None)  # as in Java, the name must resolve
                 names.append(found)
 

@@ -67,8 +67,9 @@ def test_a_certificate_for_only_the_short_name_keeps_it(tmp_path):
         assert advertised_hosts(pod) == {name: host for name, (_, host) in cases.items()}
 
 
-def test_another_name_of_the_address_is_not_advertised(tmp_path):
-    hosts = f"127.0.0.1 localhost.localdomain localhost {SHORT}\n"
+@pytest.mark.parametrize("name", ["localhost.example", f"{SHORT}.localdomain", f"{SHORT}."])
+def test_a_name_that_only_this_machine_knows_is_not_advertised(tmp_path, name):
+    hosts = f"127.0.0.1 localhost\n127.0.1.1 {name} {SHORT}\n"
     with in_pod(tmp_path, {"listeners": "PLAINTEXT://:0"}, hosts) as pod:
         assert advertised_hosts(pod) == {"PLAINTEXT": SHORT}
 
