@@ -95,6 +95,8 @@ spec:
           readinessProbe:
             exec:
               command: [bash, -c, "exec 3<>/dev/tcp/127.0.0.1/2181 && echo srvr >&3 && grep -q Mode: <&3"]
+            # Cluster DNS can give brokers the old address for 30 s. The next server must wait.
+            initialDelaySeconds: 30
             timeoutSeconds: 10
           resources:
             requests: { cpu: 100m, memory: 512Mi }

@@ -1,8 +1,8 @@
 """A stand-in for a Kubernetes node, which runs a control plane's pods with Podman.
 
-It knows only the fields that the examples use. Hosts files replace DNS and kube-proxy: a Service's
-name resolves to its published endpoints. Every pod gets a new address. Where a kubelet would
-restart or kill a container, the test fails.
+It knows only the fields that the examples use, and skips the initial delay of probes. Hosts files
+replace DNS and kube-proxy: a Service's name resolves to its published endpoints. Every pod gets a
+new address. Where a kubelet would restart or kill a container, the test fails.
 """
 
 import json
