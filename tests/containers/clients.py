@@ -1,11 +1,14 @@
-"""Clients that produce to a broker in a container, and consume from it in a group."""
+"""Clients that produce to a broker in a container, consume from it, and use its console."""
 
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from tests.support.broker_process import wait_for
+from tests.support.browser import Browser
+from tests.support.console_api import log_in
 
 TOPIC = "visits"
+PASSWORD = "Correct-horse-42"
 
 
 def create_topic(client):
@@ -34,6 +37,14 @@ def consume_one(client):
         return message.value()
     finally:
         consumer.close()
+
+
+def check_console(host):
+    """Check that the console needs a login, and that the manual's user can log in."""
+    browser = Browser(f"http://{host}:9999")
+    assert browser.get("/api/v1/topics").status == 401
+    assert log_in(browser, "manager", PASSWORD) < 300
+    assert browser.get("/api/v1/topics").status == browser.get("/").status == 200
 
 
 def sasl(protocol, mechanism):

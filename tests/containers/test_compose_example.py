@@ -18,12 +18,14 @@ def test_records_and_offsets_survive_a_stopped_broker_and_down_and_up(compose_pr
 
     try:
         compose("up --wait")
+        compose("exec -T kavka-1 kavka users set manager", input=clients.PASSWORD)
         clients.create_topic(CLIENT)
         metadata = AdminClient(CLIENT).list_topics(timeout=60)
         assert sorted(each.port for each in metadata.brokers.values()) == [9092, 9093, 9094]
         clients.produce(CLIENT, b"first")
         assert clients.consume_one(CLIENT) == b"first"
         compose("exec -T kavka-1 kavka doctor --bootstrap-server kavka-2:9192")
+        clients.check_console("localhost")
 
         topic = AdminClient(CLIENT).list_topics(timeout=60).topics[clients.TOPIC]
         compose(f"stop kavka-{topic.partitions[0].leader}")

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from tests.containers import application, control_plane
+from tests.containers import application, clients, control_plane
 from tests.containers.node import Node
 from tests.containers.podman import CHECKOUT, podman, run
 from tests.support.broker_process import wait_for
@@ -115,7 +115,10 @@ def test_the_api_server_validates_the_manifests(plane):
 
 def test_a_standalone_broker_keeps_its_records_through_an_update(plane, node):
     deploy(plane, node, "standalone.yaml")
-    kavka("configs --alter --user manager --add-config SCRAM-SHA-512=[password=Correct-horse-42]")
+    credential = f"SCRAM-SHA-512=[password={clients.PASSWORD}]"
+    command = f"kavka configs --alter --user manager --add-config {credential}"
+    podman("exec", "kavka-0", *command.split())
+    clients.check_console(node.pods[0].address)
     with Writer(node) as writer:
         writer.write_backlog()
         plane.kubectl("rollout", "restart", "statefulset/kavka")
@@ -131,8 +134,9 @@ def test_a_cluster_rejects_and_loses_no_write_in_updates_and_a_cold_start(plane,
         return plane.request("POST", path, body, check=False)["code"]
 
     deploy(plane, node, "zookeeper.yaml", "cluster.yaml")
-    podman("exec", "-i", "kavka-0", "kavka", "users", "set", "manager", input="Correct-horse-42\n")
+    podman("exec", "-i", "kavka-0", "kavka", "users", "set", "manager", input=clients.PASSWORD)
     assert "SCRAM-SHA-512" in kavka("configs --describe --user manager")
+    clients.check_console(brokers(node)[0].address)
     # Catching up must take several probe periods, or any readiness probe would pass this test.
     throttle = "configs --alter --add-config follower.replication.throttled"
     kavka(f"{throttle}.replicas=* --topic {application.TOPIC}")
