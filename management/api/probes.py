@@ -1,6 +1,6 @@
 """``/livez`` and ``/readyz``: health checks for Kubernetes, load balancers and scripts.
 
-Both check the local broker, not the cluster. They require no login unless
+They check the local broker, not the cluster. They require no login unless
 ``management.probes.open`` is false, so their responses must not reveal topic names.
 """
 
