@@ -1,7 +1,7 @@
 """Inter-broker SASL authentication, and SCRAM users that all brokers share."""
 
-import re
 import ssl
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -144,7 +144,13 @@ def test_a_console_session_works_across_all_brokers(secured: Cluster) -> None:
     first, second = (Browser(secured[number].console, context) for number in (1, 2))
     given = {"name": "broker", "password": PASSWORD}
     assert first.send("POST", "/api/v1/session", given).status == 204
-    assert len(re.findall(r'<meter class="bar"', first.get("/").text)) == 3
+
+    def shows_all_brokers() -> bool:
+        time.sleep(0.3)  # the page is costly
+        return first.get("/").text.count('<meter class="bar"') == 3
+
+    # The page does not wait for a broker whose TLS and SCRAM handshakes are slow.
+    wait_for("the disk usage of three brokers", shows_all_brokers, 60)
     second.cookies = first.cookies  # a session from one console is valid on all
     assert second.get("/api/v1/me").json["name"] == "broker"
 

@@ -22,7 +22,7 @@ public final class Rollover {
                 Map<String, Object> settings = Map.of(
                         "bootstrap.servers", bootstrap,
                         "transactional.id", id,
-                        "transaction.timeout.ms", id.equals("timeout") ? 2000 : 60000);
+                        "transaction.timeout.ms", id.equals("timeout") ? 5000 : 60000);
                 try (KafkaProducer<String, String> producer =
                         new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer())) {
                     producer.initTransactions();
@@ -32,6 +32,9 @@ public final class Rollover {
                     for (int number = 0; number < Integer.parseInt(arguments[1]); number++) {
                         producer.beginTransaction();
                         producer.send(new ProducerRecord<>(id, Integer.toString(number)));
+                        // The sender thread looks for unsent batches before it takes the next request.
+                        // If it is preempted in between, EndTxn overtakes an unflushed record.
+                        producer.flush();
                         producer.commitTransaction();
                     }
                 }
