@@ -189,13 +189,20 @@ public final class Tools {
      * Returns the names of leaked threads. Ignores metrics threads, and admin clients, which some
      * tools leave open but which stay idle.
      */
-    private static String started(Set<Thread> before) {
+    private static String started(Set<Thread> before) throws InterruptedException {
         Set<Thread> now = new HashSet<>(Thread.getAllStackTraces().keySet());
         now.removeAll(before);
         now.removeIf(thread -> thread.getName().contains("admin-client"));
         now.removeIf(thread -> thread.getName().startsWith("metrics-meter-tick-thread"));
         List<String> names = new ArrayList<>();
-        now.forEach(thread -> names.add(thread.getName()));
+        for (Thread thread : now) {
+            if (names.isEmpty()) {
+                thread.join(500); // ZooKeeper's client does not wait for its threads when it closes
+            }
+            if (thread.isAlive()) {
+                names.add(thread.getName());
+            }
+        }
         return String.join(", ", names);
     }
 

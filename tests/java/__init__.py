@@ -24,12 +24,15 @@ RELEASES = ("4.3", "2.3", "1.1", "0.11", "0.10")
 CLOSING = ("0.10",)
 """Releases whose tools always exit the JVM, and therefore cannot share one."""
 
+# Verifying the bytecode of released jars only slows class loading. The flag causes a warning.
+NO_VERIFICATION = ("-XX:-PrintWarnings", "-Xverify:none")
 # The tools are short-lived, so the optimizing compiler and a large heap only slow their startup.
 JVM_FLAGS = (
     "-XX:TieredStopAtLevel=1",
     "-XX:+UseSerialGC",
     "-Xshare:auto",
     "-Xmx256m",
+    *NO_VERIFICATION,
     "-Xlog:disable",  # keeps class archive warnings out of the tool's output
 )
 

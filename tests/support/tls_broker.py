@@ -3,19 +3,19 @@
 import os
 import ssl
 import subprocess
-import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
 from kavka.config import properties
 from tests.support.broker_process import BrokerProcess, free_port, running_broker
+from tests.support.cli import run
 
 
 def generate(directory: Path, *arguments: str) -> None:
     """Run ``kavka certs generate``."""
-    command = (sys.executable, "-m", "kavka", "certs", "generate", "--dir", str(directory))
-    subprocess.run((*command, *arguments), check=True, capture_output=True, timeout=60)
+    done = run("certs", "generate", "--dir", str(directory), *arguments)
+    assert done.returncode == 0, done.stderr
 
 
 def values(path: Path) -> dict[str, str]:

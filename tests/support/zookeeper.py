@@ -14,13 +14,14 @@ from pathlib import Path
 import pytest
 
 from kavka.management.instances.zookeeper import ZooKeeperMissing, java_command
-from tests.support.broker_process import free_port, wait_for
+from tests.java import NO_VERIFICATION
+from tests.support.broker_process import TIMEOUT_FACTOR, free_port, wait_for
 from tests.support.prerequisites import unavailable
 
 _CONFIG = """\
 tickTime=200
-initLimit=50
-syncLimit=25
+initLimit=300
+syncLimit=150
 minSessionTimeout=400
 maxSessionTimeout=60000
 maxClientCnxns=0
@@ -81,7 +82,7 @@ class ZooKeeper:
             java, *rest = java_command(os.environ)
             quick = ["-Dzookeeper.fsync.warningthresholdms=60000", "-Dzookeeper.forceSync=no"]
             self.process = subprocess.Popen(
-                [java, *quick, *rest, str(self.directory / "zoo.cfg")],
+                [java, *NO_VERIFICATION, *quick, *rest, str(self.directory / "zoo.cfg")],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -90,12 +91,12 @@ class ZooKeeper:
     def await_serving(self) -> None:
         """Wait until a launched server serves clients. An ensemble member needs a quorum."""
         assert self.process is not None
-        deadline = time.monotonic() + 60
+        deadline = time.monotonic() + 60 * TIMEOUT_FACTOR
         while time.monotonic() < deadline:
             assert self.process.poll() is None, self.log()
             if self.mode():
                 return
-            time.sleep(0.02)  # polling interval
+            time.sleep(0.1)  # polling interval
         raise AssertionError(f"ZooKeeper did not start:\n{self.log()}")
 
     def mode(self) -> str:
