@@ -280,6 +280,7 @@ def test_log_dirs_tool_describes_partition_sizes(broker: BrokerProcess, topic: s
     assert 0 < partition["size"] <= sum(file.stat().st_size for file in log.glob("*.log"))
 
 
+@pytest.mark.long
 def test_verifiable_producer_and_consumer(broker: BrokerProcess, topic: str) -> None:
     create(broker, topic)
     produced = run_tool(

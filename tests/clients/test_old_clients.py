@@ -12,13 +12,15 @@ from pathlib import Path
 
 import pytest
 
+from tests.clients.combinations import pairs
 from tests.support.broker_process import BrokerProcess
 from tests.support.confluent import consume, create, produce
 from tests.support.sample_messages import Message, plain, sample
 
 SCRIPT = Path(__file__).with_name("old_kafka_python.py")
-API_VERSIONS = ("0.10.0", "0.10.1", "0.11.0", "1.0.0")
 CODECS = ("none", "gzip", "snappy", "lz4")
+# Every codec runs with message format 1, and with format 2.
+CASES = [*pairs(("0.10.0", "0.10.1"), CODECS), *pairs(("0.11.0", "1.0.0"), CODECS)]
 
 
 @pytest.fixture(scope="session")
@@ -57,8 +59,7 @@ def as_lines(messages: list[Message]) -> str:
     )
 
 
-@pytest.mark.parametrize("codec", CODECS)
-@pytest.mark.parametrize("version", API_VERSIONS)
+@pytest.mark.parametrize(("version", "codec"), CASES)
 def test_old_producer_new_consumer(
     broker: BrokerProcess, topic: str, old_library: Path, version: str, codec: str
 ) -> None:
@@ -68,8 +69,7 @@ def test_old_producer_new_consumer(
     assert consume(broker, topic, len(sample())) == plain(sample())
 
 
-@pytest.mark.parametrize("codec", CODECS)
-@pytest.mark.parametrize("version", API_VERSIONS)
+@pytest.mark.parametrize(("version", "codec"), CASES)
 def test_new_producer_old_consumer(
     broker: BrokerProcess, topic: str, old_library: Path, version: str, codec: str
 ) -> None:

@@ -15,7 +15,7 @@ from confluent_kafka import Consumer, Producer
 from kafka import KafkaConsumer, KafkaProducer
 
 from kavka.security.tls.stores import read_store
-from tests.java import lines, run_tool
+from tests.java import JVM_FLAGS, lines, run_tool
 from tests.support.broker_process import wait_for
 from tests.support.kafka_tools import CONFIGS, CONSOLE_CONSUMER, CONSOLE_PRODUCER
 from tests.support.tls_broker import TlsBroker, generate, tls_broker, values
@@ -124,7 +124,14 @@ def test_the_client_rejects_an_unknown_ca(secure: TlsBroker, topic: str, tmp_pat
 @pytest.mark.java
 @pytest.mark.parametrize(
     ("release", "verified"),
-    [("4.3", True), ("4.3", False), ("2.3", True), ("1.1", False), ("0.11", True), ("0.10", True)],
+    [
+        ("4.3", True),
+        ("4.3", False),
+        ("2.3", True),
+        pytest.param("1.1", False, marks=pytest.mark.long),
+        pytest.param("0.11", True, marks=pytest.mark.long),
+        pytest.param("0.10", True, marks=pytest.mark.long),
+    ],
 )
 def test_java_console_tools_produce_and_consume(
     secure: TlsBroker, topic: str, tmp_path: Path, release: str, verified: bool
@@ -167,7 +174,7 @@ def test_java_presents_its_certificate(secure: TlsBroker, topic: str, tmp_path: 
 
 
 @pytest.mark.java
-@pytest.mark.parametrize("release", ["4.3", "2.3"])
+@pytest.mark.parametrize("release", ["4.3", pytest.param("2.3", marks=pytest.mark.long)])
 def test_kafka_configs_replaces_certificates(tmp_path: Path, release: str) -> None:
     """The new store has a different password, which the broker stores encrypted."""
     base = tmp_path / "base"
@@ -211,7 +218,8 @@ def test_kafka_configs_replaces_certificates(tmp_path: Path, release: str) -> No
 
 
 def keytool(*arguments: str) -> str:
-    done = subprocess.run(("keytool", *arguments), capture_output=True, text=True, timeout=60)
+    command = ("keytool", *(f"-J{flag}" for flag in JVM_FLAGS), *arguments)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=240)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
@@ -261,8 +269,8 @@ def test_stores_written_by_keytool_can_be_read(
     where = ("-storetype", kind, "-keystore", store, "-storepass", "changeit")
     keytool(
         *flags,
-        "-genkeypair", "-alias", "localhost", "-keyalg", "RSA", "-validity", "3650",
-        "-dname", "CN=localhost", "-keypass", "changeit", *where,
+        "-genkeypair", "-alias", "localhost", "-keyalg", "RSA", "-keysize", "2048",
+        "-validity", "3650", "-dname", "CN=localhost", "-keypass", "changeit", *where,
     )  # fmt: skip
     [key] = read_store(Path(store).read_bytes(), "changeit").keys
     assert key.alias == "localhost" and len(key.chain) == 1

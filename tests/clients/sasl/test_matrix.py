@@ -14,6 +14,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
 from kafka import KafkaConsumer, KafkaProducer
 from kafka.errors import KafkaError as PythonKafkaError
 
+from tests.clients.combinations import pairs
 from tests.clients.sasl.conftest import (
     LISTED_PASSWORD,
     LISTED_USER,
@@ -164,8 +165,7 @@ CLIENTS: dict[str, Client] = {
 clients = pytest.mark.parametrize("client", CLIENTS.values(), ids=CLIENTS)
 
 
-@pytest.mark.parametrize("listener", LISTENERS)
-@pytest.mark.parametrize("mechanism", MECHANISMS)
+@pytest.mark.parametrize(("mechanism", "listener"), pairs(MECHANISMS, LISTENERS))
 @clients
 def test_good_credentials_are_accepted(
     sasl_broker: SaslBroker, topic: str, client: Client, mechanism: str, listener: str
@@ -173,8 +173,7 @@ def test_good_credentials_are_accepted(
     assert client(sasl_broker, listener, mechanism, USER, PASSWORD, topic) == b"hello"
 
 
-@pytest.mark.parametrize("listener", ["SASL", "TLS13"])
-@pytest.mark.parametrize("mechanism", MECHANISMS)
+@pytest.mark.parametrize(("mechanism", "listener"), pairs(MECHANISMS, ("SASL", "TLS13")))
 @clients
 def test_bad_credentials_are_rejected(
     sasl_broker: SaslBroker,

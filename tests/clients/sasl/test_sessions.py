@@ -120,7 +120,7 @@ def test_a_password_change_closes_sessions(tmp_path: Path) -> None:
 
 
 @pytest.mark.java
-@pytest.mark.parametrize("release", ["4.3", "2.3"])
+@pytest.mark.parametrize("release", ["4.3", pytest.param("2.3", marks=pytest.mark.long)])
 def test_java_clients_reauthenticate(tmp_path: Path, file_of: FileOf, release: str) -> None:
     """A producer that outlives several sessions loses nothing and is never disconnected."""
     given, port = settings(connections_max_reauth_ms=str(SESSION_MS), log_level="DEBUG")
