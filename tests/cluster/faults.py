@@ -21,7 +21,7 @@ from kavka.protocol.messages.k43_elect_leaders import (
     ElectLeadersResponse,
 )
 from kavka.replication.controller.operations import ElectionType
-from tests.cluster.kafka_cluster import SETTINGS, Cluster, Member
+from tests.cluster.kafka_cluster import SHORT_SESSIONS, Cluster, Member
 from tests.cluster.proxy import Proxies
 from tests.cluster.verifiable_writer import Writer, compare_replicas, verify_records
 from tests.support.broker_process import wait_for
@@ -30,7 +30,7 @@ from tests.support.zookeeper import ZooKeeper, running_zookeeper
 
 TOPIC = "faulty"
 PARTITIONS = 6
-SESSION_SECONDS = int(SETTINGS["zookeeper.session.timeout.ms"]) / 1000
+SESSION_SECONDS = int(SHORT_SESSIONS["zookeeper.session.timeout.ms"]) / 1000
 
 
 class Faults:
@@ -234,7 +234,8 @@ class Faults:
 @contextmanager
 def proxied_cluster(zookeeper: ZooKeeper, directory: Path) -> Iterator[tuple[Cluster, Proxies]]:
     """Run three brokers that clients and other brokers can reach only through proxies."""
-    cluster = Cluster(zookeeper, directory, settings={"auto.leader.rebalance.enable": "true"})
+    settings = {**SHORT_SESSIONS, "auto.leader.rebalance.enable": "true"}
+    cluster = Cluster(zookeeper, directory, settings=settings)
     proxies = Proxies({member.broker_id: member.port for member in cluster.members.values()})
     for member in cluster.members.values():
         port = proxies.ports[member.broker_id]
@@ -254,7 +255,8 @@ def run(zookeeper: ZooKeeper, directory: Path, seconds: float, seed: int) -> str
     """Inject faults under load, verify the records, and return a one-line summary."""
     with proxied_cluster(zookeeper, directory) as (cluster, proxies):
         cluster.create(TOPIC, PARTITIONS, min_insync_replicas="2")
-        writer = Writer(cluster, TOPIC, PARTITIONS, rate=1200).start()
+        # With so many batches, most faults hit a request in flight.
+        writer = Writer(cluster, TOPIC, PARTITIONS, rate=1200, linger_ms=5).start()
         faults = Faults(cluster, zookeeper, proxies, writer, seed)
         faults.inject(seconds)
         faults.note("heal")

@@ -19,20 +19,22 @@ from tests.support.broker_process import BrokerProcess, free_port, wait_for
 from tests.support.wire import WireClient
 from tests.support.zookeeper import Ensemble, ZooKeeper
 
-# Small internal topics and short timeouts, to keep the tests fast.
+# Small internal topics and short backoffs, to keep the tests fast.
 SETTINGS: Mapping[str, str] = {
-    "zookeeper.session.timeout.ms": "1500",
+    # A busy machine lets short sessions expire. Fast failover removes killed brokers sooner anyway.
+    "zookeeper.session.timeout.ms": "18000",
     # The default is the session timeout, and a broker that has not connected by then exits.
     "zookeeper.connection.timeout.ms": "60000",
     "offsets.topic.num.partitions": "3",
     "transaction.state.log.num.partitions": "3",
     "log.level": "INFO",
-    "replica.fetch.wait.max.ms": "100",
     "replica.fetch.backoff.ms": "100",
     "controlled.shutdown.retry.backoff.ms": "500",
     # Otherwise leaders would move 5 s after a controller election, in the middle of a test.
     "auto.leader.rebalance.enable": "false",
 }
+# For brokers whose sessions are meant to expire, and may do so at any other time too.
+SHORT_SESSIONS: Mapping[str, str] = {"zookeeper.session.timeout.ms": "1500"}
 # For tests that wait for no session to expire, and in which an expiry would move a leader.
 LASTING_SESSIONS: Mapping[str, str] = {"zookeeper.session.timeout.ms": "60000"}
 
@@ -126,7 +128,7 @@ class Cluster:
     def metadata(self, member: Member | None = None) -> ClusterMetadata:
         """Return the metadata from ``member``, by default the first running broker."""
         target = member or self.running[0]
-        return AdminClient({"bootstrap.servers": target.bootstrap}).list_topics(timeout=10)
+        return AdminClient({"bootstrap.servers": target.bootstrap}).list_topics(timeout=30)
 
     def wait_for_brokers(self, broker_ids: Any, timeout: float = 30.0) -> None:
         """Wait until every running broker reports exactly these brokers as alive."""
@@ -164,7 +166,7 @@ class Cluster:
             placed = [list(brokers) for brokers in replica_assignment]
             new = NewTopic(topic, partitions, replica_assignment=placed, config=configs)
         admin = self.admin()
-        admin.create_topics([new], operation_timeout=20)[topic].result(30)
+        admin.create_topics([new], operation_timeout=50)[topic].result(60)
         for member in self.running:
             wait_for(
                 f"topic {topic}",

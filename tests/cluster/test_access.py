@@ -2,6 +2,7 @@
 
 import ssl
 import threading
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -140,6 +141,7 @@ def test_certificate_rotation_under_load_loses_nothing_and_needs_no_client_chang
 
     def replaced() -> bool:
         send(50)
+        time.sleep(0.3)  # constant handshakes would starve the console, which has a low priority
         return not before & serials()
 
     wait_for("new certificates everywhere", replaced)

@@ -31,7 +31,7 @@ from tests.support.kafka_process import running_kafka
 from tests.support.secured import ADMIN, settings
 from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
-pytestmark = [pytest.mark.cluster, pytest.mark.java, needs_zookeeper]
+pytestmark = [pytest.mark.cluster, pytest.mark.java, pytest.mark.long, needs_zookeeper]
 
 VERSION = 1  # of the ACL APIs
 # Later releases allow these requests (KIP-679; WriteTxnMarkers since 3.0), and so does Kavka.

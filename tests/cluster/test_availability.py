@@ -12,7 +12,7 @@ from kavka.protocol.messages.k43_elect_leaders import (
     TopicPartitions,
 )
 from kavka.protocol.records.batch import Record, build_batch
-from tests.cluster.kafka_cluster import Cluster, running_cluster
+from tests.cluster.kafka_cluster import SHORT_SESSIONS, Cluster, running_cluster
 from tests.cluster.verifiable_writer import Writer, compare_replicas, verify_records
 from tests.support.broker_process import wait_for
 from tests.support.wire import WireClient
@@ -155,7 +155,9 @@ def test_auto_leader_rebalance_restores_a_preferred_leader(
         wait_for("it to lead again", lambda: cluster.leader("t").broker_id == 2)
 
 
-@pytest.mark.parametrize("racks", [("a", "b", "c"), ("a", "a", "b")])
+@pytest.mark.parametrize(
+    "racks", [pytest.param(("a", "b", "c"), marks=pytest.mark.long), ("a", "a", "b")]
+)
 def test_replicas_are_spread_over_racks(
     zookeeper: ZooKeeper, tmp_path: Path, racks: tuple[str, ...]
 ) -> None:
@@ -177,19 +179,13 @@ def test_replicas_are_spread_over_racks(
             )
 
 
-def test_more_replicas_than_brokers_are_rejected(cluster: Cluster) -> None:
-    admin = cluster.admin()
-    with pytest.raises(KafkaException) as rejected:
-        admin.create_topics([NewTopic("t", 1, 4)])["t"].result(30)
-    assert rejected.value.args[0].code() == KafkaError.INVALID_REPLICATION_FACTOR
-
-
+@pytest.mark.long
 def test_topic_creation_times_out_but_produce_works_while_zookeeper_is_down(
     zookeeper: ZooKeeper, tmp_path: Path
 ) -> None:
     own = ZooKeeper(tmp_path / "zookeeper").start()
     try:
-        with running_cluster(own, tmp_path) as cluster:
+        with running_cluster(own, tmp_path, settings=SHORT_SESSIONS) as cluster:
             cluster.create("before")
             own.stop()
             admin = cluster.admin()

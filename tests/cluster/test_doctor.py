@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from kavka.protocol.records.batch import Record, build_batch
-from tests.cluster.kafka_cluster import LASTING_SESSIONS, Cluster, running_cluster
+from tests.cluster.kafka_cluster import LASTING_SESSIONS, SHORT_SESSIONS, Cluster, running_cluster
 from tests.cluster.proxy import Proxies
 from tests.console.conftest import ANYWHERE
 from tests.support.admin import produce_numbers
@@ -94,7 +94,7 @@ def test_a_broker_that_has_lost_zookeeper_is_not_called_down(
     cluster.add(1, LASTING_SESSIONS)
     proxy = Proxies({2: zookeeper.port})
     connect = cluster.connect.replace(zookeeper.address, f"127.0.0.1:{proxy.ports[2]}")
-    cut_off = cluster.add(2, {"zookeeper.connect": connect})
+    cut_off = cluster.add(2, {**SHORT_SESSIONS, "zookeeper.connect": connect})
     try:
         cluster.start().create("t", replica_assignment=[[2, 1]])
         proxy.block(2)

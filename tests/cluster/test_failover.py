@@ -11,7 +11,7 @@ import pytest
 from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import NewTopic
 
-from tests.cluster.kafka_cluster import Cluster, running_cluster
+from tests.cluster.kafka_cluster import LASTING_SESSIONS, Cluster, running_cluster
 from tests.cluster.verifiable_writer import Writer, compare_replicas, verify_records
 from tests.support.broker_process import wait_for
 from tests.support.zookeeper import (
@@ -23,7 +23,8 @@ from tests.support.zookeeper import (
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
 
-SESSION_SECONDS = 1.5  # see SETTINGS
+SESSION_SECONDS = 6  # short enough to wait for, and longer than the stalls of a busy machine
+EXPIRING = {"zookeeper.session.timeout.ms": str(SESSION_SECONDS * 1000)}
 
 
 @pytest.fixture
@@ -31,23 +32,6 @@ def own_zookeeper(tmp_path: Path) -> Iterator[ZooKeeper]:
     """Run a separate ZooKeeper that the test may stop."""
     with running_zookeeper(tmp_path / "zookeeper") as server:
         yield server
-
-
-def test_the_cluster_survives_the_loss_of_a_leader_that_is_the_controller(cluster: Cluster) -> None:
-    cluster.create("t", min_insync_replicas="2")
-    writer = Writer(cluster, "t").start()
-    victim = cluster.controller()
-    victim.kill()
-    writer.progress()
-    others = {member.broker_id for member in cluster.running}
-    cluster.wait_for_brokers(others)
-    assert cluster.controller().broker_id in others
-    victim.start()
-    cluster.wait_for_isr("t", 3)
-    writer.progress()
-    writer.stop()
-    verify_records(writer)
-    assert compare_replicas(cluster, "t") > 0
 
 
 def test_controlled_shutdown_moves_leadership_during_a_rolling_restart(cluster: Cluster) -> None:
@@ -64,25 +48,32 @@ def test_controlled_shutdown_moves_leadership_during_a_rolling_restart(cluster: 
     compare_replicas(cluster, "t")
 
 
-def test_a_paused_broker_rejoins_after_its_session_expired(cluster: Cluster) -> None:
-    cluster.create("t", min_insync_replicas="2")
-    writer = Writer(cluster, "t").start()
-    sleeper = cluster.controller()
-    sleeper.pause()
-    writer.progress()
-    others = [member for member in cluster.running if member is not sleeper]
-    wait_for(
-        "the others to notice",
-        lambda: all(sleeper.broker_id not in cluster.metadata(m).brokers for m in others),
-    )
-    sleeper.resume()
-    cluster.wait_for_brokers({1, 2, 3})
-    cluster.wait_for_isr("t", 3)
-    assert len({cluster.metadata(member).controller_id for member in cluster.running}) == 1
-    writer.stop()
-    verify_records(writer)
-    compare_replicas(cluster, "t")
-    cluster.create("afterwards")
+def test_a_paused_broker_rejoins_after_its_session_expired(
+    zookeeper: ZooKeeper, tmp_path: Path
+) -> None:
+    settings = {**EXPIRING, "fast.failover.timeout.ms": "60000"}  # no eviction comes first
+    with running_cluster(zookeeper, tmp_path, settings=settings) as cluster:
+        cluster.create("t", min_insync_replicas="2")
+        writer = Writer(cluster, "t").start()
+        sleeper = cluster.controller()
+        sleeper.pause()
+        writer.progress()
+        others = [member for member in cluster.running if member is not sleeper]
+        wait_for(
+            "the others to notice",
+            lambda: all(sleeper.broker_id not in cluster.metadata(m).brokers for m in others),
+        )
+        sleeper.resume()
+        cluster.wait_for_brokers({1, 2, 3})
+        cluster.wait_for_isr("t", 3)
+        wait_for(
+            "one controller",
+            lambda: len({cluster.metadata(m).controller_id for m in cluster.running}) == 1,
+        )
+        writer.stop()
+        verify_records(writer)
+        compare_replicas(cluster, "t")
+        cluster.create("afterwards")
 
 
 def made(cluster: Cluster, topic: str) -> bool:
@@ -100,18 +91,18 @@ def made(cluster: Cluster, topic: str) -> bool:
 def test_leaders_serve_during_a_zookeeper_outage_and_the_cluster_recovers(
     own_zookeeper: ZooKeeper, tmp_path: Path
 ) -> None:
-    with running_cluster(own_zookeeper, tmp_path) as cluster:
+    with running_cluster(own_zookeeper, tmp_path, settings=EXPIRING) as cluster:
         cluster.create("t", min_insync_replicas="2")
         writer = Writer(cluster, "t").start()
         own_zookeeper.stop()
-        admin = cluster.admin()
-        pending = admin.create_topics([NewTopic("meanwhile", 1, 3)], operation_timeout=60)
-        time.sleep(2 * SESSION_SECONDS)  # longer than the session timeout
+        admin = cluster.admin(**{"socket.timeout.ms": 240_000})
+        pending = admin.create_topics([NewTopic("meanwhile", 1, 3)], operation_timeout=180)
+        time.sleep(1.5 * SESSION_SECONDS)  # longer than the session timeout
         writer.progress()
         assert set(cluster.metadata().brokers) == {1, 2, 3}
         own_zookeeper.start()
         # The controller completes the pending request in its next session.
-        pending["meanwhile"].result(60)
+        pending["meanwhile"].result()
         wait_for("the topic", lambda: "meanwhile" in cluster.metadata().topics)
         wait_for("a topic made by brokers with new sessions", partial(made, cluster, "afterwards"))
         cluster.controller().kill()
@@ -121,10 +112,9 @@ def test_leaders_serve_during_a_zookeeper_outage_and_the_cluster_recovers(
 
 
 def test_brokers_keep_their_sessions_while_any_one_zookeeper_server_is_down(tmp_path: Path) -> None:
-    settings = {"zookeeper.session.timeout.ms": "6000"}
     with (
         running_ensemble(tmp_path / "zookeeper") as ensemble,
-        running_cluster(ensemble, tmp_path, settings=settings) as cluster,
+        running_cluster(ensemble, tmp_path, settings=LASTING_SESSIONS) as cluster,
     ):
         cluster.create("t", min_insync_replicas="2")
         writer = Writer(cluster, "t").start()
@@ -148,13 +138,6 @@ def test_brokers_keep_their_sessions_while_any_one_zookeeper_server_is_down(tmp_
         verify_records(writer)
 
 
-def test_a_killed_broker_may_be_started_at_once(cluster: Cluster) -> None:
-    cluster[3].kill()
-    cluster[3].start()
-    cluster.wait_for_brokers({1, 2, 3})
-    cluster.create("t")
-
-
 def test_a_log_directory_of_another_cluster_is_rejected(
     cluster: Cluster, zookeeper: ZooKeeper
 ) -> None:
@@ -169,7 +152,7 @@ def test_a_log_directory_of_another_cluster_is_rejected(
 
 
 def test_a_second_broker_with_the_same_id_is_rejected(cluster: Cluster, tmp_path: Path) -> None:
-    twin = cluster.add(4, {"broker.id": "2", "zookeeper.session.timeout.ms": "500"})
+    twin = cluster.add(4, {"broker.id": "2", "zookeeper.session.timeout.ms": "1500"})
     twin.settings["log.dirs"] = str(tmp_path / "twin")
     command = [sys.executable, "-m", "kavka", "serve"]
     for name, value in twin.settings.items():

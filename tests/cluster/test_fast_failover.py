@@ -37,7 +37,7 @@ def test_producers_continue_after_the_controller_and_then_another_broker_are_kil
     cluster: Cluster,
 ) -> None:
     cluster.create("t", min_insync_replicas="2")
-    writer = Writer(cluster, "t", rate=300).start()
+    writer = Writer(cluster, "t").start()
     for is_controller in (True, False):
         controller = cluster.controller()
         victim = next(each for each in cluster.running if (each is controller) == is_controller)
@@ -54,7 +54,7 @@ def test_producers_continue_after_the_controller_and_then_another_broker_are_kil
 
 def test_producers_continue_while_the_controller_hangs(cluster: Cluster) -> None:
     cluster.create("hanging", min_insync_replicas="2")
-    writer = Writer(cluster, "hanging", rate=300).start()
+    writer = Writer(cluster, "hanging").start()
     frozen = cluster.controller()
     frozen.pause()
     logged(cluster, f"is silent and did not answer in ZooKeeper broker={frozen.broker_id}")

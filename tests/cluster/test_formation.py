@@ -1,13 +1,22 @@
 """Three brokers form one cluster."""
 
-import pytest
-from confluent_kafka import Consumer, Producer, TopicPartition
+from collections.abc import Iterator
 
-from tests.cluster.kafka_cluster import Cluster
+import pytest
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import NewTopic
+
+from tests.cluster.kafka_cluster import Cluster, running_cluster
 from tests.support.broker_process import wait_for
-from tests.support.zookeeper import needs_zookeeper
+from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
+
+
+@pytest.fixture(scope="module")
+def cluster(zookeeper: ZooKeeper, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with running_cluster(zookeeper, tmp_path_factory.mktemp("formation")) as members:
+        yield members
 
 
 def test_three_brokers_form_a_cluster_and_share_leadership(cluster: Cluster) -> None:
@@ -42,3 +51,10 @@ def test_records_go_to_the_leaders_of_partitions_on_three_brokers(cluster: Clust
     wait_for("600 records", read)
     consumer.close()
     assert sorted(seen) == list(range(600))
+
+
+def test_more_replicas_than_brokers_are_rejected(cluster: Cluster) -> None:
+    admin = cluster.admin()
+    with pytest.raises(KafkaException) as rejected:
+        admin.create_topics([NewTopic("t", 1, 4)])["t"].result(30)
+    assert rejected.value.args[0].code() == KafkaError.INVALID_REPLICATION_FACTOR

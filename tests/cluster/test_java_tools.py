@@ -75,6 +75,7 @@ def test_topics_log_dirs_and_groups_are_described(cluster: Cluster) -> None:
     assert f"{coordinator.bootstrap} ({coordinator.broker_id})" in state.replace("  ", " ")
 
 
+@pytest.mark.long
 def test_the_election_tool_restores_preferred_leaders(cluster: Cluster) -> None:
     cluster.create("t", replica_assignment=[[1, 2, 3], [2, 3, 1], [3, 1, 2]])
     cluster[2].stop()

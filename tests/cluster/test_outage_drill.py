@@ -119,7 +119,9 @@ def test_a_frozen_controller_counts_as_down_while_it_is_registered(drill: Drill)
         frozen.resume()
 
 
-@pytest.mark.parametrize("role", ["controller", "other broker"])
+@pytest.mark.parametrize(
+    "role", ["controller", pytest.param("other broker", marks=pytest.mark.long)]
+)
 def test_a_killed_broker_is_named_at_once(drill: Drill, role: str) -> None:
     killed = drill.controller() if role == "controller" else drill.other_broker()
     killed.kill()

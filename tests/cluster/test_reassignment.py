@@ -128,7 +128,7 @@ def test_replicas_move_to_other_brokers_and_directories_while_they_are_written(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     cluster.create(TOPIC, replica_assignment=[[1, 2, 3], [2, 3, 1], [3, 1, 2]])
-    writer = Writer(cluster, TOPIC, size=1000).start()
+    writer = Writer(cluster, TOPIC, size=4000).start()
     # Reassign to brokers 2, 3 and 4, with explicit directories for the new replicas. One existing
     # replica also changes its directory.
     assignment = {0: [2, 3, 4], 1: [3, 4, 2], 2: [4, 2, 3]}
@@ -149,8 +149,8 @@ def test_replicas_move_to_other_brokers_and_directories_while_they_are_written(
             and "Clearing topic-level throttles" in output
         )
 
+    wait_for("the metadata update", lambda: replicas(cluster, TOPIC) == assignment, 90)
     wait_for("the move to end", done, 90)
-    wait_for("the metadata update", lambda: replicas(cluster, TOPIC) == assignment)
     cluster.wait_for_isr(TOPIC, 3)
     for index in range(3):
         wait_for("an old replica to go", lambda index=index: not described(cluster[1], index))
@@ -175,7 +175,8 @@ def test_replicas_move_to_other_brokers_and_directories_while_they_are_written(
     writer.progress()
     assert {index: cluster.leader(TOPIC, index) for index in range(3)} == leaders
 
-    # Cancel a log directory move and a reassignment.
+    # Cancel a log directory move and a reassignment. A throttle lets the first fetch of 1 MB pass.
+    wait_for("more records than two fetches return", lambda: len(writer.acknowledged[0]) > 600)
     index, leader = 0, leaders[0]
     source, target = directory_of(leader, index), other_directory(leader, index)
     back = plan(tmp_path / "back", {0: [2, 3, 1]}, {})

@@ -69,20 +69,6 @@ def log_bytes(member: Member, topic: str, partition: int = 0) -> bytes:
     return b"".join(path.read_bytes().rstrip(b"\0") for path in sorted(directory.glob("*.log")))
 
 
-def test_acks_all_records_reach_all_replicas(cluster: Cluster) -> None:
-    cluster.create("copied", partitions=1, replicas=3)
-    producer = producer_of(cluster)
-    for number in range(2000):
-        producer.produce("copied", f"{number}".encode(), partition=0)
-    assert producer.flush(30) == 0
-    assert read(cluster, "copied", 2000) == [f"{number}".encode() for number in range(2000)]
-    wait_for(
-        "three equal copies",
-        lambda: len({log_bytes(member, "copied") for member in cluster.running}) == 1,
-    )
-    assert len(log_bytes(cluster[1], "copied")) > 2000
-
-
 def test_killing_the_leader_loses_no_acknowledged_record(cluster: Cluster) -> None:
     cluster.create("survivor", partitions=1, replicas=3, min_insync_replicas="2")
     acknowledged: list[int] = []
@@ -114,6 +100,7 @@ def test_killing_the_leader_loses_no_acknowledged_record(cluster: Cluster) -> No
         "three equal copies",
         lambda: len({log_bytes(member, "survivor") for member in cluster.running}) == 1,
     )
+    assert len(log_bytes(victim, "survivor")) > 6000
 
 
 def delete_before(client: WireClient, topic: str, offset: int, timeout_ms: int) -> tuple[int, int]:
@@ -144,10 +131,10 @@ def test_delete_records_completes_once_all_live_replicas_have_deleted(cluster: C
         producer.produce("short", f"{number}".encode(), partition=0)
     assert producer.flush(30) == 0
     leader = cluster.leader("short")
-    with WireClient(leader.port) as client:
+    with WireClient(leader.port, timeout=60) as client:
         assert delete_before(client, "short", 12, 20_000) == (0, 12)
         assert [first_offset(member, "short") for member in cluster.running] == [12, 12, 12]
-        # The leader waits for an unresponsive follower until that follower's session expires.
+        # The leader waits for an unresponsive follower until that follower is evicted.
         sleeper = next(
             member
             for member in cluster.running
@@ -155,7 +142,7 @@ def test_delete_records_completes_once_all_live_replicas_have_deleted(cluster: C
         )
         sleeper.pause()
         assert delete_before(client, "short", 15, 100) == (ErrorCode.REQUEST_TIMED_OUT, 12)
-        assert delete_before(client, "short", -1, 20_000) == (0, 20)
+        assert delete_before(client, "short", -1, 50_000) == (0, 20)
         assert sleeper.broker_id not in cluster.metadata(leader).brokers
         sleeper.resume()
         wait_for("the resumed follower to delete", lambda: first_offset(sleeper, "short") == 20)

@@ -13,7 +13,7 @@ from confluent_kafka.admin import NewPartitions
 from kazoo.client import KazooClient
 
 from kavka.replication.znodes import PRODUCER_ID_BLOCK, decode_producer_id_block
-from tests.cluster.kafka_cluster import Cluster, Member, running_cluster
+from tests.cluster.kafka_cluster import SHORT_SESSIONS, Cluster, Member, running_cluster
 from tests.support.broker_process import wait_for
 from tests.support.zookeeper import ZooKeeper, needs_zookeeper, running_zookeeper
 
@@ -27,7 +27,9 @@ def own(tmp_path: Path) -> Iterator[Cluster]:
     """Run a cluster on a ZooKeeper of its own, whose data the test may replace."""
     with (
         running_zookeeper(tmp_path / "zookeeper") as server,
-        running_cluster(server, tmp_path, settings=QUICK_RETENTION) as cluster,
+        running_cluster(
+            server, tmp_path, settings={**QUICK_RETENTION, **SHORT_SESSIONS}
+        ) as cluster,
     ):
         yield cluster
 

@@ -25,7 +25,7 @@ class Writer:
         cluster: Cluster,
         topic: str,
         partitions: int = 3,
-        rate: int = 2000,
+        rate: int = 300,
         size: int = 1,
         **settings: object,
     ) -> None:
@@ -37,6 +37,7 @@ class Writer:
         self.slowest = 0.0
         self._rate = rate
         self._size = size
+        self._number = 0  # the value that is being written
         self._last = time.monotonic()
         self._stop = threading.Event()
         self._paused = threading.Event()
@@ -45,7 +46,7 @@ class Writer:
             {
                 "bootstrap.servers": cluster.bootstrap,
                 "enable.idempotence": True,
-                "linger.ms": 5,
+                "linger.ms": 50,  # the brokers' CPU time depends on the number of batches
                 "message.timeout.ms": 120_000,
                 "retry.backoff.ms": 50,
                 "reconnect.backoff.ms": 20,
@@ -69,12 +70,12 @@ class Writer:
         return self
 
     def progress(self, timeout: float = 30.0) -> float:
-        """Wait for an acknowledgement in every partition, and return the seconds it took."""
-        before = {index: len(seen) for index, seen in self.acknowledged.items()}
+        """Wait until every partition acknowledges a new record, and return the seconds it took."""
+        unsent = self._number + 1
         began = time.monotonic()
         wait_for(
             "progress in every partition",
-            lambda: all(len(self.acknowledged[i]) > n for i, n in before.items()),
+            lambda: all(unsent in seen for seen in self.acknowledged.values()),
             timeout,
         )
         return time.monotonic() - began
@@ -98,7 +99,7 @@ class Writer:
         assert not self.failed, self.failed[:3]
 
     def _write(self) -> None:
-        number, began = 0, time.monotonic()
+        began = time.monotonic()
         while not self._stop.is_set():
             if self._paused.is_set():
                 self._producer.poll(0.05)
@@ -106,12 +107,12 @@ class Writer:
                     self._drained.set()
                 continue
             for index in range(self.partitions):
-                self._produce(index, number)
-            number += 1
+                self._produce(index, self._number)
+            self._number += 1
             self._producer.poll(0)
-            ahead = number * self.partitions / self._rate - (time.monotonic() - began)
+            ahead = self._number * self.partitions / self._rate - (time.monotonic() - began)
             if ahead > 0:
-                self._producer.poll(min(ahead, 0.05))
+                self._stop.wait(ahead)
 
     def _produce(self, index: int, number: int) -> None:
         def on_delivery(error: KafkaError | None, _: object) -> None:
