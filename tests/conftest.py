@@ -28,6 +28,14 @@ def fresh_log_rate_limit() -> None:
     RATE_LIMIT.reset()
 
 
+@pytest.fixture(scope="module", autouse=True)
+def no_idle_jvms() -> None:
+    """Stop unused JVMs, in which the admin clients that tools leave open keep reconnecting."""
+    from tests.java import close_tools
+
+    close_tools(idle_seconds=60)
+
+
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--long", action="store_true", help="also run the tests marked as long")
     parser.addoption("--part", choices=list(PARTS), help="run only this part of the long tests")

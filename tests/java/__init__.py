@@ -9,6 +9,7 @@ import hashlib
 import os
 import shutil
 import subprocess
+import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -173,11 +174,11 @@ def _shared(release: str, ahead: str) -> Tools:
     return started
 
 
-def close_tools() -> None:
-    """Stop the shared JVMs."""
-    for jvm in _running.values():
-        jvm.close()
-    _running.clear()
+def close_tools(idle_seconds: float = 0) -> None:
+    """Stop the shared JVMs that have not run a tool for ``idle_seconds``."""
+    for key, jvm in list(_running.items()):
+        if time.monotonic() - jvm.used_at >= idle_seconds:
+            _running.pop(key).close()
 
 
 def _run_alone(

@@ -5,6 +5,7 @@ import itertools
 import struct
 import subprocess
 import threading
+import time
 from collections.abc import Sequence
 
 _INT = struct.Struct(">i")
@@ -18,6 +19,7 @@ class Tools:
         self._process = subprocess.Popen(
             line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
         )
+        self.used_at = time.monotonic()
 
     @property
     def is_running(self) -> bool:
@@ -51,6 +53,7 @@ class Tools:
             raise AssertionError(f"the JVM has ended while it ran {texts}") from ended
         finally:
             timer.cancel()
+            self.used_at = time.monotonic()
         if left:  # leaked client threads would interfere with the next tool
             self.close()
         return status, out, err

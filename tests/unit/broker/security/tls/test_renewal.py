@@ -115,7 +115,7 @@ def test_a_directory_of_links_is_renewed_as_a_pair(start: Start, names: tuple[st
 
 def test_a_missing_or_expired_upload_gives_way_to_the_file(start: Start) -> None:
     subject, uploaded, override = start({}), CA.issue(), {LOCATION: str(UPLOAD)}
-    with pytest.raises(ConfigError, match="does not exist"):  # it cannot be set anew
+    with pytest.raises(ConfigError, match="does not exist"):  # it cannot be set again
         subject.run(subject.tls.prepare(subject.config.with_dynamic({}, override), {"SSL"}))
     subject.override(override)
     assert subject.settles_on(FIRST)
