@@ -13,6 +13,7 @@ from starlette.responses import JSONResponse
 from kavka.config.limits import CONSOLE_CONNECTIONS_MAX
 from kavka.management.http.guards import SecurityMiddleware, allowed_hosts
 from kavka.management.problems import Problem, problem_response
+from kavka.runtime.texts import tr
 
 if TYPE_CHECKING:
     from starlette.types import ASGIApp, Receive, Scope, Send
@@ -33,7 +34,7 @@ class StartupGate:
         self._serves_probes = config.get_bool("management.probes.open")
         hosts = allowed_hosts(config)
         self._alive = SecurityMiddleware(JSONResponse({"status": "ok"}), hosts)
-        starting = Problem(503, "NOT_READY", "The broker is starting")
+        starting = Problem(503, "NOT_READY", tr("The broker is starting"))
         self._not_ready = SecurityMiddleware(problem_response(starting), hosts)
         self._console: asyncio.Future[ASGIApp] = asyncio.get_running_loop().create_future()
         self._waiting = 0
