@@ -7,6 +7,7 @@ from confluent_kafka.admin import AdminClient
 
 from tests.support.broker_process import free_port, running_broker, wait_for
 from tests.support.browser import Browser
+from tests.support.cli import kavka
 from tests.support.registry_client import RegistryClient, avro
 from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 
@@ -24,6 +25,9 @@ def test_tokens_are_suspended_and_schema_ids_are_saved_later(tmp_path: Path) -> 
             "schema.registry.listener": f"127.0.0.1:{free_port()}",
         }
         with running_broker(tmp_path / "data", settings) as broker:
+            # Without users, the registry would ignore the token.
+            scram = "--add-config=SCRAM-SHA-512=[password=Correct-horse-1]"
+            kavka(broker, "configs", "--alter", "--user=alice", scram).check_returncode()
             browser = Browser(broker.console)
             registry = RegistryClient(f"http://{settings['schema.registry.listener']}")
             token = browser.send("POST", "/api/v1/tokens", {}).json["token"]
