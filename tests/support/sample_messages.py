@@ -1,9 +1,11 @@
 """Sample messages that every client library must be able to produce and consume."""
 
+import time
 from typing import NamedTuple
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
-T0 = 1_600_000_000_000
+# An hour ago, because a fixed date would let retention delete the messages during a slow test.
+T0 = (int(time.time()) - 3600) * 1000
 
 
 class Message(NamedTuple):
