@@ -104,7 +104,11 @@ def test_a_frozen_controller_counts_as_down_while_it_is_registered(drill: Drill)
     try:
         number = frozen.broker_id
         overview, output = check_outage(
-            drill, f"Broker {number} is down", ("broker-down", str(number)), ("offline-partitions",)
+            drill,
+            f"Broker {number} is down",
+            ("broker-down", str(number)),
+            ("offline-partitions",),
+            may_clear=["no-controller"] if drill.is_timed else [],  # when the session expires
         )
         assert f"The controller, broker {number}, is not responding" in overview
         assert tile(overview, "Groups").startswith("≥")
