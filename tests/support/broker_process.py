@@ -147,7 +147,10 @@ class BrokerProcess:
     def _end(self, how: signal.Signals) -> int:
         assert self.process is not None
         self.process.send_signal(how)
-        status = self.process.wait(timeout=60)
+        try:
+            status = self.process.wait(timeout=60)
+        finally:
+            self.process.kill()  # a broker that hangs must not outlive its test
         assert self.process.stdout is not None
         self.process.stdout.close()
         self.process = None

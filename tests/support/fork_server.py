@@ -144,6 +144,8 @@ def _server(kind: str) -> socket.socket:
 
 
 def _serve(requests: socket.socket) -> None:
+    # Ctrl+C reaches the whole process group, and the tests' cleanup still needs the exit statuses.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGCHLD, _reap)
     requests.send(b".")
     while files := socket.recv_fds(requests, 1, _FILES_MAX)[1]:
@@ -168,6 +170,7 @@ def _supervise(channel: int, *files: int) -> NoReturn:
         argv, folder, environment, numbers = json.loads(request.readline())
     child = os.fork()
     if child == 0:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
         os.close(channel)
         _renumber(files, numbers)
         os.chdir(folder)
