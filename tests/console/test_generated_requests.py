@@ -5,7 +5,6 @@ KAVKA_API_EXAMPLES sets the number of requests per operation.
 
 import os
 
-import pytest
 import schemathesis
 from hypothesis import HealthCheck, Phase, given, settings
 from schemathesis.checks import load_all_checks
@@ -15,13 +14,13 @@ from schemathesis.specs.openapi.checks import (
 )
 
 from tests.support.broker_process import BrokerProcess
+from tests.support.scale import scaled
 
-EXAMPLES = int(os.environ.get("KAVKA_API_EXAMPLES", "5"))
+EXAMPLES = int(os.environ.get("KAVKA_API_EXAMPLES", scaled(5, default=1)))
 EXCLUDED = ("records:follow", "/channels", "console:restart")
 """The live tail never ends, and channels would send notifications to generated addresses."""
 
 
-@pytest.mark.long
 def test_every_response_matches_the_schema(broker: BrokerProcess) -> None:
     load_all_checks()
     schema = schemathesis.openapi.from_url(f"{broker.console}/openapi.json")

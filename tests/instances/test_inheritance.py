@@ -23,7 +23,6 @@ def served(port: int) -> str:
 
 @pytest.mark.cluster
 @needs_zookeeper
-@pytest.mark.long
 def test_new_listeners_and_brokers_inherit_dynamic_settings(tmp_path: Path) -> None:
     certs = tmp_path / "certs"
     generate(certs, "--host", "127.0.0.1")
