@@ -156,9 +156,10 @@ def at_each_change(
 ) -> None:
     """Repeat an operation, killing its supervisor at a later side effect each time.
 
-    The first kill point is random. After each kill, a new supervisor completes the operation.
+    The kill points are random. After each kill, a new supervisor completes the operation.
     """
-    at = random.randrange(1, EVERY + 1)
+    rng = random.Random(1 if os.environ.get("CI") else None)
+    at = rng.randrange(1, EVERY + 1)
     killed = True
     while killed:
         folder = begin()
@@ -167,7 +168,7 @@ def at_each_change(
         if folder.try_read() is not None:
             assert not supervise(folder, 0)
         check(folder)
-        at += random.choice(gaps)
+        at += rng.choice(gaps)
 
 
 def test_creation_resumes_after_a_kill(home: Home, gaps: range) -> None:
