@@ -22,7 +22,7 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
     """A shared broker that tests must not reconfigure.
 
     It has default settings except that retention is off. The broker runs long enough for retention
-    checks to start, and the sample records have timestamps from 2020.
+    checks to start, and some tests write records with timestamps from 2020.
     """
     settings = {"log.retention.ms": "-1"}
     with running_broker(tmp_path_factory.mktemp("broker") / "data", settings) as process:

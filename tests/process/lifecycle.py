@@ -18,7 +18,7 @@ def held(function):
     def wait(*args, **kwargs):
         print("held", flush=True)
         while not os.path.exists("released"):
-            time.sleep(0.02)
+            time.sleep(0.02)  # polling interval
         return function(*args, **kwargs)
     return wait
 
