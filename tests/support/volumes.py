@@ -3,6 +3,7 @@
 import errno
 import fcntl
 import os
+import shutil
 import struct
 import subprocess
 from collections.abc import Iterator
@@ -78,4 +79,8 @@ def shut_down(path: Path, *, flush: bool = True) -> None:
 def remount(path: Path) -> None:
     """Unmount a volume of :func:`mounted` that no process uses, and mount it again."""
     subprocess.run(["umount", path], check=True)
-    subprocess.run(["mount", "-o", "loop", path.with_suffix(".img"), path], check=True)
+    # Another test's mount namespace may keep the failed file system alive, and mounting the same
+    # file would attach that one.
+    image = path.with_suffix(".img")
+    shutil.copyfile(image, path.with_suffix(".copy")).replace(image)
+    subprocess.run(["mount", "-o", "loop", image, path], check=True)
