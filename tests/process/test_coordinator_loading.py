@@ -171,6 +171,8 @@ def test_restarts_after_two_million_offsets(tmp_path: Path, per_commit: int) -> 
             client.create_topics(TOPIC, partitions=200)
             find_coordinator(client)
             last = commit_history(client, 10_000, 200, per_commit)
+        # The cleaner has a lower priority, so it falls behind on a busy machine.
+        wait_for("compaction", lambda: log_bytes(broker.data_dir / OFFSETS_LOG) < 24 * MIB)
         broker.kill()
         restart_and_report(broker, last, "kill -9")
         assert broker.stop() == 0
