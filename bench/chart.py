@@ -10,7 +10,7 @@ from xml.sax.saxutils import escape
 from bench.brokers import Kafka
 from bench.results import ResultsFile
 from bench.scenarios.workloads import CPU, ROWS, THROUGHPUT
-from bench.table import OURS
+from bench.table import OURS, ratio_column
 
 HERE: Final = Path(__file__).parent
 PEER: Final = Kafka.name
@@ -44,15 +44,12 @@ STYLE: Final = """
 
 
 class Bar(NamedTuple):
-    """The medians of one row."""
+    """The medians of one row, and their ratio."""
 
     label: str
     kavka: float
     kafka: float
-
-    @property
-    def ratio(self) -> float:
-        return self.kavka / self.kafka
+    ratio: float  # from the table, which divides the medians before it rounds them
 
 
 class Panel(NamedTuple):
@@ -69,7 +66,11 @@ def panels(medians: Mapping[str, Mapping[str, float]]) -> list[Panel]:
     def bars(measurement: str, fixed_rate: bool) -> list[Bar]:
         labels = [row.label for row in ROWS.values() if bool(row.load.rate) == fixed_rate]
         cells = {label: medians.get(f"{label}: {measurement}", {}) for label in labels}
-        return [Bar(label, row[OURS], row[PEER]) for label, row in cells.items() if PEER in row]
+        return [
+            Bar(label, row[OURS], row[PEER], row[ratio_column(PEER)])
+            for label, row in cells.items()
+            if PEER in row
+        ]
 
     both = (
         Panel("Broker CPU per record, µs (lower is better)", True, bars(CPU, True)),

@@ -41,7 +41,7 @@ class ResultTable:
         """
         others = list(dict.fromkeys(broker for runs in self._runs.values() for broker in runs))
         others = [broker for broker in others if broker != OURS]
-        rows = [["measurement", OURS, *others, *(f"{OURS} ÷ {broker}" for broker in others)]]
+        rows = [["measurement", OURS, *others, *map(ratio_column, others)]]
         for label, runs in self._runs.items():
             row = [label, *(_cell(runs.get(broker, ())) for broker in (OURS, *others))]
             for broker in others:
@@ -53,6 +53,11 @@ class ResultTable:
         lines = [_line(row, widths) for row in rows]
         lines.insert(1, "|" + "|".join("-" * (width + 2) for width in widths) + "|")
         return "\n".join([*lines, *(f"\n{note}" for note in self.notes)])
+
+
+def ratio_column(broker: str) -> str:
+    """Return the heading of the column that compares Kavka with another broker."""
+    return f"{OURS} ÷ {broker}"
 
 
 def _cell(values: Iterable[float]) -> str:

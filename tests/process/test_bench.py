@@ -76,8 +76,8 @@ def test_warm_up_rule(costs: list[float], compiling: float, is_level: bool) -> N
 def test_chart_shows_the_saved_medians_and_marks_where_kafka_wins(tmp_path: Path) -> None:
     table = ResultTable()
     for label, ours, theirs in (
-        (f"{ROWS['java-12'].label}: {CPU}", (9, 10, 14), 20),
-        (f"{ROWS['wide-requests'].label}: {THROUGHPUT}", (150_000,), 200_000),
+        (f"{ROWS['java-12'].label}: {CPU}", (99, 104.6, 140), 139.4),  # 105 / 139 is 0.76
+        (f"{ROWS['wide-requests'].label}: {THROUGHPUT}", (100_000,), 200_000),
     ):
         for value in ours:
             table.add(label, "kavka", value)
@@ -88,8 +88,14 @@ def test_chart_shows_the_saved_medians_and_marks_where_kafka_wins(tmp_path: Path
     svg = ElementTree.fromstring(chart.draw(chart.panels(results.medians("workloads"))))
 
     kinds = [(element.get("class"), element.text) for element in svg]
-    assert [text for kind, text in kinds if kind == "ratio"] == ["0.50×", "0.75×"]
+    assert [text for kind, text in kinds if kind == "ratio"] == ["0.75×", "0.50×"]
     assert [kind for kind, _ in kinds if kind in ("ahead", "behind")] == ["ahead", "behind"]
+
+
+def test_published_chart_matches_the_published_table() -> None:
+    medians = ResultsFile(chart.HERE / "RESULTS.md").medians("workloads")
+    published = (chart.HERE / "workloads.svg").read_text()
+    assert published == chart.draw(chart.panels(medians)), "run python -m bench.chart"
 
 
 def test_a_new_run_replaces_a_table_and_keeps_its_introduction(tmp_path: Path) -> None:
