@@ -11,7 +11,6 @@ from bench.run import Run
 from bench.scenarios.tls import CIPHER, cipher_ms, pump
 from bench.table import OURS
 from bench.wire import Client, batch_of, fetch_frame, produce_frame
-from kavka.storage.encryption.batches import OVERHEAD
 
 KB: Final = 1 << 10
 SIZES: Final = {"1 KB": KB, "16 KB": 16 * KB, "1 MB": 1_000_000}
@@ -35,7 +34,6 @@ def run(run: Run) -> None:
                 for number in range(run.rounds + 1):
                     print(f"  round {number} of {run.rounds}", flush=True)
                     _round(run, broker, client, number == 0)
-            run.results.note(f"An encrypted batch takes {OVERHEAD} more bytes on disk.")
         finally:
             broker.remove()
 
