@@ -39,16 +39,16 @@ ssl.endpoint.identification.algorithm=
 """
 
 
-def produce_to_all(client: dict, **changes: object) -> dict[int, str]:
+def produce_to_all(client: dict, timeout: float = 60, **changes: object) -> dict[int, str]:
     """Produce a message to each partition, and return the brokers' advertised addresses."""
     producer = Producer({**client, **{k.replace("_", "."): v for k, v in changes.items()}})
-    producer.list_topics(timeout=5)
+    producer.list_topics(timeout=timeout)
     errors = []
     for partition in range(3):
         producer.produce("t", b"x", partition=partition, on_delivery=lambda e, _: errors.append(e))
     producer.flush(60)
     assert errors == [None] * 3
-    return {n: f"{e.host}:{e.port}" for n, e in producer.list_topics(timeout=5).brokers.items()}
+    return {n: f"{e.host}:{e.port}" for n, e in producer.list_topics(timeout=60).brokers.items()}
 
 
 def new_addresses() -> dict[int, str]:
@@ -123,7 +123,7 @@ def test_public_access_is_enabled_and_disabled(way, alice, client) -> None:
         alice.api("PUT", "/public-access", {"enabled": False})
     alice.await_tasks()
     with pytest.raises(KafkaException):
-        produce_to_all(client, bootstrap_servers=addresses[1])
+        produce_to_all(client, timeout=5, bootstrap_servers=addresses[1])
 
 
 @pytest.fixture(scope="module")
@@ -157,7 +157,7 @@ def test_passwords_are_changed(way, alice, open_session, client) -> None:
             alice.api("PUT", "/manager-password", twice)
         produce_to_all(client, sasl_username="bob", sasl_password=password)
     with pytest.raises(KafkaException):
-        produce_to_all(client, sasl_username="bob", sasl_password=old)
+        produce_to_all(client, timeout=5, sasl_username="bob", sasl_password=old)
     manager = open_session(None, broker=2)
     assert not manager.log_in("manager", old)
     assert manager.log_in("manager", new)

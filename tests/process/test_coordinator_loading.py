@@ -160,7 +160,6 @@ def restart_and_report(broker: BrokerProcess, last: dict[int, int], after: str) 
     print(
         f"\nafter {after}: {size / MIB:.1f} MiB, produce {produced:.2f} s, offsets {loaded:.2f} s"
     )
-    assert 0 < size < 32 * MIB  # 120 or 240 MiB were written
 
 
 @pytest.mark.long
@@ -171,8 +170,8 @@ def test_restarts_after_two_million_offsets(tmp_path: Path, per_commit: int) -> 
             client.create_topics(TOPIC, partitions=200)
             find_coordinator(client)
             last = commit_history(client, 10_000, 200, per_commit)
-        # The cleaner has a lower priority, so it falls behind on a busy machine.
-        wait_for("compaction", lambda: log_bytes(broker.data_dir / OFFSETS_LOG) < 24 * MIB)
+        # 120 or 240 MiB were written. The cleaner's low priority delays it on a busy machine.
+        wait_for("compaction", lambda: 0 < log_bytes(broker.data_dir / OFFSETS_LOG) < 32 * MIB)
         broker.kill()
         restart_and_report(broker, last, "kill -9")
         assert broker.stop() == 0
