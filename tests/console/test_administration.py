@@ -23,7 +23,7 @@ from tests.support.wire import WireClient
 def assert_versions_agree(broker: BrokerProcess, compatibility: str) -> dict[int, int]:
     """Compare the page, the API and ApiVersions, and return the highest version of each API."""
     browser = Browser(broker.console)
-    with WireClient(broker.port) as wire:
+    with WireClient(broker.port, client_id="application") as wire:
         offered = wire.call(ApiVersionsRequest(), ApiVersionsResponse, 0)
         highest = {each.api_key: each.max_version for each in offered.api_keys}
         request = ApiVersionsRequest(client_software_name="test", client_software_version="1")
