@@ -278,18 +278,25 @@ class ConfigAdmin:
         """Return the ids of the groups that have configs."""
         return list(self._store.groups)
 
-    def describe_broker(self, name: str, *, complete: bool = False) -> list[ConfigEntry]:
+    def describe_broker(
+        self, name: str, *, complete: bool = False, named: Collection[str] = ()
+    ) -> list[ConfigEntry]:
         """Return this broker's configs, or the cluster-wide dynamic defaults if ``name`` is empty.
 
         If ``complete`` is true, the result includes the configs that the ``compatibility`` setting
-        hides. Raises INVALID_REQUEST if ``name`` is another broker's id.
+        hides. Kavka's own configs are also included if the request has ``named`` them, because the
+        commands depend on them. Raises INVALID_REQUEST if ``name`` is another broker's id.
         """
         if not self._is_this_broker(name, "or empty string, "):
             return [self._default_entry(key) for key in self._config.dynamic_default]
         shown = [
             option.name
             for option in BROKER_OPTIONS.values()
-            if (complete or self._offered(option))
+            if (
+                complete
+                or self._offered(option)
+                or (option.since == "kavka" and option.name in named)
+            )
             and (option.type is not ConfigType.UNKNOWN or self._config.is_set(option.name))
         ]
         config = self._config

@@ -125,19 +125,19 @@ async def _entries(
     resource: DescribeConfigsResource,
     is_batch: bool,
 ) -> list[ConfigEntry]:
-    name = resource.resource_name
+    name, keys = resource.resource_name, set(resource.configuration_keys or ())
     if kind is ConfigResourceType.TOPIC:
         return await broker.config_admin.describe_topic(
             name,
             complete=_is_console(request),
-            only=set(resource.configuration_keys or ()),
+            only=keys,
             # The console's topic list must not wait for one ZooKeeper read per topic.
             cached=is_batch and _is_console(request),
         )
     if kind is ConfigResourceType.GROUP:
         return await broker.config_admin.describe_group(name)
     if kind is ConfigResourceType.BROKER:
-        return broker.config_admin.describe_broker(name, complete=_is_console(request))
+        return broker.config_admin.describe_broker(name, complete=_is_console(request), named=keys)
     broker.config_admin.require_this_broker(name)
     return [
         ConfigEntry(logger, level, ConfigSource.DYNAMIC_BROKER_LOGGER_CONFIG)
