@@ -146,13 +146,31 @@ public final class Soak {
                 new KafkaConsumer<>(settings, new StringDeserializer(), new ByteArrayDeserializer())) {
             consumer.subscribe(topics);
             while (isRunning()) {
-                for (ConsumerRecord<String, byte[]> read : consumer.poll(Duration.ofMillis(200))) {
+                for (ConsumerRecord<String, byte[]> read : poll(consumer)) {
                     if (ByteBuffer.wrap(read.value()).getInt() != checksum(read.key(), read.value())) {
                         throw new IllegalStateException("corrupt record " + read.key());
                     }
                     report("read", read.topic(), read.partition(), read.offset(), read.key());
                 }
             }
+        }
+    }
+
+    /**
+     * Polls, and recovers from a race in the 4.3 client with group.protocol=consumer: its network
+     * thread can invalidate a position for a new leader while FetchCollector is advancing it.
+     */
+    private static Iterable<ConsumerRecord<String, byte[]>> poll(KafkaConsumer<String, byte[]> consumer) {
+        try {
+            return consumer.poll(Duration.ofMillis(200));
+        } catch (IllegalStateException failure) {
+            if (!"Cannot set a new position without a valid current position".equals(failure.getMessage())) {
+                throw failure;
+            }
+            failure.printStackTrace();
+            // The failed poll has dropped the records that it had collected from other partitions.
+            consumer.seekToBeginning(consumer.assignment());
+            return List.of();
         }
     }
 
