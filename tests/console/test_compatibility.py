@@ -51,7 +51,5 @@ def test_the_console_tests_pass(release: str) -> None:
     done = subprocess.run(
         [sys.executable, "-m", "pytest", "-q", str(folder), "--ignore", __file__],
         env={**os.environ, "KAVKA_TEST_COMPATIBILITY": release},
-        capture_output=True,
-        text=True,
     )
-    assert done.returncode == 0, done.stdout[-5000:]
+    assert done.returncode == 0
