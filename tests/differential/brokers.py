@@ -34,6 +34,9 @@ KAFKA_SETTINGS = {
     # By default a new assignment reaches the members a second later, from another thread.
     "group.consumer.assignment.interval.ms": "0",
     "group.consumer.assignor.offload.enable": "false",
+    # One retention check, at the start. A long delay would also keep the files of deleted topics.
+    "log.initial.task.delay.ms": "0",
+    "log.retention.check.interval.ms": "86400000",
 }
 KAVKA_SETTINGS = {
     "log.initial.task.delay.ms": "86400000",

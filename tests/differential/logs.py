@@ -128,7 +128,19 @@ class Writer:
             writes.produce(self.pair, self.pair.pick(*self._sent[-8:]))
 
     def delete_records(self):
-        writes.delete_records(self.pair, self.partitions)
+        """Delete records. If that empties a log, read it, and then realign its segments.
+
+        Kavka rolls an emptied log to free its disk space, and Kafka does not. Later segments would
+        end at different offsets, and a fetch neither reads past a segment's end nor waits there.
+        """
+        for emptied in writes.delete_records(self.pair, self.partitions):
+            reader = Reader(self.pair, [emptied])
+            reader.fetch()
+            reader.fetch_with_min_bytes()
+            reader.list_offsets()
+            reader.offset_for_leader_epoch()
+            reader.describe_producers()
+            writes.start_segment(self.pair, emptied)
 
     def wake_fetch(self):
         """Produce to a partition that has a delayed fetch waiting at its log end."""

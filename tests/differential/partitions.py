@@ -8,10 +8,12 @@ from kavka.protocol.messages import k02_list_offsets as k02
 from kavka.protocol.messages import k19_create_topics as k19
 from kavka.protocol.messages import k32_describe_configs as k32
 from kavka.protocol.messages import k33_alter_configs as k33
+from kavka.protocol.messages import k44_incremental_alter_configs as k44
 from tests.differential.pair import leaves, succeeded
 
 UNKNOWN_TOPIC_ID = b"unknown-topic-id"
 TOPIC = 2  # the type of a config resource
+SET, DELETE, APPEND, SUBTRACT = range(4)  # operations on a config
 BARRIER_TOPIC = f"barrier-{os.getpid()}"
 _BARRIERS = itertools.count(1)
 
@@ -42,8 +44,7 @@ def create_topics(pair, *layouts):
             config.get("compression.type", "uncompressed") != "uncompressed"
             for _, config in layouts
         )
-        # Kafka 4 allows segments below 1 MiB only under a name that it keeps for tests.
-        names = {"segment.bytes": "internal.segment.bytes"} if side is pair.kafka else {}
+        names = {"segment.bytes": _segment_bytes_name(pair, side)}
         creatable = [
             k19.CreatableTopic(
                 name=topic,
@@ -69,6 +70,34 @@ def create_topics(pair, *layouts):
     ]
     await_leaders(pair, partitions)
     return partitions
+
+
+def _segment_bytes_name(pair, side):
+    # Kafka 4 allows segments below 1 MiB only under a name that it keeps for tests.
+    return "internal.segment.bytes" if side is pair.kafka else "segment.bytes"
+
+
+def set_segment_bytes(pair, topic, size):
+    """Change a topic's segment size in both brokers. None restores the default."""
+    operation, value = (DELETE, None) if size is None else (SET, str(size))
+    for side in pair.sides:
+        config = k44.AlterableConfig(
+            name=_segment_bytes_name(pair, side), config_operation=operation, value=value
+        )
+        altered = k44.AlterConfigsResource(
+            resource_type=TOPIC, resource_name=topic, configs=[config]
+        )
+        response = side.call(k44.IncrementalAlterConfigsRequest(resources=[altered]), 1)
+        assert succeeded(response), (side.name, altered, response)
+    await_metadata(pair)
+
+
+def read_end_offset(pair, partition):
+    """Ask for the log end offset: ``partition.end`` can miss markers and writes with acks=0."""
+    entry = k02.ListOffsetsPartition(partition_index=partition.index, timestamp=-1)
+    topic = k02.ListOffsetsTopic(name=partition.topic, partitions=[entry])
+    response = pair.read(k02.ListOffsetsRequest(replica_id=-1, topics=[topic]), 1)
+    return next(leaves(response, "offset"))
 
 
 def await_leaders(pair, partitions):

@@ -11,9 +11,16 @@ from kavka.protocol.messages import k44_incremental_alter_configs as k44
 from kavka.protocol.messages import k75_describe_topic_partitions as k75
 from tests.differential.accepted import Situation
 from tests.differential.pair import succeeded
-from tests.differential.partitions import TOPIC, UNKNOWN_TOPIC_ID, await_metadata
+from tests.differential.partitions import (
+    APPEND,
+    DELETE,
+    SET,
+    SUBTRACT,
+    TOPIC,
+    UNKNOWN_TOPIC_ID,
+    await_metadata,
+)
 
-SET, DELETE, APPEND, SUBTRACT = range(4)
 LONG_MAX = 2**63 - 1
 
 # The values at and beyond the limits of each topic config of Kafka 4.3.

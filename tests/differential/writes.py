@@ -4,8 +4,15 @@ from kavka.protocol.messages import k00_produce as k00
 from kavka.protocol.messages import k21_delete_records as k21
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest
 from kavka.protocol.records import batch
+from kavka.protocol.records.record import Record
+from tests.differential import batches
 from tests.differential.pair import CLOSED
-from tests.differential.partitions import by_topic, draw_partitions
+from tests.differential.partitions import (
+    by_topic,
+    draw_partitions,
+    read_end_offset,
+    set_segment_bytes,
+)
 
 
 def produce_request(data, acks=-1, transactional_id=None):
@@ -54,7 +61,20 @@ def produce_without_acks(pair, data):
         partition.lacks_timestamps |= batch.read_header(records).max_timestamp < 0
 
 
+def start_segment(pair, partition):
+    """Append a batch that is the first of its segment in both brokers."""
+    rejects_old = "message.timestamp.before.max.ms" in partition.config
+    timestamp = batch.NO_TIMESTAMP if rejects_old else batches.EPOCH_MS
+    data = batches.build([Record(0, timestamp, b"key", b"", ())])
+    # This leaves room for the broker's compression overhead, but not for another batch.
+    set_segment_bytes(pair, partition.topic, len(data) + batch.HEADER_SIZE)
+    accepted = produce(pair, {partition: data}, 12, acks=1)
+    assert accepted, f"seed {pair.seed}: {pair.steps[-1]}"
+    set_segment_bytes(pair, partition.topic, partition.config.get("segment.bytes"))
+
+
 def delete_records(pair, partitions):
+    """Delete records from one or two partitions, and return those that this has emptied."""
     drawn = draw_partitions(pair, partitions)[:2]
     topics = [
         k21.DeleteRecordsTopic(
@@ -80,3 +100,4 @@ def delete_records(pair, partitions):
     for each in drawn:
         result = response["topics"][each.topic]["partitions"][each.index]
         each.start = max(each.start, result["low_watermark"])
+    return [each for each in drawn if each.start and each.start == read_end_offset(pair, each)]
