@@ -2,6 +2,7 @@
 
 import json
 import re
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -21,7 +22,7 @@ from tests.support.kafka_tools import (
     TOPICS,
     server,
 )
-from tests.support.sample_messages import sample
+from tests.support.sample_messages import T0, sample
 
 pytestmark = pytest.mark.java
 
@@ -146,7 +147,7 @@ def test_consumer_groups_tool_on_an_empty_group(
         "0": (*every, "--to-earliest"),
         "3": (*one, "--shift-by", "3"),
         "2": (*one, "--shift-by", "-1"),
-        "5": (*one, "--to-datetime", "2020-09-13T12:26:40.005"),
+        "5": (*one, "--to-datetime", f"{datetime.fromtimestamp(T0 // 1000, UTC):%FT%T}.005"),
         "10": (*every, "--to-latest"),
         "7": ("--from-file", str(file)),
     }.items():
