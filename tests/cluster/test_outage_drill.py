@@ -19,8 +19,8 @@ pytestmark = [pytest.mark.cluster, needs_zookeeper]
 
 PAGE_SECONDS_MAX = 3.0
 QUICK = {
-    "zookeeper.session.timeout.ms": "60000",  # a frozen broker stays registered during its test
-    "fast.failover.timeout.ms": "60000",
+    "zookeeper.session.timeout.ms": "600000",  # a frozen broker stays registered during its test
+    "fast.failover.timeout.ms": "600000",
     "replica.high.watermark.checkpoint.interval.ms": "300",  # notices a failed directory soon
 }
 
