@@ -149,7 +149,12 @@ def test_passwords_are_changed(way, alice, open_session, client) -> None:
         twice = {"password": password, "confirmation": password}
         if way == "page":
             alice.follow("Users")
-            alice.press("Save user", user="bob", password=password, role="operator")
+            row = alice.page.get_by_role("row").filter(has_text="bob")
+            if row.count():
+                row.get_by_role("button", name="Change password").click()
+                alice.press("=save-user", password=password)
+            else:
+                alice.press("Save user", user="bob", password=password, role="operator")
             alice.press("=manager", **twice)
         else:
             alice.api("PUT", "/users/bob", {"password": password})
