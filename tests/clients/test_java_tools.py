@@ -154,7 +154,7 @@ def test_consumer_groups_tool_on_an_empty_group(
         assert groups.reset(*how) == {partition: expected}, how
         assert groups.offsets()[partition][0] == expected
     assert groups.reset(*every, "--to-current") == {partition: "7"}
-    assert groups.reset(*one, "--by-duration", "P1D") == {partition: "10"}  # all records are older
+    assert groups.reset(*one, "--by-duration", "PT9M") == {partition: "10"}  # all are older
     exported, _ = groups(
         "--group", groups.group, "--reset-offsets", *every, "--to-current", "--dry-run", "--export"
     )
