@@ -143,7 +143,8 @@ def test_cross_network_addresses_are_advertised(way, instance, alice, client, ac
     assert set(produce_to_all(client).values()) == set(instance.read().addresses.split(","))
 
 
-def test_passwords_are_changed(way, alice, open_session, client) -> None:
+def test_passwords_are_changed(way, open_session, client) -> None:
+    alice = open_session("alice", script=True)  # a script fills in the name of the chosen user
     old, new = f"Old-{way}-9-roofs", f"New-{way}-9-roofs"
     for password in (old, new):
         twice = {"password": password, "confirmation": password}
