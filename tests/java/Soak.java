@@ -20,6 +20,7 @@ import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
+import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 import org.apache.kafka.common.serialization.StringDeserializer;
@@ -40,6 +41,7 @@ public final class Soak {
     private final String name;
     private final List<String> arguments = new ArrayList<>();
     private final Map<String, Object> settings = new HashMap<>();
+    private final Map<TopicPartition, Long> lastRead = new HashMap<>();
     private final Random random;
     private int sequence;
 
@@ -150,6 +152,7 @@ public final class Soak {
                     if (ByteBuffer.wrap(read.value()).getInt() != checksum(read.key(), read.value())) {
                         throw new IllegalStateException("corrupt record " + read.key());
                     }
+                    lastRead.put(new TopicPartition(read.topic(), read.partition()), read.offset());
                     report("read", read.topic(), read.partition(), read.offset(), read.key());
                 }
             }
@@ -160,7 +163,7 @@ public final class Soak {
      * Polls, and recovers from a race in the 4.3 client with group.protocol=consumer: its network
      * thread can invalidate a position for a new leader while FetchCollector is advancing it.
      */
-    private static Iterable<ConsumerRecord<String, byte[]>> poll(KafkaConsumer<String, byte[]> consumer) {
+    private Iterable<ConsumerRecord<String, byte[]>> poll(KafkaConsumer<String, byte[]> consumer) {
         try {
             return consumer.poll(Duration.ofMillis(200));
         } catch (IllegalStateException failure) {
@@ -169,7 +172,8 @@ public final class Soak {
             }
             failure.printStackTrace();
             // The failed poll has dropped the records that it had collected from other partitions.
-            consumer.seekToBeginning(consumer.assignment());
+            // Going back further than the last read would hide records that were skipped earlier.
+            consumer.assignment().forEach(each -> consumer.seek(each, lastRead.getOrDefault(each, 0L)));
             return List.of();
         }
     }
