@@ -221,12 +221,20 @@ class ConfigAdmin:
             values = topic.effective_values(overrides, self._config, only)
         except ConfigError as error:  # another tool bypassed validation
             raise KafkaError(ErrorCode.INVALID_CONFIG, error.message) from None
-        return [
+        entries = (
             self._topic_entry(option, render(values[option.name]), option.name in overrides)
             for option in topic.TOPIC_OPTIONS.values()
             if option.name in values
-            and (complete or self._offered(option))
             and (option.name != topic.INTERNAL_SEGMENT_BYTES or option.name in overrides)
+        )
+        # A value that has been set is never hidden, or a tool that copies or replaces all configs
+        # would lose it.
+        return [
+            entry
+            for entry in entries
+            if complete
+            or entry.source is not ConfigSource.DEFAULT_CONFIG
+            or self._offered(topic.TOPIC_OPTIONS[entry.name])
         ]
 
     def _topic_entry(self, option: Option, value: str | None, overridden: bool) -> ConfigEntry:
@@ -295,6 +303,7 @@ class ConfigAdmin:
             if (
                 complete
                 or self._offered(option)
+                or option.name in self._config.dynamic_broker  # as for topics
                 or (option.since == "kavka" and option.name in named)
             )
             and (option.type is not ConfigType.UNKNOWN or self._config.is_set(option.name))
