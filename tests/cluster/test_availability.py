@@ -81,7 +81,7 @@ def test_a_topic_is_deleted_while_a_replica_is_down(cluster: Cluster) -> None:
     Writer(cluster, "gone", partitions=2).start().stop()
     away = cluster[3]
     away.kill()
-    wait_for("broker 3 to leave the metadata", lambda: 3 not in cluster.metadata().brokers)
+    cluster.wait_for_brokers({1, 2})  # until then, either may name broker 3 as the controller
     admin = cluster.admin()
     admin.delete_topics(["gone"], operation_timeout=20)["gone"].result(30)
     wait_for("the topic to go", lambda: "gone" not in cluster.metadata().topics)

@@ -40,6 +40,8 @@ def test_a_group_survives_the_death_of_its_coordinator(cluster: Cluster) -> None
     assert sorted(read(reader, 300)) == list(range(300, 600))  # no duplicates and no gaps
     committed = wait_for("a commit at the new coordinator", lambda: commit(reader))
     assert sum(each.offset for each in committed) == 600
+    # The commit does not show that both remaining brokers have the new metadata.
+    cluster.wait_for_brokers({member.broker_id for member in cluster.running})
     assert cluster.coordinator("group") is not coordinator
     reader.close()
 

@@ -74,11 +74,7 @@ def test_a_dead_broker_is_reported_and_avoided(cluster: Cluster) -> None:
         before = await groups.lag(client, ["g"])
         assert isinstance(before["g"], groups.GroupLag) and before["g"].total == 0
         cluster[2].kill()
-
-        def is_reported() -> bool:
-            return 2 not in cluster.metadata(cluster[1]).brokers
-
-        wait_for("the end of broker 2", is_reported)
+        cluster.wait_for_brokers({1, 3})  # the client may ask either of them
         # The same client keeps working, although leaders and coordinators have moved.
         after = await groups.lag(client, ["g"])
         assert isinstance(after["g"], groups.GroupLag) and after["g"].total == 0
