@@ -1,4 +1,4 @@
-"""``kavka doctor`` and the gate of a rolling restart, while a broker or ZooKeeper is impaired."""
+"""``kavka doctor`` and other status commands, while a broker or ZooKeeper is impaired."""
 
 from pathlib import Path
 
@@ -45,6 +45,7 @@ def test_a_broker_with_a_blocked_replication_port_is_not_believed(
         cut_off.start()
         cluster.wait_for_brokers({1, 2})
         cluster.create("t", replica_assignment=[[2, 1]], min_insync_replicas="2")
+        cluster.create("idle", replica_assignment=[[1, 2]])
         produce_numbers(cluster, "t", 1)
         # A stall shows as a slow ZooKeeper, or takes the follower out of the ISR for a while.
         wait_for("a healthy cluster", lambda: kavka(cut_off, "doctor").returncode == 0)
@@ -59,6 +60,14 @@ def test_a_broker_with_a_blocked_replication_port_is_not_believed(
         assert examined.returncode == 1
         assert "Partitions that reject records: 1" in examined.stdout
         assert "Broker 2 tells clients other leaders or ISRs" in examined.stdout
+
+        # Broker 2 never learns of this reassignment, which needs no copying and completes at once.
+        plan = tmp_path / "plan.json"
+        plan.write_text('{"partitions": [{"topic": "idle", "partition": 0, "replicas": [1]}]}')
+        reassign = ("reassign", "--reassignment-json-file", str(plan))
+        assert kavka(cut_off, *reassign, "--execute").returncode == 0
+        verified = kavka(cut_off, *reassign, "--verify", "--preserve-throttles")
+        assert "Reassignment of partition idle-0 is completed." in verified.stdout
     finally:
         proxy.unblock(2)
         cluster.stop()

@@ -400,7 +400,7 @@ async def progress(cluster: ClusterClient, plan: Plan) -> list[Progress]:
     """
     for _ in range(_STALE_METADATA_RETRIES):
         found = await _progress(cluster, plan)
-        # Just after a move completes, other brokers' metadata may still list the old replicas.
+        # With KRaft, any broker stands in for the controller and may still list the old replicas.
         if not any(not each.moving and set(each.target) < set(each.replicas) for each in found):
             break
         await asyncio.sleep(_STALE_METADATA_BACKOFF)
@@ -412,7 +412,8 @@ async def _progress(cluster: ClusterClient, plan: Plan) -> list[Progress]:
         TopicPartition(each.topic, each.partition): each
         for each in await list_reassignments(cluster)
     }
-    described = await describe_topics(cluster, dict.fromkeys(tp.topic for tp in plan))
+    # Other brokers may not know yet of a reassignment that the controller no longer lists.
+    described = await describe_topics(cluster, (tp.topic for tp in plan), from_controller=True)
     current = {
         TopicPartition(name, each.index): each.replicas
         for name, topic in described.items()

@@ -152,13 +152,15 @@ def topics_of(response: MetadataResponse) -> list[Topic]:
 
 
 async def describe_topics(
-    cluster: ClusterClient, names: Iterable[str]
+    cluster: ClusterClient, names: Iterable[str], *, from_controller: bool = False
 ) -> dict[str, Topic | KafkaError]:
-    """Return each topic's description or error."""
+    """Return each topic's description or error, from any broker or from the controller."""
     requested = list(dict.fromkeys(names))
     results: dict[str, Topic | KafkaError] = {}
     for at in range(0, len(requested), _PER_REQUEST):
-        results |= await _described(cluster, requested[at : at + _PER_REQUEST])
+        page = requested[at : at + _PER_REQUEST]
+        response = await metadata(cluster, page, from_controller=from_controller)
+        results |= {each.name: _topic(each) for each in response.topics if each.name is not None}
     return results
 
 
@@ -173,14 +175,19 @@ async def describe_topic(cluster: ClusterClient, name: str, *, create: bool) -> 
 
 
 async def metadata(
-    cluster: ClusterClient, names: list[str] | None = None, *, create: bool = False
+    cluster: ClusterClient,
+    names: list[str] | None = None,
+    *,
+    create: bool = False,
+    from_controller: bool = False,
 ) -> MetadataResponse:
     """Fetch metadata for the named topics, by default for all visible ones."""
 
     async def attempt() -> MetadataResponse:
         topics = None if names is None else [MetadataRequestTopic(name=name) for name in names]
         request = MetadataRequest(topics=topics, allow_auto_topic_creation=create)
-        response = await cluster.send(request, MetadataResponse, min_version=1)
+        node = await cluster.controller() if from_controller else None
+        response = await cluster.send(request, MetadataResponse, node, min_version=1)
         raise_on_error(response.error_code)
         cluster.update_metadata(response)
         if cluster.has_registry:
@@ -189,13 +196,6 @@ async def metadata(
         return response
 
     return await cluster.with_retries(attempt)
-
-
-async def _described(
-    cluster: ClusterClient, names: list[str] | None
-) -> dict[str, Topic | KafkaError]:
-    response = await metadata(cluster, names)
-    return {topic.name: _topic(topic) for topic in response.topics if topic.name is not None}
 
 
 def _topic(response: MetadataResponseTopic) -> Topic | KafkaError:

@@ -13,7 +13,7 @@ def test_a_finished_reassignment_is_complete_despite_stale_metadata(monkeypatch)
     async def none(cluster):
         return []
 
-    async def described(cluster, names):
+    async def described(cluster, names, from_controller):
         replicas = assignments.pop(0)
         return {"t": Topic("t", None, False, [Partition(0, 1, replicas, replicas, [], 0)])}
 
