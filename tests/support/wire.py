@@ -3,7 +3,7 @@
 import os
 import socket
 import struct
-from typing import TypeVar
+from typing import Self, TypeVar
 
 from kavka.protocol import codec, headers
 from kavka.protocol.keys import CONSOLE_CLIENT_ID
@@ -58,7 +58,7 @@ class WireClient:
         client.socket, client.client_id, client._correlation_id = connected, "wire", 0
         return client
 
-    def __enter__(self) -> "WireClient":
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
