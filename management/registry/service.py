@@ -67,7 +67,7 @@ class Registry:
         If the registry's topic is unavailable, return the last known state together with the error.
         """
         try:
-            await self._catch_up(retry=not self.store.is_loaded)
+            await self._catch_up(retry=False)
         except RegistryError as failure:
             if not self.store.is_loaded:
                 raise
@@ -94,8 +94,9 @@ class Registry:
     async def _catch_up(self, *, retry: bool, seconds: float | None = None) -> None:
         """Bring the state up to date, or raise RegistryError on a failure or a timeout.
 
-        If ``retry`` is true, temporary failures such as a leader election are retried until the
-        timeout.
+        Temporary failures such as a leader election are retried until the timeout if ``retry`` is
+        true, or if there is no loaded state to fall back on. A sync that finds a recreated topic
+        discards the state.
         """
         seconds = seconds or (_READ_SECONDS if self.store.is_loaded else _REQUEST_SECONDS)
         failure = RegistryError(Code.TIMED_OUT, "Timed out reading the stored schemas")
@@ -105,7 +106,7 @@ class Registry:
                     try:
                         return await self._sync()
                     except TemporaryFailure as error:
-                        if not retry:
+                        if not retry and self.store.is_loaded:
                             raise
                         failure = error
                     await asyncio.sleep(backoff(attempt, _BACKOFF, _BACKOFF_MAX))

@@ -6,6 +6,7 @@ import uuid
 
 import pytest
 
+from kavka.client.admin import offsets
 from kavka.client.connection import ClusterClient, ResponseLost
 from kavka.client.errors import error_or_none
 from kavka.client.routing import send_to_coordinators
@@ -282,6 +283,25 @@ def test_no_id_is_reused_after_the_topic_is_deleted(cluster, monkeypatch, contex
         assert (await writer.call("GET", "/schemas/ids/1"))["error_code"] == 40403
 
     run(cluster, 3, scenario)
+
+
+def test_a_request_waits_for_the_leader_of_a_recreated_topic(cluster, monkeypatch):
+    errors = []
+
+    async def list_offsets(*args, **kwargs):
+        if errors:
+            raise errors.pop()
+        return await offsets.list_offsets(*args, **kwargs)
+
+    async def scenario(node):
+        assert await node.register("old", avro("a")) == 1
+        await asyncio.to_thread(cluster.reset)
+        errors.append(KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the leader lags"))
+        assert await node.register("new", avro("b")) == 2
+        assert not errors
+
+    monkeypatch.setattr("kavka.management.registry.topic.list_offsets", list_offsets)
+    run(cluster, 1, scenario)
 
 
 def test_ids_that_could_not_be_saved_are_saved_later(cluster, monkeypatch):
