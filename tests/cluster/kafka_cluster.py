@@ -8,13 +8,14 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from confluent_kafka.admin import AdminClient, ClusterMetadata, NewTopic
+from confluent_kafka.admin import AdminClient, NewTopic
 from kazoo.client import KazooClient
 
 from kavka.protocol.messages.k10_find_coordinator import (
     FindCoordinatorRequest,
     FindCoordinatorResponse,
 )
+from tests.cluster.metadata import Metadata, read_metadata
 from tests.support.broker_process import BrokerProcess, free_port, wait_for
 from tests.support.wire import WireClient
 from tests.support.zookeeper import Ensemble, ZooKeeper
@@ -125,10 +126,10 @@ class Cluster:
         bootstrap = ",".join(member.bootstrap for member in target)
         return AdminClient({"bootstrap.servers": bootstrap, **settings})
 
-    def metadata(self, member: Member | None = None) -> ClusterMetadata:
+    def metadata(self, member: Member | None = None) -> Metadata:
         """Return the metadata from ``member``, by default the first running broker."""
         target = member or self.running[0]
-        return AdminClient({"bootstrap.servers": target.bootstrap}).list_topics(timeout=30)
+        return wait_for(f"metadata from {target.broker_id}", lambda: read_metadata(target.port))
 
     def wait_for_brokers(self, broker_ids: Any, timeout: float = 30.0) -> None:
         """Wait until every running broker reports exactly these brokers as alive."""
@@ -136,7 +137,7 @@ class Cluster:
         for member in self.running:
             wait_for(
                 f"brokers {expected} according to {member.broker_id}\n",
-                lambda member=member: set(self.metadata(member).brokers) == expected,
+                lambda member=member: self.metadata(member).brokers == expected,
                 timeout,
             )
 
@@ -167,6 +168,10 @@ class Cluster:
             new = NewTopic(topic, partitions, replica_assignment=placed, config=configs)
         admin = self.admin()
         admin.create_topics([new], operation_timeout=50)[topic].result(60)
+        self.wait_for_topic(topic, partitions)
+
+    def wait_for_topic(self, topic: str, partitions: int) -> None:
+        """Wait until every running broker knows a leader for each of the topic's partitions."""
         for member in self.running:
             wait_for(
                 f"topic {topic}",
@@ -174,7 +179,7 @@ class Cluster:
             )
 
     @staticmethod
-    def _is_led(metadata: ClusterMetadata, topic: str, partitions: int) -> bool:
+    def _is_led(metadata: Metadata, topic: str, partitions: int) -> bool:
         known = metadata.topics.get(topic)
         return (
             known is not None

@@ -170,13 +170,9 @@ def test_replicas_are_spread_over_racks(
         for member in cluster.running:
             if racks[member.broker_id - 1] == "a":
                 member.kill()
-        for topic, partitions in (("t", 6), ("all", 3)):
-            wait_for(
-                f"leaders of {topic}",
-                lambda topic=topic, partitions=partitions: cluster._is_led(
-                    cluster.metadata(), topic, partitions
-                ),
-            )
+        cluster.wait_for_brokers({member.broker_id for member in cluster.running})
+        cluster.wait_for_topic("t", 6)
+        cluster.wait_for_topic("all", 3)
 
 
 @pytest.mark.long
