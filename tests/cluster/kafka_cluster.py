@@ -137,7 +137,7 @@ class Cluster:
         for member in self.running:
             wait_for(
                 f"brokers {expected} according to {member.broker_id}\n",
-                lambda member=member: self.metadata(member).brokers == expected,
+                lambda member=member: set(self.metadata(member).brokers) == expected,
                 timeout,
             )
 

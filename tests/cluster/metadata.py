@@ -1,7 +1,6 @@
 """The metadata of one particular broker.
 
-A client library cannot read it: it asks any broker that it knows, whichever it was bootstrapped
-from. The attributes have the names of confluent-kafka's ``list_topics``.
+Client libraries may ask any broker, not only the bootstrap server, so this sends its own request.
 """
 
 from typing import NamedTuple
@@ -24,7 +23,7 @@ class Topic(NamedTuple):
 class Metadata(NamedTuple):
     cluster_id: str | None
     controller_id: int
-    brokers: set[int]
+    brokers: dict[int, str]  # advertised addresses by id
     topics: dict[str, Topic]
 
 
@@ -44,5 +43,5 @@ def read_metadata(port: int) -> Metadata | None:
             for each in topic.partitions
         )
         topics[topic.name] = Topic({each.id: each for each in partitions})
-    brokers = {each.node_id for each in response.brokers}
+    brokers = {each.node_id: f"{each.host}:{each.port}" for each in response.brokers}
     return Metadata(response.cluster_id, response.controller_id, brokers, topics)

@@ -11,6 +11,7 @@ from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient
 
 from tests.cluster.kafka_cluster import Cluster
+from tests.cluster.metadata import read_metadata
 from tests.support.broker_process import free_port, wait_for
 from tests.support.browser import Browser
 from tests.support.console_api import CERTIFICATES, task_of, upload
@@ -59,11 +60,14 @@ def test_public_access_has_an_address_for_each_broker(cluster: Cluster) -> None:
     assert task_of(console, task)["state"] == "success"
 
     def advertised(address: str) -> set[str]:
-        brokers = AdminClient({"bootstrap.servers": address}).list_topics(timeout=10).brokers
-        return {f"{each.host}:{each.port}" for each in brokers.values()}
+        found = read_metadata(int(address.rpartition(":")[2]))
+        return set(found.brokers.values()) if found else set()
 
     for address in addresses.values():
         wait_for("all addresses", lambda at=address: advertised(at) == set(addresses.values()))
+    assert (
+        len(AdminClient({"bootstrap.servers": addresses["1"]}).list_topics(timeout=30).brokers) == 3
+    )
     probes = console.request("POST", "/api/v1/listeners/PUBLIC_PLAIN:probe").json["probes"]
     assert [each["good"] for each in probes] == [True, True, True]
     with Forwarder() as wrong:

@@ -71,7 +71,7 @@ def test_a_stopped_broker_gets_replicas_until_it_is_unregistered(cluster) -> Non
     cluster[3].stop()
     cluster.wait_for_brokers({1, 2})
     assert kavka(cluster[1], *create, "before").stdout == "Created topic before.\n"
-    cluster.wait_for_topic("before", 1)
+    cluster.wait_for_topic("before", 3)
     done = kavka(cluster[1], "cluster unregister --id 3")
     assert done.stdout == "Broker 3 is no longer registered.\n"
     assert done.returncode == 0 and "still holds replicas of before-0" in done.stderr

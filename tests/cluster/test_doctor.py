@@ -106,6 +106,7 @@ def test_a_broker_that_has_lost_zookeeper_is_not_called_down(
     cut_off = cluster.add(2, {**SHORT_SESSIONS, "zookeeper.connect": connect})
     try:
         cluster.start().create("t", replica_assignment=[[2, 1]])
+        cluster.wait_for_isr("t", 2)  # broker 2 learns of its removal from a new leader epoch
         proxy.block(2)
         cluster.wait_for_brokers({1})
         report = kavka(cut_off, "doctor").stdout

@@ -122,7 +122,10 @@ def test_old_tools_manage_topics_through_zookeeper(cluster: Cluster, tmp_path: P
         return output.count("completed successfully") == 2
 
     wait_for("the moves to end", done, 60)
-    assert {index: replicas(cluster, "old")[index] for index in (0, 1)} == {0: [3, 1], 1: [1, 2]}
+    # The tool reads ZooKeeper, which is ahead of the brokers' metadata.
+    wait_for(
+        "the replicas", lambda: [replicas(cluster, "old")[at] for at in (0, 1)] == [[3, 1], [1, 2]]
+    )
     cluster.wait_for_isr("old", 2)
     writer.stop()
     verify_records(writer)

@@ -30,7 +30,7 @@ def test_doctor_names_the_command_that_replicates_internal_topics(zookeeper, tmp
         assert "FAIL health Internal topics: Too few replicas: _schemas has 1" in report
         assert kavka(broker, report.rpartition("Run: kavka ")[2]).returncode == 0
         assert kavka(broker, f"{REPLICATE} 1 --all").returncode == 0  # lowers nothing
-        topics = cluster.metadata().topics
+        topics = cluster.metadata(cluster.controller()).topics
         assert [len(topics[name].partitions[0].replicas) for name in ("_schemas", "other")] == [
             2,
             1,
