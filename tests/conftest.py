@@ -2,6 +2,7 @@
 
 import gc
 import os
+from collections.abc import Iterator
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -34,6 +35,17 @@ def no_idle_jvms() -> None:
     from tests.java import close_tools
 
     close_tools(idle_seconds=60)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def no_abandoned_clients(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Free a module's librdkafka clients, which would keep reconnecting and logging.
+
+    An expected exception often holds a test's local variables in a reference cycle.
+    """
+    yield
+    if b"confluent_kafka" in request.path.read_bytes():  # too slow to do after every module
+        gc.collect()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
