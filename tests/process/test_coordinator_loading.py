@@ -148,6 +148,8 @@ def test_producers_are_served_while_groups_load(
 
 # -- at real size -----------------------------------------------------------------------------
 
+MAX_COMPACTED_BYTES = 32 * MIB  # of the 120 or 240 MiB that are written
+
 
 def restart_and_report(broker: BrokerProcess, last: dict[int, int], after: str) -> None:
     size = log_bytes(broker.data_dir / OFFSETS_LOG)
@@ -160,6 +162,7 @@ def restart_and_report(broker: BrokerProcess, last: dict[int, int], after: str) 
     print(
         f"\nafter {after}: {size / MIB:.1f} MiB, produce {produced:.2f} s, offsets {loaded:.2f} s"
     )
+    assert 0 < size < MAX_COMPACTED_BYTES
 
 
 @pytest.mark.long
@@ -170,8 +173,10 @@ def test_restarts_after_two_million_offsets(tmp_path: Path, per_commit: int) -> 
             client.create_topics(TOPIC, partitions=200)
             find_coordinator(client)
             last = commit_history(client, 10_000, 200, per_commit)
-        # 120 or 240 MiB were written. The cleaner's low priority delays it on a busy machine.
-        wait_for("compaction", lambda: 0 < log_bytes(broker.data_dir / OFFSETS_LOG) < 32 * MIB)
+        # The cleaner's low priority delays it on a busy machine.
+        wait_for(
+            "compaction", lambda: log_bytes(broker.data_dir / OFFSETS_LOG) < MAX_COMPACTED_BYTES
+        )
         broker.kill()
         restart_and_report(broker, last, "kill -9")
         assert broker.stop() == 0
