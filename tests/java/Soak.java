@@ -37,11 +37,12 @@ public final class Soak {
             new PrintStream(new BufferedOutputStream(System.out, 1 << 16));
     private static final Set<String> STOPPED = ConcurrentHashMap.newKeySet();
     private static String bootstrap;
+    /** The offsets read last, by group, because partitions move between a group's members. */
+    private static final Map<Object, Map<TopicPartition, Long>> LAST_READ = new ConcurrentHashMap<>();
 
     private final String name;
     private final List<String> arguments = new ArrayList<>();
     private final Map<String, Object> settings = new HashMap<>();
-    private final Map<TopicPartition, Long> lastRead = new HashMap<>();
     private final Random random;
     private int sequence;
 
@@ -152,7 +153,7 @@ public final class Soak {
                     if (ByteBuffer.wrap(read.value()).getInt() != checksum(read.key(), read.value())) {
                         throw new IllegalStateException("corrupt record " + read.key());
                     }
-                    lastRead.put(new TopicPartition(read.topic(), read.partition()), read.offset());
+                    lastRead().put(new TopicPartition(read.topic(), read.partition()), read.offset());
                     report("read", read.topic(), read.partition(), read.offset(), read.key());
                 }
             }
@@ -173,9 +174,13 @@ public final class Soak {
             failure.printStackTrace();
             // The failed poll has dropped the records that it had collected from other partitions.
             // Going back further than the last read would hide records that were skipped earlier.
-            consumer.assignment().forEach(each -> consumer.seek(each, lastRead.getOrDefault(each, 0L)));
+            consumer.assignment().forEach(each -> consumer.seek(each, lastRead().getOrDefault(each, 0L)));
             return List.of();
         }
+    }
+
+    private Map<TopicPartition, Long> lastRead() {
+        return LAST_READ.computeIfAbsent(settings.get("group.id"), group -> new ConcurrentHashMap<>());
     }
 
     private KafkaProducer<String, byte[]> newProducer() {
