@@ -303,7 +303,7 @@ class ConfigAdmin:
             if (
                 complete
                 or self._offered(option)
-                or option.name in self._config.dynamic_broker  # as for topics
+                or option.name in self._config.dynamic_broker  # AlterConfigs would erase it
                 or (option.since == "kavka" and option.name in named)
             )
             and (option.type is not ConfigType.UNKNOWN or self._config.is_set(option.name))
