@@ -17,7 +17,7 @@ from kavka.storage.log.health import LogHealth
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments
 from kavka.storage.log.unsynced import UnsyncedState
-from kavka.storage.names import DELETED_SUFFIX
+from kavka.storage.names import DELETED_SUFFIX, GAP_SUFFIX, segment_file
 from kavka.storage.open_files import OpenFiles
 
 log = get_logger("kavka.storage.log.log")
@@ -84,6 +84,7 @@ class LogFiles:
         "_open_files",
         "_random",
         "_segments",
+        "_truncated_to",
         "_unsynced",
         "active",
         "roll_after",
@@ -112,6 +113,7 @@ class LogFiles:
         self._random = rng
         self._open_files = open_files
         self._unsynced = unsynced
+        self._truncated_to = -1
         self._health = health
         self._keys = keys
         self.active: Segment = segments.last
@@ -200,6 +202,20 @@ class LogFiles:
                 "broker has no key: set log.encryption.key.location",
             )
         return self._keys.newest
+
+    def mark_gap(self, end_offset: int, base_offset: int) -> None:
+        """Write a marker if a new segment at ``base_offset`` would follow an offset gap.
+
+        A topic keeps its gaps when compaction is turned off. Without the marker, log recovery would
+        take the gap for lost records and delete the later segments. *Blocks* if there is a gap.
+        """
+        if self._config.compact:
+            return
+        if end_offset == self._truncated_to:  # which may be inside a gap
+            end_offset = self.active.read_end()[0]
+        if base_offset > end_offset:
+            name = segment_file(base_offset, GAP_SUFFIX)
+            self._fs.atomic_write(os.path.join(self._directory, name), b"")
 
     def roll(self, base_offset: int, now_ms: int) -> None:
         """Start a new active segment at ``base_offset``.
@@ -294,7 +310,7 @@ class LogFiles:
         self._unsynced.truncated()
         self._segments.remove_from(offset + 1)
         active = self._segments.last
-        offset = active.truncate_to(offset, now_ms)
+        offset = self._truncated_to = active.truncate_to(offset, now_ms)
         self._segments.recount()
         self._activate(active)
         self._unsynced.mark_changed(offset)

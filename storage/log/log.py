@@ -392,6 +392,7 @@ class Log:
             # recovery would start past the truncated segment.
             self.flush()
         with self.health.during("roll a new segment of"):
+            self.files.mark_gap(self.log_end_offset, base_offset)
             self.files.roll(base_offset, self.clock.wall_ms() if now_ms is None else now_ms)
         try:
             self.producers.take_snapshot()

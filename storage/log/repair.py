@@ -26,6 +26,7 @@ from kavka.storage.log.segments import Segments
 from kavka.storage.names import (
     CLEANED_SUFFIX,
     DELETED_SUFFIX,
+    GAP_SUFFIX,
     INDEX_SUFFIX,
     INDEX_SUFFIXES,
     LOG_SUFFIX,
@@ -171,12 +172,15 @@ class LogRepair:
         return segment
 
     def load_segments(self) -> Segments:
-        """Return all segments in the directory, and remove index files that have no segment."""
+        """Return all segments in the directory, and remove orphaned indexes and gap markers."""
         files = [found for found in map(parse_segment_file, self.names) if found]
         bases = sorted(base for base, suffix in files if suffix == LOG_SUFFIX)
         for base, suffix in files:
             if suffix in INDEX_SUFFIXES and base not in bases:
                 self.remove(segment_file(base, suffix))
+        for name in [name for name in self.names if name.endswith(GAP_SUFFIX)]:
+            if name.removesuffix(GAP_SUFFIX) + LOG_SUFFIX not in self.names:
+                self.remove(name)
         return Segments(map(self.segment, bases))
 
     def check_indexes(self, segments: Segments, below: int) -> None:
@@ -274,7 +278,7 @@ class LogRepair:
             else:
                 segment.write_indexes()
                 self.producers.take_snapshot()
-            if cut is None and following is not None and self.is_torn(following):
+            if cut is None and following is not None and self.is_torn(following, recovery_point):
                 cut = TruncationPoint(
                     segment.size, self.producers.end_offset, 0, "the end of the segment is missing"
                 )
@@ -289,16 +293,17 @@ class LogRepair:
                 break
         segments.recount()
 
-    def is_torn(self, following: Segment) -> bool:
+    def is_torn(self, following: Segment, recovery_point: int) -> bool:
         """Return whether a crash lost records just before the given segment.
 
         Such a loss shows as an offset gap between the batches recovered so far and this segment.
         Segments are synced in order, so nothing after such a gap was ever reported as flushed.
         Compaction also leaves gaps, so the result is always False for a log that may have been
-        compacted.
+        compacted, and for a gap that was flushed or has a marker.
         """
         return (
-            following.base_offset > self.producers.end_offset
+            following.base_offset > max(self.producers.end_offset, recovery_point)
+            and segment_file(following.base_offset, GAP_SUFFIX) not in self.names
             and self.recovery.is_dense
             and not self.config.compact
         )

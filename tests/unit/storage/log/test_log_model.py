@@ -4,7 +4,7 @@ import os
 import tempfile
 from typing import NamedTuple
 
-from hypothesis import event, given, settings
+from hypothesis import event, example, given, settings
 from hypothesis import strategies as st
 
 from kavka.protocol.records.batch import HEADER_SIZE
@@ -275,6 +275,7 @@ class Model:
 
 @settings(max_examples=scaled(120), deadline=None)
 @given(st.lists(OPERATIONS, max_size=50))
+@example([("follow", 1, 1), ("truncate", 1, 0), ("roll", 0, 0), ("append", 1, 1)])
 def test_a_log_matches_a_list_of_batches(operations: list[tuple[str, int, int]]) -> None:
     with tempfile.TemporaryDirectory() as directory:
         model = Model(

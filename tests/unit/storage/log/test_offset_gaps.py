@@ -1,0 +1,58 @@
+"""Log recovery of a topic that is no longer compacted, and has an offset gap between segments."""
+
+import os
+
+import pytest
+
+from kavka.storage.log.truncation import truncate
+from tests.support.logs import PartitionDir, append, batch, read_values
+
+
+@pytest.fixture
+def directory(tmp_path):
+    return PartitionDir(str(tmp_path / "orders-0"), segment_bytes=100)  # one batch per segment
+
+
+@pytest.fixture
+def log(directory):
+    """A follower's log with a segment each for the offsets 0, 5 and 6."""
+    log = directory.open()
+    for offset in (0, 5, 6):
+        log.append_as_follower(batch(str(offset), base_offset=offset)[1])
+    assert [each.base_offset for each in log.segments] == [0, 5, 6]
+    return log
+
+
+def after_crash(directory, log):
+    log.abandon()
+    recovered = directory.open(clean=False, recovery_point=log.recovery_point)
+    values = read_values(recovered)
+    recovered.abandon()
+    return values
+
+
+def test_a_gap_that_a_follower_copied_is_no_loss(directory, log):
+    for _ in range(2):
+        assert after_crash(directory, log) == {0: "0", 5: "5", 6: "6"}
+
+
+def test_a_truncation_into_a_gap_is_no_loss(directory, log):
+    truncate(log, 3)
+    append(log, "new")
+    log.recovery_point = 0  # the checkpoint lags
+    assert after_crash(directory, log) == {0: "0", 3: "new"}
+    assert directory.files(".gap") == [f"{3:020}.gap"]
+
+
+def test_a_flushed_gap_needs_no_marker(directory, log):
+    log.flush()
+    log.recovery_point = 5
+    for name in directory.files(".gap"):
+        directory.fs.unlink(directory.path(name))
+    assert after_crash(directory, log) == {0: "0", 5: "5", 6: "6"}
+
+
+def test_a_loss_after_a_gap_is_still_found(directory, log):
+    os.truncate(log.segments[1].path, 0)
+    assert after_crash(directory, log) == {0: "0"}
+    assert directory.files(".log") == [f"{0:020}.log", f"{5:020}.log"]
