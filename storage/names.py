@@ -14,7 +14,7 @@ INDEX_SUFFIX: Final = ".index"
 TIME_INDEX_SUFFIX: Final = ".timeindex"
 TXN_INDEX_SUFFIX: Final = ".txnindex"
 SNAPSHOT_SUFFIX: Final = ".snapshot"
-GAP_SUFFIX: Final = ".gap"  # an empty marker: the offset gap before this segment is no loss
+GAP_SUFFIX: Final = ".gap"  # holds the first offset of a valid gap before this segment
 INDEX_SUFFIXES: Final = (INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX)
 
 DELETED_SUFFIX: Final = ".deleted"  # deleted after file.delete.delay.ms

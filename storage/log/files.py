@@ -209,13 +209,14 @@ class LogFiles:
         A topic keeps its gaps when compaction is turned off. Without the marker, log recovery would
         take the gap for lost records and delete the later segments. *Blocks* if there is a gap.
         """
-        if self._config.compact:
-            return
+        path = os.path.join(self._directory, segment_file(base_offset, GAP_SUFFIX))
         if end_offset == self._truncated_to:  # which may be inside a gap
             end_offset = self.active.read_end()[0]
-        if base_offset > end_offset:
-            name = segment_file(base_offset, GAP_SUFFIX)
-            self._fs.atomic_write(os.path.join(self._directory, name), b"")
+        if base_offset > end_offset and not self._config.compact:
+            self._fs.atomic_write(path, b"%d" % end_offset)
+        elif self._fs.stat(path) is not None:  # left by a segment that was truncated away
+            self._fs.unlink(path)
+            self._fs.sync_dir(self._directory)
 
     def roll(self, base_offset: int, now_ms: int) -> None:
         """Start a new active segment at ``base_offset``.

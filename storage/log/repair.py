@@ -278,7 +278,11 @@ class LogRepair:
             else:
                 segment.write_indexes()
                 self.producers.take_snapshot()
-            if cut is None and following is not None and self.is_torn(following, recovery_point):
+            if (
+                cut is None
+                and following is not None
+                and self.is_torn(segment, following, recovery_point)
+            ):
                 cut = TruncationPoint(
                     segment.size, self.producers.end_offset, 0, "the end of the segment is missing"
                 )
@@ -293,17 +297,20 @@ class LogRepair:
                 break
         segments.recount()
 
-    def is_torn(self, following: Segment, recovery_point: int) -> bool:
-        """Return whether a crash lost records just before the given segment.
+    def is_torn(self, segment: Segment, following: Segment, recovery_point: int) -> bool:
+        """Return whether a crash lost records between ``segment`` and ``following``.
 
-        Such a loss shows as an offset gap between the batches recovered so far and this segment.
+        Such a loss shows as an offset gap after the batches recovered so far.
         Segments are synced in order, so nothing after such a gap was ever reported as flushed.
         Compaction also leaves gaps, so the result is always False for a log that may have been
         compacted, and for a gap that was flushed or has a marker.
         """
+        end = max(self.producers.end_offset, segment.base_offset)
+        marker = segment_file(following.base_offset, GAP_SUFFIX)
+        if marker in self.names and self.fs.read_bytes(self.path(marker)) == b"%d" % end:
+            return False
         return (
-            following.base_offset > max(self.producers.end_offset, recovery_point)
-            and segment_file(following.base_offset, GAP_SUFFIX) not in self.names
+            following.base_offset > max(end, recovery_point)
             and self.recovery.is_dense
             and not self.config.compact
         )

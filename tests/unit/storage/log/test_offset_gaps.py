@@ -56,3 +56,26 @@ def test_a_loss_after_a_gap_is_still_found(directory, log):
     os.truncate(log.segments[1].path, 0)
     assert after_crash(directory, log) == {0: "0"}
     assert directory.files(".log") == [f"{0:020}.log", f"{5:020}.log"]
+
+
+def test_a_loss_just_before_a_gap_is_still_found(directory, log):
+    os.truncate(log.segments[0].path, 0)
+    assert after_crash(directory, log) == {}
+
+
+def test_a_gap_that_was_filled_loses_its_marker(directory, log):
+    truncate(log, 1)
+    append(log, *"1234")
+    append(log, "5")
+    os.truncate(log.segments[1].path, 0)
+    assert after_crash(directory, log) == {0: "0"}
+
+
+def test_an_empty_segment_between_gaps_is_no_loss(directory, log):
+    truncate(log, 5)
+    log.append_as_follower(batch("removed", base_offset=12)[1])
+    truncate(log, 12)
+    log.roll()
+    append(log, "12")
+    log.recovery_point = 0  # the checkpoint lags
+    assert after_crash(directory, log) == {0: "0", 12: "12"}
