@@ -4,7 +4,12 @@ import time
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kavka.client.diagnostics.health import assess, busiest_clients, current_reports
+from kavka.client.diagnostics.health import (
+    CONDITIONS,
+    DefaultAlarm,
+    assess_conditions,
+)
+from kavka.client.diagnostics.health_checks import Cluster, Reported, current_reports
 from kavka.management.metrics.health import facts_of
 from kavka.management.metrics.names import (
     BROKER,
@@ -98,12 +103,27 @@ HEALTH_METRICS: Final[Mapping[str, Metric]] = {
     )
 }
 
-ALARM_METRICS: Final[Mapping[str, Metric]] = {**METRICS, **HEALTH_METRICS}
+DEFAULT_ALARMS: Final = {
+    name: each.alarm for name, each in CONDITIONS.items() if isinstance(each.alarm, DefaultAlarm)
+}
+"""The health conditions that no threshold rule covers. Each gets a metric and a rule of its own."""
+_CONDITION_METRICS: Final = {
+    name: Metric(
+        name,
+        BROKER if isinstance(CONDITIONS[name].assess, Reported) else INSTANCE,
+        COUNT,
+        tr("%(condition)s: 1 if so, otherwise 0", condition=alarm.name),
+    )
+    for name, alarm in DEFAULT_ALARMS.items()
+}
+
+ALARM_METRICS: Final[Mapping[str, Metric]] = {**METRICS, **HEALTH_METRICS, **_CONDITION_METRICS}
 """All metrics that an alarm rule can use."""
 
 _CLIENT_RATES: Final = ("broker_bytes_in_rate", "broker_bytes_out_rate")
 _MS_PER_DAY: Final = 86_400_000
 _MS: Final = 1000
+_CAUSE_CHARACTERS: Final = 500  # all alarms are stored in one value
 
 
 class Gaps(NamedTuple):
@@ -131,20 +151,29 @@ def alarm_values(
     result: Values = {name: {} for name in HEALTH_METRICS}
     bounds = lower_bounds(now)
     facts = facts_of(now)
-    checks = assess(facts).checks
+    checks = assess_conditions(facts)
     for name, check in (
-        ("zookeeper_disconnected_brokers", checks.zookeeper),
-        ("offline_partitions", checks.offline_partitions),
-        ("partitions_without_complete_replica", checks.complete_replicas),
-        ("under_min_isr_partitions", checks.under_min_isr),
-        ("under_replicated_partitions", checks.under_replicated),
+        ("zookeeper_disconnected_brokers", checks["zookeeper_unreachable"]),
+        ("offline_partitions", checks["offline_partitions"]),
+        ("partitions_without_complete_replica", checks["no_complete_replica"]),
+        ("under_min_isr_partitions", checks["under_min_isr"]),
+        ("under_replicated_partitions", checks["under_replicated"]),
     ):
         if check.count is not None:
             (bounds if check.partial else result)[name] = {(): check.count}
-    if checks.controller.count is not None:
-        result["active_controllers"][()] = 1 - checks.controller.count
-    for node in current_reports(facts.reports):
-        result["producers_blocked"][str(node),] = float(node in checks.capacity.brokers)
+    if (missing := checks["no_controller"].count) is not None:
+        result["active_controllers"][()] = 1 - missing
+
+    def by_broker(condition: str) -> "dict[Key, float]":
+        affected = checks[condition].brokers
+        return {(str(node),): float(node in affected) for node in current_reports(facts.reports)}
+
+    result["producers_blocked"] = by_broker("capacity_threshold")
+    for name, metric in _CONDITION_METRICS.items():
+        if metric.dimension == BROKER:
+            result[name] = by_broker(name)
+        elif checks[name].state != "unknown":
+            result[name] = {(): float(checks[name].is_problem)}
     if before is not None:
         result["in_sync_set_shrinks"][()] = _isr_shrinks(before, now)
     for node in now.brokers:
@@ -154,10 +183,15 @@ def alarm_values(
 
 def cause_of(metric: str, key: "Key", now: "Reading") -> str:
     """Return what a broker reports as the cause of a metric's value, or an empty string."""
-    broker = now.brokers.get(int(key[0])) if metric == "saturation" else None
+    if metric not in (*DEFAULT_ALARMS, "saturation"):
+        return ""
+    check = CONDITIONS["broker_saturated" if metric == "saturation" else metric].assess
+    if not isinstance(check, Reported):
+        return plain(check(Cluster(facts_of(now))).summary)
+    broker = now.brokers.get(int(key[0]))
     if broker is None or broker.report is None:
         return ""
-    return plain(busiest_clients(broker.report))
+    return "; ".join(check.reasons(broker.report))[:_CAUSE_CHARACTERS]
 
 
 def _gaps(now: "Reading", bounds: "Values") -> Gaps:

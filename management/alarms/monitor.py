@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from kavka.client.diagnostics.health import current_reports
+from kavka.client.diagnostics.health_checks import current_reports
 from kavka.management.alarms import outbox
 from kavka.management.alarms.channels import Channel, Notification
 from kavka.management.alarms.evaluation import Alarm, Evaluation, MetricWindow, evaluate

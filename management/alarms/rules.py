@@ -11,7 +11,7 @@ from typing import Annotated, Final, Literal, get_args
 import msgspec
 
 from kavka.client.diagnostics.health import SATURATED_PERCENT, SATURATION_ADVICE
-from kavka.management.alarms.facts import ALARM_METRICS
+from kavka.management.alarms.facts import ALARM_METRICS, DEFAULT_ALARMS
 from kavka.management.metrics.names import DIMENSIONS
 from kavka.runtime.texts import tr
 
@@ -329,6 +329,12 @@ BUILT_IN_RULES: Final[Mapping[str, Rule]] = {
     "broker-saturated": _rule(
         tr("Broker saturated"), "saturation", ">", SATURATED_PERCENT, "major", SATURATION_ADVICE
     ),
+    **{
+        name.replace("_", "-"): _rule(
+            each.name, name, ">", 0, each.level, each.advice, periods=each.minutes
+        )
+        for name, each in DEFAULT_ALARMS.items()
+    },
 }
 """Built-in rules by ID."""
 

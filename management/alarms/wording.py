@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from kavka.management.alarms.evaluation import Alarm
-from kavka.management.alarms.facts import ALARM_METRICS
+from kavka.management.alarms.facts import ALARM_METRICS, DEFAULT_ALARMS
 from kavka.management.alarms.rules import BUILT_IN_RULES, Rule
 from kavka.management.metrics.names import (
     BYTE,
@@ -38,8 +38,10 @@ _TITLES: Final = {
     "bandwidth_usage": tr("Bandwidth usage"),
     "certificate_days_left": tr("Certificate validity"),
     "saturation": tr("Saturation"),
+    **{name: each.name for name, each in DEFAULT_ALARMS.items()},
 }
-_FLAGS: Final = ("broker_alive", "active_controllers", "producers_blocked")  # either 0 or 1
+# The metrics that are either 0 or 1.
+_FLAGS: Final = ("broker_alive", "active_controllers", "producers_blocked", *DEFAULT_ALARMS)
 _SUFFIXES: Final = {PERCENT: " %", MILLISECONDS: " ms", PER_SECOND: "/s"}
 _DECIMALS_MAX: Final = 6
 

@@ -2,7 +2,8 @@
 
 from kavka.client.admin.brokers import ClusterDescription, describe_with_topics
 from kavka.client.admin.topics import Topic
-from kavka.client.diagnostics.health import Facts, Health, assess
+from kavka.client.diagnostics.health import Health, assess
+from kavka.client.diagnostics.health_checks import Facts
 from kavka.management.http.permissions import require_role
 from kavka.management.http.routes import Call, get, post
 from kavka.management.metrics.health import observe

@@ -16,7 +16,9 @@ from typing import Final
 
 from kavka.client.admin.statistics import Reading
 from kavka.client.admin.topics import Partition
+from kavka.client.diagnostics.health import assess_conditions
 from kavka.management.metrics import jmx
+from kavka.management.metrics.health import facts_of
 from kavka.management.metrics.names import BROKER, DIMENSIONS, METRICS
 from kavka.management.metrics.sampler import Sample
 from kavka.management.metrics.text_format import PrometheusWriter
@@ -70,6 +72,14 @@ def _health(writer: PrometheusWriter, sample: Sample, local_id: int) -> None:
         "1 if some sums are omitted because partitions or groups are unavailable",
         (),
         [((), float(bool(sample.lower_bounds)))],
+    )
+    results = assess_conditions(facts_of(sample.reading)).items()
+    writer.metric(  # on every broker, because the cluster may have no controller
+        "kavka_health_condition",
+        "gauge",
+        "1 if the cluster has this problem, as seen from this broker",
+        ("condition",),
+        [((name,), float(each.is_problem)) for name, each in results if each.state != "unknown"],
     )
     local = sample.reading.brokers.get(local_id)
     report = None if local is None else local.report

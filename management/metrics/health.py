@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from kavka.client.admin.brokers import ClusterDescription
 from kavka.client.admin.statistics import Reading, read_report
 from kavka.client.admin.topics import Topic
-from kavka.client.diagnostics.health import Facts
+from kavka.client.diagnostics.health_checks import Facts
 
 if TYPE_CHECKING:
     from kavka.management.forwarding import BrokerPool

@@ -11,7 +11,8 @@ from kavka.client.admin.groups import list_groups
 from kavka.client.admin.listeners import Listener, describe_listeners, merge_listeners
 from kavka.client.admin.statistics import has_all_coordinators
 from kavka.client.admin.topics import Topic
-from kavka.client.diagnostics.health import Facts, Health, HealthCheck, assess
+from kavka.client.diagnostics.health import Health, assess
+from kavka.client.diagnostics.health_checks import Facts, HealthCheck
 from kavka.config.profiles import REPLICATION
 from kavka.management.api.alarms import alarms
 from kavka.management.api.brokers import versions, with_liveness

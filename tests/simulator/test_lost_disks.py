@@ -5,7 +5,8 @@ import errno
 import pytest
 
 from kavka.client.admin.topics import topics_of
-from kavka.client.diagnostics.health import Facts, assess
+from kavka.client.diagnostics.health import assess
+from kavka.client.diagnostics.health_checks import Facts
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k03_metadata import MetadataRequest, MetadataResponse
 from kavka.protocol.messages.k43_elect_leaders import ElectLeadersRequest, ElectLeadersResponse

@@ -3,7 +3,7 @@
 import pytest
 
 from kavka.client.diagnostics.findings import health_findings
-from kavka.client.diagnostics.health import Facts
+from kavka.client.diagnostics.health_checks import Facts
 from kavka.protocol.messages.k30007_describe_health import (
     DescribeHealthRequest,
     DescribeHealthResponse,

@@ -26,8 +26,8 @@ from kavka.client.diagnostics.findings import (
     check_health,
     identify,
 )
-from kavka.client.diagnostics.health import Reports
-from kavka.client.diagnostics.risks import check_internal_topics, check_security
+from kavka.client.diagnostics.health_checks import Reports
+from kavka.client.diagnostics.risks import check_certificates, check_internal_topics
 from kavka.client.settings import (
     ClientSettings,
     connector,
@@ -123,7 +123,7 @@ async def diagnose(settings: ClientSettings) -> AsyncIterator[Finding]:
         visited = [each for each, visit in zip(addresses, visits, strict=True) if not visit.failure]
         others = [
             *check_clocks(identities),
-            *check_security(reports, await _certificates(settings, reports, visited)),
+            *check_certificates(reports, await _certificates(settings, reports, visited)),
             *await check_internal_topics(cluster, metadata, reports),
         ]
         health = await check_health(cluster, metadata, reports)

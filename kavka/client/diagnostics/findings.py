@@ -18,7 +18,8 @@ from kavka.client.admin.metadata_views import (
 from kavka.client.admin.statistics import read_report
 from kavka.client.connection import ClusterClient
 from kavka.client.diagnostics.checks import format_list
-from kavka.client.diagnostics.health import Facts, Reports, assess, with_leader_reports
+from kavka.client.diagnostics.health import assess
+from kavka.client.diagnostics.health_checks import Facts, Reports, with_leader_reports
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k03_metadata import MetadataResponse
 from kavka.protocol.messages.k32_describe_configs import (
@@ -32,6 +33,8 @@ from kavka.wire_client import BrokerUnavailable
 _KAVKA_SETTING: Final = "capacity.policy"
 _MIN_ISR: Final = "min.insync.replicas"
 _PROPAGATION_SECONDS: Final = 2.0
+# risks.py and clocks.py run these checks with this machine's certificates and clock included.
+_EXTENDED: Final = ("certificates", "clocks")
 
 Step = Literal["name", "connection", "TLS", "log-in", "cluster", "advertised address", "health"]
 
@@ -158,10 +161,10 @@ def health_findings(facts: Facts) -> Iterator[Finding]:
 
     Checks that could not be decided for lack of data are reported together in one more finding.
     """
-    health = assess(facts)
-    checks = health.checks.by_name().values()
-    if health.state == "ok":
-        yield Finding("health", "cluster", True, f"all {len(checks)} checks passed")
+    by_name = assess(facts).checks.by_name()
+    checks = [each for name, each in by_name.items() if name not in _EXTENDED]
+    if all(each.state == "ok" for each in checks):
+        yield Finding("health", "cluster", True, f"all {len(by_name)} checks passed")
     for each in checks:
         if each.is_problem:
             more = format_list(each.partitions, 5) if each.partitions else "; ".join(each.details)

@@ -2,42 +2,35 @@
 
 from collections import defaultdict
 from collections.abc import Iterator
-from datetime import UTC, datetime, timedelta
-from typing import Final
+from datetime import UTC, datetime
 
 from kavka.client.admin.replication_factor import FACTOR_SETTINGS, configured_values
 from kavka.client.connection import ClusterClient
 from kavka.client.diagnostics.checks import format_list
 from kavka.client.diagnostics.findings import Finding
-from kavka.client.diagnostics.health import Reports, current_reports
+from kavka.client.diagnostics.health_checks import Reports, current_reports
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k03_metadata import MetadataResponse
 from kavka.security.tls.expiry import WARN_BEFORE_DAYS, validities
 from kavka.wire_client import BrokerUnavailable
 
-_FAIL_BEFORE_MAX: Final = timedelta(days=7)
-_FAIL_BEFORE_MIN: Final = timedelta(minutes=10)
-_FAIL_SHARE: Final = 0.2  # of the lifetime; tools renew short-lived certificates at about a third
 
-
-def check_security(reports: Reports, seen: list[tuple[str, bytes]]) -> Iterator[Finding]:
-    """Yield the brokers' own problems with TLS and SASL, and the certificates that expire soon.
+def check_certificates(reports: Reports, seen: list[tuple[str, bytes]]) -> Iterator[Finding]:
+    """Yield the certificates that expire soon.
 
     ``seen`` holds the certificates that this client met itself, each after the name of its user.
     """
     users: defaultdict[bytes, list[str]] = defaultdict(list)
     for node, report in current_reports(reports).items():
-        for problem in report.security_problems:
-            yield Finding("health", "Security", False, f"Broker {node}: {problem}")
         for each in report.certificates:
             users[bytes(each.certificate)].append(f"{each.listener} on broker {node}")
     for user, certificate in seen:
         users.setdefault(certificate, [user])
-    for since, until, subject, certificate in validities(users):
+    for validity in validities(users):
+        _, until, subject, certificate = validity
         left = until - datetime.now(UTC)
         if left.days < WARN_BEFORE_DAYS:
-            margin = min(_FAIL_BEFORE_MAX, (until - since) * _FAIL_SHARE)
-            fails = left < max(margin, _FAIL_BEFORE_MIN)
+            fails = validity.is_overdue
             detail = (
                 f"{subject or 'A certificate'} {'expired' if left.days < 0 else 'expires'} at "
                 f"{until:%Y-%m-%d %H:%M:%S} UTC [{format_list(users[certificate])}]"

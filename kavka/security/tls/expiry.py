@@ -2,13 +2,16 @@
 
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Final, NamedTuple
 
 from kavka.security.tls import der
 from kavka.security.tls.principal import distinguished_name
 
 WARN_BEFORE_DAYS: Final = 30
+_FAIL_BEFORE_MAX: Final = timedelta(days=7)
+_FAIL_BEFORE_MIN: Final = timedelta(minutes=10)
+_FAIL_SHARE: Final = 0.2  # of the lifetime; tools renew short-lived certificates at about a third
 
 
 class Validity(NamedTuple):
@@ -18,6 +21,12 @@ class Validity(NamedTuple):
     until: datetime
     subject: str
     certificate: bytes
+
+    @property
+    def is_overdue(self) -> bool:
+        """Whether the certificate has expired, or should have been renewed by now."""
+        margin = min(_FAIL_BEFORE_MAX, (self.until - self.since) * _FAIL_SHARE)
+        return self.until - datetime.now(UTC) < max(margin, _FAIL_BEFORE_MIN)
 
 
 def validities(certificates: Iterable[bytes]) -> list[Validity]:

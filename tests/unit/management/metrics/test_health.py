@@ -6,7 +6,8 @@ import pytest
 
 from kavka.client.admin.statistics import Reading
 from kavka.client.admin.topics import Partition, Topic
-from kavka.client.diagnostics.health import Facts, assess
+from kavka.client.diagnostics.health import CONDITIONS, assess
+from kavka.client.diagnostics.health_checks import Facts
 from kavka.config.broker import BrokerConfig
 from kavka.management.alarms.channels import Channel, Log
 from kavka.management.alarms.evaluation import MetricWindow, evaluate
@@ -14,6 +15,9 @@ from kavka.management.alarms.facts import alarm_values
 from kavka.management.alarms.monitor import AlarmMonitor
 from kavka.management.alarms.rules import BUILT_IN_RULES, Rule
 from kavka.management.http.logins import LoginManager
+from kavka.management.metrics.exposition import exposition
+from kavka.management.metrics.health import facts_of
+from kavka.management.metrics.sampler import Sample
 from kavka.management.metrics.values import values
 from kavka.protocol.messages.k30007_describe_health import (
     DescribeHealthResponse,
@@ -167,6 +171,44 @@ def test_a_lower_bound_can_prove_only_that_a_value_is_too_high() -> None:
     partial = [reading(second_is_up=False)]
     assert events(rule_on("group_msgs", 5), partial) == [("raised", ())]
     assert events(rule_on("group_msgs", 15, "<"), partial) == []
+
+
+def test_every_condition_has_an_enabled_rule() -> None:
+    for name, each in CONDITIONS.items():
+        rule = each.alarm if isinstance(each.alarm, str) else name.replace("_", "-")
+        assert BUILT_IN_RULES[rule].enabled
+
+
+@pytest.mark.parametrize(
+    ("name", "fields", "cause"),
+    [
+        ("slow_disk", {"slow_directories": ["/data"]}, "/data"),
+        ("slow_disk", {"slow_directories": ["/data"], "failed_directories": 1}, "/data"),
+        ("security_problem", {"security_problems": ["reload failed"]}, "reload failed"),
+        ("zookeeper_servers_down", {"zookeeper_servers_down": ["zk2:2181"]}, "zk2:2181"),
+        ("clock_skew", {"wall_ms": 40_000}, "brokers 1, 2"),
+    ],
+)
+def test_a_lasting_problem_has_a_metric_and_an_alarm(name: str, fields: dict, cause: str) -> None:
+    good, bad = reading(), reading()
+    bad.brokers[1].report.wall_ms = 0
+    bad.brokers[2] = bad.brokers[2]._replace(report=report(2, **fields))
+    assert assess(facts_of(bad)).state in ("warning", "critical")
+    for value, each in enumerate((good, bad)):
+        text = exposition(Sample(each, {}), "c", 2, 0, ["dms"])
+        assert f'kavka_health_condition{{condition="{name}"}} {value}' in text
+
+    async def run() -> None:
+        monitor = AlarmMonitor(FailingStore({}), "c", "")
+        edited = rule_on("broker_disk_usage", 99)
+        await monitor.rule_store.put("disk-usage", edited)
+        for minute, each in enumerate((bad, good, bad, bad, bad, good), 1):
+            await monitor.on_minute(minute * 60, {}, each)
+            alarms = [alarm for alarm in (await monitor.snapshot()).open if alarm.figure == name]
+            assert any(a.state == "raised" and cause in a.cause for a in alarms) == (minute == 5)
+        assert (await monitor.rules())["disk-usage"] == edited
+
+    asyncio.run(run())
 
 
 @pytest.mark.parametrize("order", [(0, 1), (1, 0)])

@@ -1,0 +1,496 @@
+"""The checks behind the conditions in :mod:`kavka.client.diagnostics.health`, without any I/O.
+
+A broker that does not respond counts as down, even if the metadata still lists it as registered, as
+a leader or in an ISR. If the data for a check is missing, its state is ``unknown``, never ``ok``.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Mapping
+from typing import Final, Literal, NamedTuple, TypeAlias
+
+import msgspec
+from msgspec.structs import replace
+
+from kavka.client.admin.metadata_views import merge
+from kavka.client.admin.topics import Partition, Topic
+from kavka.client.diagnostics.checks import format_number
+from kavka.protocol.messages.k30007_describe_health import (
+    DescribeHealthResponse,
+    ShortIsr,
+    ZooKeeperState,
+)
+from kavka.protocol.topics import INTERNAL_TOPICS
+from kavka.runtime.texts import join, tr
+
+State = Literal["ok", "unknown", "warning", "critical"]
+_PARTITIONS_MAX: Final = 100
+
+SKEW_MS: Final = 30_000  # well above the time that a report may take to arrive
+CLOCK_ADVICE: Final = tr("Synchronize the clocks with NTP. A fast broker deletes records too early")
+ENSEMBLE_ADVICE: Final = tr(
+    "Restart them. ZooKeeper stops working when half of its servers are down."
+)
+
+Reports: TypeAlias = Mapping[int, DescribeHealthResponse | None]
+"""The health reports by broker ID, with an entry for each broker that responds.
+
+The value is None if the broker responds but provided no report.
+"""
+
+
+class Facts(NamedTuple):
+    """The input of the health checks: metadata and broker reports, read at about the same time."""
+
+    controller: int | None  # according to the metadata
+    registered: Collection[int]  # the brokers in the metadata
+    reports: Reports
+    topics: Collection[Topic]
+    min_isr: Mapping[str, int]  # by topic; needed only for topics with replicas outside the ISR
+
+
+class HealthCheck(msgspec.Struct, frozen=True, kw_only=True):
+    """The state of one aspect of a cluster's health.
+
+    ``count`` is the number of affected brokers, partitions or log directories. If ``partial`` is
+    true, facts were missing: the count is then a lower bound, or null if nothing was found.
+    ``brokers`` lists the brokers that cause the problem. ``details`` has their own explanations.
+    ``partitions`` names the first 100 affected partitions.
+    """
+
+    title: str
+    state: State
+    summary: str
+    count: int | None = 0
+    partial: bool = False
+    brokers: list[int] = []
+    details: list[str] = []
+    partitions: list[str] = []
+    advice: str | None = None
+
+    @property
+    def is_problem(self) -> bool:
+        """Whether the check found a problem. This is false if it passed or its state is unknown."""
+        return self.state in ("warning", "critical")
+
+
+class Cluster:
+    """The facts, with the conclusions that several checks need."""
+
+    def __init__(self, facts: Facts) -> None:
+        self.controller, self.reports = facts.controller, facts.reports
+        self.known = current_reports(facts.reports)
+        replicas = {
+            node for topic in facts.topics for each in topic.partitions for node in each.replicas
+        }
+        self.down = sorted(replicas.union(facts.registered).difference(facts.reports))
+        self.full = [node for node, each in self.known.items() if each.capacity_rejections]
+        topics = with_leader_reports(facts.topics, facts.reports)
+        self.partitions = _classify(facts._replace(topics=topics), self.full)
+        # Without ZooKeeper, leaders and ISRs are not updated.
+        self.outdated = bool(zookeeper(self).brokers)
+
+
+def with_leader_reports(topics: Collection[Topic], reports: Reports) -> Collection[Topic]:
+    """Return the topics with the ISRs that the leaders report, since metadata can be stale."""
+    led: defaultdict[str, defaultdict[int, list[tuple[int, ShortIsr]]]]
+    led = defaultdict(lambda: defaultdict(list))
+    for node, report in current_reports(reports).items():
+        for each in report.short_isrs:
+            led[each.topic][each.partition].append((node, each))
+
+    def corrected(topic: str, state: Partition) -> Partition:
+        for node, each in led[topic][state.index]:
+            reported = replace(state, leader=node, leader_epoch=each.leader_epoch, isr=each.isr)
+            state = merge(state, reported)
+        return state
+
+    return [
+        replace(topic, partitions=[corrected(topic.name, each) for each in topic.partitions])
+        if topic.name in led
+        else topic
+        for topic in topics
+    ]
+
+
+def _named(brokers: Collection[int]) -> str:
+    ids = ", ".join(map(str, sorted(brokers)))
+    return tr("broker %(id)s", id=ids) if len(brokers) == 1 else tr("brokers %(ids)s", ids=ids)
+
+
+def _unknown(title: str, summary: str) -> HealthCheck:
+    return HealthCheck(title=title, state="unknown", summary=summary, count=None, partial=True)
+
+
+def _not_reported(title: str, brokers: Collection[int]) -> HealthCheck:
+    return _unknown(title, tr("No report from %(brokers)s", brokers=_named(brokers)))
+
+
+def current_reports(reports: Reports) -> dict[int, DescribeHealthResponse]:
+    """Return the brokers' health reports, except missing ones and those in an older format.
+
+    Brokers of older releases send reports that lack some fields.
+    """
+    return {
+        node: report
+        for node, report in sorted(reports.items())
+        if report is not None and report.broker_id >= 0
+    }
+
+
+# -- brokers --------------------------------------------------------------------------------
+
+
+def zookeeper(cluster: Cluster) -> HealthCheck:
+    """Check the brokers' connections to ZooKeeper."""
+    title, reports = tr("ZooKeeper"), cluster.reports
+    states = {node: report.zookeeper for node, report in current_reports(reports).items()}
+    lost = [node for node, state in states.items() if state == ZooKeeperState.DISCONNECTED]
+    slow = [node for node, state in states.items() if state == ZooKeeperState.SLOW]
+    silent = reports.keys() - states.keys()
+    advice = tr(
+        "Check that a majority of the ZooKeeper servers is running and reachable from the "
+        "brokers. Until then, leaders are not elected, and topics and settings cannot be changed."
+    )
+    if problems := {
+        node: report.zookeeper_problem
+        for node, report in current_reports(reports).items()
+        if report.zookeeper_problem
+    }:
+        return HealthCheck(
+            title=title,
+            state="critical",
+            summary=tr("ZooKeeper has lost data that %(brokers)s saw", brokers=_named([*problems])),
+            count=len({*problems, *lost}),
+            partial=bool(slow or silent),
+            brokers=sorted({*problems, *lost}),
+            details=[next(iter(problems.values()))],  # the others say the same of their own logs
+        )
+    if lost:
+        return HealthCheck(
+            title=title,
+            state="critical",
+            summary=tr("ZooKeeper is unreachable from %(brokers)s", brokers=_named(lost)),
+            count=len(lost),
+            partial=bool(slow or silent),
+            brokers=lost,
+            advice=advice,
+        )
+    if slow:
+        return HealthCheck(
+            title=title,
+            state="warning",
+            summary=tr("ZooKeeper is not responding to %(brokers)s", brokers=_named(slow)),
+            count=None,
+            partial=True,
+            brokers=slow,
+            advice=advice,
+        )
+    if silent or not states:
+        return _not_reported(title, silent)
+    if ZooKeeperState.NOT_USED in states.values():
+        return HealthCheck(title=title, state="ok", summary=tr("A standalone broker needs none"))
+    return HealthCheck(title=title, state="ok", summary=tr("All running brokers are connected"))
+
+
+def brokers(cluster: Cluster) -> HealthCheck:
+    """Check that all brokers respond."""
+    title, down = tr("Brokers"), cluster.down
+    if not down:
+        return HealthCheck(title=title, state="ok", summary=tr("All brokers are responding"))
+    return HealthCheck(
+        title=title,
+        state="critical",
+        summary=tr("Broker %(id)s is down or not responding", id=down[0])
+        if len(down) == 1
+        else tr("Brokers %(ids)s are down or not responding", ids=", ".join(map(str, down))),
+        count=len(down),
+        brokers=down,
+        advice=tr("Check the broker's process, host and log, then restart it."),
+    )
+
+
+def controller(cluster: Cluster) -> HealthCheck:
+    """Check that a controller responds."""
+    title, node = tr("Controller"), cluster.controller
+    if node is None or node not in cluster.reports:
+        return HealthCheck(
+            title=title,
+            state="critical",
+            summary=tr("The cluster currently has no controller")
+            if node is None
+            else tr("The controller, broker %(id)s, is not responding", id=node),
+            count=1,
+            brokers=[] if node is None else [node],
+            advice=tr(
+                "Another broker takes over when the controller's ZooKeeper session ends. If none "
+                "does, check ZooKeeper and the brokers' logs."
+            ),
+        )
+    if node in zookeeper(cluster).brokers:
+        return _unknown(title, tr("Broker %(id)s cannot act without ZooKeeper", id=node))
+    return HealthCheck(
+        title=title, state="ok", summary=tr("Broker %(id)s is the controller", id=node)
+    )
+
+
+def zookeeper_servers(cluster: Cluster) -> HealthCheck:
+    """Check that all servers of the ensemble respond."""
+    title, known = tr("ZooKeeper"), cluster.known.values()
+    if down := sorted({server for each in known for server in each.zookeeper_servers_down}):
+        summary = tr("ZooKeeper servers that are down: %(servers)s", servers=", ".join(down))
+        return HealthCheck(title=title, state="warning", summary=summary, advice=ENSEMBLE_ADVICE)
+    connection = zookeeper(cluster)  # only connected brokers report on the servers
+    return _unknown(title, connection.summary) if connection.is_problem else connection
+
+
+def clocks(cluster: Cluster) -> HealthCheck:
+    """Check that the brokers' clocks agree."""
+    title = tr("Clocks")
+    times = sorted((each.wall_ms, n) for n, each in cluster.known.items() if each.wall_ms >= 0)
+    if times and times[-1][0] - times[0][0] > SKEW_MS:
+        nodes = sorted((times[0][1], times[-1][1]))
+        return HealthCheck(
+            title=title,
+            state="warning",
+            summary=tr("The clocks of %(brokers)s disagree", brokers=_named(nodes)),
+            count=len(nodes),
+            brokers=nodes,
+            advice=CLOCK_ADVICE,
+        )
+    if silent := cluster.reports.keys() - cluster.known.keys():
+        return _not_reported(title, silent)
+    return HealthCheck(title=title, state="ok", summary=tr("The brokers' clocks agree"))
+
+
+class Reported(msgspec.Struct, frozen=True, kw_only=True):
+    """A check for a problem that each broker reports about itself."""
+
+    title: str
+    state: State
+    affects: Callable[[DescribeHealthResponse], object]  # true if the broker has the problem
+    reasons: Callable[[DescribeHealthResponse], list[str]]
+    count: Callable[[DescribeHealthResponse], int] = lambda report: 1  # for an affected broker
+    problem: Callable[[str], str]  # the summary, given the names of the affected brokers
+    passed: str
+    advice: str
+    on_disk: bool = False  # a broker that is down may have it too
+
+    def __call__(self, cluster: Cluster) -> HealthCheck:
+        silent = {*cluster.reports, *(cluster.down if self.on_disk else ())} - cluster.known.keys()
+        reports = sorted(cluster.reports.items())
+        if found := {n: each for n, each in reports if each is not None and self.affects(each)}:
+            return HealthCheck(
+                title=self.title,
+                state=self.state,
+                summary=self.problem(_named(found)),
+                count=sum(map(self.count, found.values())) or (None if silent else 0),
+                partial=bool(silent),
+                brokers=list(found),
+                details=[
+                    tr("Broker %(id)s: %(reason)s", id=node, reason=reason)
+                    for node, each in found.items()
+                    for reason in self.reasons(each)
+                ],
+                advice=self.advice,
+            )
+        if silent:
+            return _not_reported(self.title, silent)
+        return HealthCheck(title=self.title, state="ok", summary=self.passed)
+
+
+# -- partitions -----------------------------------------------------------------------------
+
+
+class _Partitions(NamedTuple):
+    """The names of the unhealthy partitions, with one list for each kind of problem."""
+
+    without_complete_replica: list[str]
+    awaiting_replicas: list[str]  # a replica that is down may have all records
+    offline: list[str]
+    under_min_isr: list[str]  # includes the offline partitions, as in kafka-topics.sh
+    min_isr_unknown: list[str]
+    under_replicated: list[str]
+    blocked: list[str]
+
+
+def _classify(facts: Facts, full: Collection[int]) -> _Partitions:
+    """Group the unhealthy partitions by their kind of problem.
+
+    ``full`` lists the brokers that reject produced records because they have reached their capacity
+    threshold.
+    """
+    found = _Partitions([], [], [], [], [], [], [])
+    responding = facts.reports
+    # A leader's minimum can be below the topic's while a reassignment adds replicas.
+    reported: dict[tuple[int | None, str, int], int] = {
+        (node, short.topic, short.partition): short.min_isr
+        for node, report in current_reports(responding).items()
+        for short in report.short_isrs
+    }
+    for topic in facts.topics:
+        configured = facts.min_isr.get(topic.name)
+        for each in topic.partitions:
+            in_sync = sum(node in responding and node not in each.offline for node in each.isr)
+            is_offline = each.leader not in responding or each.leader in each.offline
+            is_full = each.leader in full and topic.name not in INTERNAL_TOPICS
+            # Brokers cap min.insync.replicas at the replication factor, so a full ISR suffices.
+            is_short = is_offline or in_sync < len(each.replicas)
+            if not (is_short or is_full):
+                continue
+            name = f"{topic.name}-{each.index}"
+            min_isr = reported.get((each.leader, topic.name, each.index)) or configured
+            too_few = is_offline or (is_short and min_isr is not None and in_sync < min_isr)
+            no_isr = each.leader is None and not each.isr
+            all_present = not each.offline and all(node in responding for node in each.replicas)
+            for names, applies in (
+                (found.without_complete_replica, no_isr and all_present),
+                (found.awaiting_replicas, no_isr and not all_present),
+                (found.offline, is_offline),
+                (found.under_min_isr, too_few),
+                (found.min_isr_unknown, is_short and not too_few and min_isr is None),
+                (found.under_replicated, is_short),
+                (found.blocked, too_few or is_full),
+            ):
+                if applies:
+                    names.append(name)
+    return found
+
+
+def _partition_check(
+    title: str,
+    names: list[str],
+    outdated: bool,
+    *,
+    problem: str,
+    passed: str,
+    advice: str,
+    state: State = "critical",
+) -> HealthCheck:
+    if names:
+        return HealthCheck(
+            title=title,
+            state=state,
+            summary=problem,
+            count=len(names),
+            partial=outdated,
+            partitions=names[:_PARTITIONS_MAX],
+            advice=advice,
+        )
+    if outdated:
+        return _unknown(title, tr("None in the cached metadata, which may be outdated"))
+    return HealthCheck(title=title, state="ok", summary=passed)
+
+
+def _count(names: list[str]) -> str:
+    return format_number(len(names))
+
+
+def complete_replicas(cluster: Cluster) -> HealthCheck:
+    """Check that each partition has a replica with all committed records."""
+    partitions, outdated = cluster.partitions, cluster.outdated
+    title, names = tr("No complete replica"), partitions.without_complete_replica
+    if partitions.awaiting_replicas and not names:
+        return _unknown(title, tr("Unknown: some partitions are unavailable"))
+    return _partition_check(
+        title,
+        names,
+        outdated or bool(partitions.awaiting_replicas),
+        problem=tr(
+            "Partitions whose last eligible leader has lost records: %(count)s", count=_count(names)
+        ),
+        passed=tr("Every partition has a complete replica"),
+        advice=tr(
+            "Start all replicas. If the partitions stay offline, restore the disk, or elect the "
+            "replica with the longest log: kavka elect --election-type unclean "
+            "--all-topic-partitions"
+        ),
+    )
+
+
+def offline(cluster: Cluster) -> HealthCheck:
+    """Check that each partition has a leader."""
+    names, outdated = cluster.partitions.offline, cluster.outdated
+    return _partition_check(
+        tr("Offline partitions"),
+        names,
+        outdated,
+        problem=tr("Partitions without a leader that responds: %(count)s", count=_count(names)),
+        passed=tr("Every partition has a leader"),
+        advice=tr(
+            "These partitions cannot be read or written. Restart the brokers that host their "
+            "replicas."
+        ),
+    )
+
+
+def under_min_isr(cluster: Cluster) -> HealthCheck:
+    """Check that each partition has ``min.insync.replicas`` in its ISR."""
+    partitions, outdated = cluster.partitions, cluster.outdated
+    title, names = tr("Under min ISR"), partitions.under_min_isr
+    check = _partition_check(
+        title,
+        names,
+        outdated,
+        problem=tr(
+            "Partitions with fewer in-sync replicas than min.insync.replicas: %(count)s",
+            count=_count(names),
+        ),
+        passed=tr("Every partition has enough in-sync replicas"),
+        advice=tr("Producers with acks=all are rejected until the missing replicas are back."),
+    )
+    if not partitions.min_isr_unknown:
+        return check
+    if names:
+        return replace(check, partial=True)
+    return _unknown(title, tr("The min.insync.replicas of some topics could not be read"))
+
+
+def under_replicated(cluster: Cluster) -> HealthCheck:
+    """Check that all replicas are in sync."""
+    names, outdated = cluster.partitions.under_replicated, cluster.outdated
+    return _partition_check(
+        tr("Under-replicated"),
+        names,
+        outdated,
+        problem=tr("Partitions with replicas that are not in sync: %(count)s", count=_count(names)),
+        passed=tr("All replicas are in sync"),
+        advice=tr(
+            "A broker is down or cannot keep up with replication. Check its disk and network."
+        ),
+        state="warning",
+    )
+
+
+def producers(cluster: Cluster) -> HealthCheck:
+    """Check whether any partitions reject produce requests, and summarize the causes."""
+    partitions = cluster.partitions
+    uncertain = cluster.outdated or len(cluster.known) < len(cluster.reports)
+    title, names = tr("Producers blocked"), partitions.blocked
+    partial = uncertain or bool(partitions.min_isr_unknown)
+    led_under_min_isr = len(partitions.under_min_isr) - len(partitions.offline)
+    if not names:
+        if partial:
+            return _unknown(title, tr("None found, but some facts are missing"))
+        return HealthCheck(title=title, state="ok", summary=tr("Every partition accepts records"))
+    causes = [
+        cause
+        for cause, applies in (
+            (tr("capacity threshold reached"), cluster.full),
+            (tr("no leader"), partitions.offline),
+            (tr("too few in-sync replicas"), led_under_min_isr),
+        )
+        if applies
+    ]
+    return HealthCheck(
+        title=title,
+        state="critical",
+        summary=tr(
+            "Partitions that reject records: %(count)s (%(causes)s)",
+            count=_count(names),
+            causes=join(causes),
+        ),
+        count=len(names),
+        partial=partial,
+        brokers=cluster.full,
+        partitions=names[:_PARTITIONS_MAX],
+    )
