@@ -41,7 +41,7 @@ class GuardedClock(SystemClock):
         self._lock = threading.Lock()
         self._boot_ms = wall_ms() - round(uptime() * 1000)  # changes only if the wall clock is set
         self._jump_ms = 0
-        self._hold_until = 0.0
+        self._holds: list[tuple[float, int]] = []  # the end of the hold, and the size of the jump
 
     def jump_ms(self) -> int:
         """Return how far the wall clock has jumped ahead, or 0 if it is trusted."""
@@ -51,7 +51,7 @@ class GuardedClock(SystemClock):
             step_ms, self._boot_ms = boot_ms - self._boot_ms, boot_ms
             if step_ms > TOLERANCE_MS:
                 self._jump_ms += step_ms
-                self._hold_until = now + HOLD_DAYS * 86_400
+                self._holds.append((now + HOLD_DAYS * 86_400, step_ms))
                 log.error(
                     "The system clock jumped ahead. Deletion by age ignores the jump for %d days. "
                     "Correct the clock, or restart the broker if the new time is right seconds=%d",
@@ -59,9 +59,14 @@ class GuardedClock(SystemClock):
                     round(step_ms / 1000),
                 )
             elif self._jump_ms:
+                # Each jump has its own hold, or a machine that sleeps every night never catches up.
+                held = len(self._holds)
+                self._holds = [hold for hold in self._holds if now < hold[0]]
                 self._jump_ms += step_ms
-                if self._jump_ms <= TOLERANCE_MS or now >= self._hold_until:
-                    self._jump_ms = 0
+                if len(self._holds) < held:
+                    self._jump_ms = min(self._jump_ms, sum(size for _, size in self._holds))
+                if self._jump_ms <= TOLERANCE_MS:
+                    self._jump_ms, self._holds = 0, []
                     log.warning("Deletion by age follows the system clock again")
             return self._jump_ms
 

@@ -14,20 +14,26 @@ _SYNCHRONIZE: Final = "Synchronize the clocks with NTP. A fast broker deletes re
 def check_clocks(identities: Iterable[Identity]) -> Iterator[Finding]:
     """Yield a finding for each problem with the clocks of the brokers that report their time."""
     ahead: dict[int, int] = {}
+    jumps: dict[int, int] = {}
     for node, report, ahead_ms in identities:
         if node is None or report is None or ahead_ms is None or node in ahead:
             continue
         ahead[node] = ahead_ms
         if report.clock_jump_ms:
-            detail = (
-                f"The clock of broker {node} jumped ahead by {_duration(report.clock_jump_ms)}. "
-                "Deletion by age ignores the jump for now"
-            )
-            advice = "Correct the clock. Restart the broker only if the new time is right"
-            yield Finding("health", "Clocks", False, detail, advice)
+            jumps[node] = report.clock_jump_ms
     spread_ms = max(ahead.values(), default=0) - min(ahead.values(), default=0)
     furthest_ms = max(map(abs, ahead.values()), default=0)
-    if max(spread_ms, furthest_ms) > _SKEW_MS:
+    agree = max(spread_ms, furthest_ms) <= _SKEW_MS
+    for node, jump_ms in jumps.items():
+        detail = (
+            f"The clock of broker {node} jumped ahead by {_duration(jump_ms)}. "
+            "Deletion by age ignores the jump for now"
+        )
+        advice = "Correct the clock. Restart the broker only if the new time is right"
+        if agree:  # as after a pause of a virtual machine
+            advice = "The clocks agree. If this machine's time is right, there is nothing to do"
+        yield Finding("health", "Clocks", agree, detail, advice, conclusive=not agree)
+    if not agree:
         detail = "Compared with this machine: " + "; ".join(
             f"broker {node} {_position(ms)}" for node, ms in sorted(ahead.items())
         )

@@ -1,5 +1,6 @@
 """Deletion by age, and ``kavka doctor``, when the system clock is wrong."""
 
+import asyncio
 import subprocess
 import sys
 import time
@@ -22,6 +23,7 @@ from kavka.storage.compaction.cleanable import DirtyRange
 from kavka.storage.compaction.cleaning_pass import make_job
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.replay import rebuild_producers
+from kavka.storage.maintenance.retention import expire
 from kavka.storage.producers.manager import ProducerStateManager
 
 DAY = 86_400
@@ -37,6 +39,10 @@ YEAR = 365 * DAY
         pytest.param([(1, DAY, DAY), (1, DAY, 2 * DAY), (1, -DAY, DAY)], id="twice"),
         pytest.param([(1, -YEAR, 0), (1, YEAR, YEAR)], id="slow, then corrected"),
         pytest.param([(1, YEAR, YEAR), (6 * DAY, 0, YEAR), (DAY, 0, 0)], id="accepted"),
+        pytest.param(
+            [(1, 900, 900), (6 * DAY, 600, 1500), (DAY, 0, 600), (6 * DAY, 0, 0)],
+            id="each accepted in turn",
+        ),
     ],
 )
 def test_only_unexplained_jumps_count(steps: list[tuple[int, int, int]]) -> None:
@@ -62,6 +68,16 @@ def test_doctor_reports_skew(seconds: tuple[int, ...], good: list[bool]) -> None
     brokers = [Identity(node, report, each * 1000) for node, each in enumerate(seconds)]
     older_release = Identity(9, report)
     assert [each.good for each in check_clocks([*brokers, older_release])] == good
+
+
+@pytest.mark.parametrize(
+    ("seconds", "good"), [((0,), True), ((1, 2), True), ((600,), False), ((0, -600), False)]
+)
+def test_doctor_fails_over_a_jump_only_if_clocks_differ(seconds: tuple[int, ...], good) -> None:
+    reports = DescribeHealthResponse(clock_jump_ms=600_000), DescribeHealthResponse()
+    jump, *_ = check_clocks(Identity(n, reports[n], each * 1000) for n, each in enumerate(seconds))
+    assert "jumped ahead" in jump.detail
+    assert jump.good is good
 
 
 def wait_until(condition: Callable[[], bool]) -> None:
@@ -129,3 +145,45 @@ def test_nothing_expires_until_a_jump_is_accepted(
         monkeypatch.setattr(clock_jumps, "TOLERANCE_MS", 2 * YEAR * 1000)
         wait_until(lambda: not any(kept().values()))
         consumer.close()
+
+
+class SteppedClock(GuardedClock):
+    """A guarded clock whose elapsed time and jump, in seconds, a test sets."""
+
+    elapsed = jump = 0
+
+    def __init__(self) -> None:
+        super().__init__(self.wall_ms, self.monotonic)
+
+    def monotonic(self) -> float:
+        return self.elapsed
+
+    def wall_ms(self) -> int:
+        return (50 * YEAR + self.elapsed + self.jump) * 1000
+
+
+@pytest.mark.parametrize("is_right", [True, False])
+@pytest.mark.parametrize("jump", [600, YEAR])
+def test_records_expire_when_their_retention_has_really_elapsed(jump: int, is_right: bool) -> None:
+    stepped = SteppedClock()
+    stepped.jump = jump
+    with EmbeddedBroker({"log.retention.hours": "1", "log.initial.task.delay.ms": "9999999"}) as b:
+        producer = Producer({"bootstrap.servers": b.bootstrap})
+        producer.list_topics("t", 30)
+
+        def append() -> None:
+            true_ms = stepped.wall_ms() - (0 if is_right else jump * 1000)
+            producer.produce("t", b"v", partition=0, timestamp=true_ms)
+            assert producer.flush(30) == 0
+
+        def deleted_after(seconds: int) -> int:
+            stepped.elapsed += seconds
+            log = next(each for each in b.parts.logs if each.topic_partition == ("t", 0))
+            check = expire(b.parts.logs, log, stepped, lambda _: True)
+            asyncio.run_coroutine_threadsafe(check, b.parts.loop).result(30)
+            return log.log_start_offset
+
+        append()
+        assert [deleted_after(each) for each in (0, 3599)] == [0, 0]
+        append()  # to the same segment
+        assert [deleted_after(each) for each in (0, 3599, 2)] == [0, 0, 2]
