@@ -1,7 +1,7 @@
 """The public API for events by name and for chaos."""
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from kavka.testing import waiting
 
@@ -46,7 +46,11 @@ class EventMethods:
     @property
     def chaos(self) -> Chaos:
         """Random events from a seed; see :meth:`Chaos.start`."""
-        return Chaos(self.control)
+        return vars(self)["chaos"] if "chaos" in vars(self) else Chaos(self.control)
+
+    @chaos.setter
+    def chaos(self, value: Any) -> None:
+        vars(self)["chaos"] = value  # a subclass may use the name for something of its own
 
     def wait_until_assigned(
         self, group: str, members: int = 1, *, timeout: float = 10.0

@@ -98,7 +98,11 @@ class Faults:
         """
         fault_id = self._control.add_fault(plan)
         if warning := self._control.fault_warning(fault_id):
-            warnings.warn(warning, RuntimeWarning, stacklevel=4)
+            try:
+                warnings.warn(warning, RuntimeWarning, stacklevel=4)
+            except RuntimeWarning:  # such a selector is valid, also under -W error
+                with warnings.catch_warnings(action="always"):
+                    warnings.warn(warning, RuntimeWarning, stacklevel=4)
         fault = Fault(self._control, plan, fault_id)
         self._faults.append(fault)
         return fault

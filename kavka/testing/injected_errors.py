@@ -5,10 +5,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kavka.protocol.errors import ErrorCode
-from kavka.protocol.records.batch import HEADER_SIZE, read_header
 from kavka.protocol.schema import Struct
 from kavka.testing import error_responses, events
 from kavka.testing.expelled import ExpelledMembers
+from kavka.testing.sequences import first_batches
 from kavka.testing.targets import (
     EVERYTHING,
     MEMBERSHIP_APIS,
@@ -96,12 +96,8 @@ def _make_true(
     """
     broker = request.broker
     if request.api == "Produce":  # as a failed append does
-        for topic in failed.topic_data:
-            name = topic.name or broker.metadata.topic_name(topic.topic_id) or ""
-            for data in topic.partition_data:
-                partition = broker.replicas.find(name, data.index)
-                if partition is not None and len(data.records or b"") >= HEADER_SIZE:
-                    partition.log.producers.note_rejected(read_header(data.records), code)
+        for partition, header in first_batches(broker, failed):
+            partition.log.producers.note_rejected(header, code)
     elif code in _MEMBERSHIP_LOST:
         for group in getattr(failed, "groups", None) or [failed]:
             for member in getattr(group, "members", None) or [group]:

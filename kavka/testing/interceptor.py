@@ -28,6 +28,7 @@ from kavka.testing.fault_rules import (
     release_all,
 )
 from kavka.testing.request_log import FIRST_PRIVATE_KEY, RESPONSE_BYTES_MAX, RequestLog
+from kavka.testing.sequences import CarriedSequences
 from kavka.testing.targets import ClientRequest, decode_response
 
 if TYPE_CHECKING:
@@ -65,6 +66,7 @@ class Interceptor:
         self.requests = RequestLog()
         self.chaos: ChaosRun | None = None
         self.expelled = expelled.ExpelledMembers()
+        self.sequences = CarriedSequences()
         self.delayed: dict[Pending, Release] = {}
         """Responses that a delay fault has not sent yet."""
         self.original_log_levels: dict[logging.Logger, int] = {}
@@ -188,6 +190,8 @@ class _InterceptedService:
         self, key: int, connection: "Connection", frame: memoryview
     ) -> "EncodedResponse | Pending":
         if key == _PRODUCE:
+            if 0 <= _version(frame) <= self._max_version(key):
+                self._shared.sequences.admit(self._broker, frame)
             with self._shared.clock.not_before_real_date():
                 return self._service.serve(connection, frame)
         members = self._shared.expelled

@@ -98,7 +98,7 @@ def start_chaos(item: pytest.Item, broker: "BrokerFixture") -> None:
     if enabled and broker not in (seeds := _chaos_seeds(item)):
         if seed is not None and hasattr(item, "callspec"):
             seed += item.callspec.params.get(_RUN, 0)
-        seeds[broker] = broker.chaos.start(next(iter(seeds.values()), seed))
+        seeds[broker] = broker.control.start_chaos(next(iter(seeds.values()), seed))
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -124,12 +124,12 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
         try:
             text = broker.report() if report.failed else ""
             if seed is not None:
-                report.kavka_events += len(broker.chaos.events)
+                report.kavka_events += len(broker.control.chaos().events)
         except Exception as error:  # it would end the whole session
             text = f"The broker's state is unavailable: {error!r}"
         if report.failed:
             repeat = "" if seed is None else f"\nRepeat this plan with --kavka-chaos-seed={seed}"
-            report.sections.append(("Kavka", text + repeat))
+            report.sections.append(("Kavka", f"{text}{repeat}"))
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -138,7 +138,7 @@ def pytest_runtest_teardown(item: pytest.Item) -> None:
     seeds = _chaos_seeds(item)
     while seeds:
         with suppress(Exception):  # the test may have stopped the broker
-            seeds.popitem()[0].chaos.stop()
+            seeds.popitem()[0].control.stop_chaos()
 
 
 def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:
