@@ -15,7 +15,7 @@ import re
 import tarfile
 from base64 import b64decode
 from collections import defaultdict, deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain, islice
 from typing import IO, Annotated, Any, Final, Literal, NamedTuple
 
@@ -58,6 +58,7 @@ _CONSUME_FIELDS: Final = ("topic", "partition", "offset", "timestamp", "key", "v
 _WORD_CHARACTERS: Final = 8  # a word this short may decode to text by chance, as "SENT" does
 
 DataEncoding = Literal["text", "base64"]
+Warn = Callable[[str], object]
 
 
 class ExportError(ValueError):
@@ -74,12 +75,16 @@ class ExportedRecord(NamedTuple):
 
 
 def read_export(
-    file: IO[bytes], encoding: str | None = None, data_encoding: DataEncoding | None = None
+    file: IO[bytes],
+    encoding: str | None = None,
+    data_encoding: DataEncoding | None = None,
+    warn: Warn = lambda _: None,
 ) -> Iterator[ExportedRecord]:
     """Yield the records of an export file in any of the export formats. Raises ExportError.
 
     ``file`` must be seekable, and is read from its start. A text file must be UTF-8 or UTF-16,
     unless ``encoding`` is given. ``data_encoding`` says what the strings of a JSON Lines file hold.
+    If that has to be assumed, ``warn`` gets a message at the end of the file.
     """
     file.seek(0)
     start = file.read(tarfile.BLOCKSIZE)
@@ -89,7 +94,7 @@ def read_export(
         return _read_segments(file)
     if start.startswith(_GZIP_MAGIC):
         raise ExportError("it is compressed; unpack it with gunzip first")
-    return _read_text(file, encoding or _encoding_of(start), data_encoding)
+    return _read_text(file, encoding or _encoding_of(start), data_encoding, warn)
 
 
 def _reject_data_encoding(data_encoding: DataEncoding | None) -> None:
@@ -108,7 +113,7 @@ def _encoding_of(start: bytes) -> str:
 
 
 def _read_text(
-    file: IO[bytes], encoding: str, data_encoding: DataEncoding | None
+    file: IO[bytes], encoding: str, data_encoding: DataEncoding | None, warn: Warn
 ) -> Iterator[ExportedRecord]:
     # Undecodable bytes become surrogates, so that the error can name their line.
     text = io.TextIOWrapper(file, encoding, "surrogateescape", newline="")
@@ -119,7 +124,7 @@ def _read_text(
         if first.startswith("["):
             raise ExportError("it is a JSON array; an export has one JSON object per line")
         if first.startswith("{"):
-            yield from _read_json_lines(chain(head, lines), data_encoding)
+            yield from _read_json_lines(chain(head, lines), data_encoding, warn)
         else:
             _reject_data_encoding(data_encoding)
             yield from _read_csv(head, lines)
@@ -166,7 +171,7 @@ _LINE: Final = msgspec.json.Decoder(_Line)
 
 
 def _read_json_lines(
-    lines: Iterable[str], data_encoding: DataEncoding | None
+    lines: Iterable[str], data_encoding: DataEncoding | None, warn: Warn
 ) -> Iterator[ExportedRecord]:
     evidence = _Base64Evidence()
     for number, text in enumerate(lines, 1):
@@ -191,7 +196,7 @@ def _read_json_lines(
         if is_base64 and not data_encoding and names[: len(_CONSUME_FIELDS)] != _CONSUME_FIELDS:
             evidence.add(line, names, place)
         yield ExportedRecord(line.partition, record, line.transaction, place)
-    evidence.check()
+    evidence.check(warn)
 
 
 def _read_line(text: str, encoding: DataEncoding | None) -> tuple[_Line, tuple[str, ...]]:
@@ -227,6 +232,7 @@ class _Base64Evidence:
     def __init__(self) -> None:
         self._proven: set[str] = set()
         self._doubts: dict[str, str] = {}  # the first place, by field
+        self._assumed = ""  # the first place that only the field names mark as base64
 
     def add(self, line: _Line, names: tuple[str, ...], place: str) -> None:
         """Examine a line whose strings are all valid base64."""
@@ -246,8 +252,10 @@ class _Base64Evidence:
                 self._proven.add(field)
             elif not (holds_text and is_like_consume):
                 self._doubts.setdefault(field, place)
+            else:
+                self._assumed = self._assumed or place
 
-    def check(self) -> None:
+    def check(self, warn: Warn) -> None:
         """Raise ExportError if the whole file has left the encoding of a field in doubt."""
         for field, place in self._doubts.items():
             if field not in self._proven:
@@ -255,6 +263,11 @@ class _Base64Evidence:
                     f"{place} has data that may be text or base64; add --data-encoding text or "
                     "--data-encoding base64"
                 )
+        if self._assumed and "any" not in self._proven:
+            warn(
+                f"Assuming base64, although the data of {self._assumed} may be text. To choose, "
+                "add --data-encoding text or --data-encoding base64"
+            )
 
 
 # -- CSV ------------------------------------------------------------------------------------

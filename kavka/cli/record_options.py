@@ -81,10 +81,11 @@ def chosen_decoder(
 
     schemas = None
     if uses_registry(key) or uses_registry(value):
+        from kavka.cli.schema_input import uses_standard_json
         from kavka.client.registry.codec import SchemaCodec
 
         schemas = SchemaCodec(registry_client(connection, registry_url, properties))
-        if confluent_json:
+        if uses_standard_json(properties or {}, confluent_json):
             keep = (properties or {}).get("preserve.json.field.name", "").strip().lower() == "true"
             schemas.dialect = lambda schema: schema.with_standard_json(declared_names=keep)
     try:

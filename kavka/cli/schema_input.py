@@ -27,6 +27,7 @@ RecordEncoder = Callable[["ProducerRecord"], "ProducerRecord"]
 """A function that serializes a record's key or value. It raises Rejected."""
 
 _KEY_SIZES: Final = {"LongSerializer": 8, "IntegerSerializer": 4, "ShortSerializer": 2}
+_JSON_ENCODING: Final = "json.encoding"
 _FILE_BYTES_MAX: Final = 8 << 20
 _TYPE_BY_SUFFIX: Final = {".avsc": "AVRO", ".proto": "PROTOBUF"}
 
@@ -66,6 +67,7 @@ class SchemaChoice(NamedTuple):
     message: str | None
     in_header: bool
     standard_json: bool  # whether the input has the JSON form of Confluent's line readers
+    is_assumed: bool  # whether that form is only the line reader's default
     name_prefix: str | None  # if set, the subject is this prefix and the schema's record name
 
     async def encoder(self, registry: "RegistryClient") -> "Encoder":
@@ -94,8 +96,18 @@ class SchemaChoice(NamedTuple):
             registry, self.part, found, self.message, in_header=self.in_header
         )
         if self.standard_json:
-            return encoder._replace(schema=encoder.schema.with_standard_json())
+            return encoder._replace(
+                schema=encoder.schema.with_standard_json(assumed=self.is_assumed)
+            )
         return encoder
+
+
+def uses_standard_json(properties: Mapping[str, str], default: bool) -> bool:
+    """Return whether a line reader or a formatter uses Confluent's JSON. Raises UsageError."""
+    name = properties.get(_JSON_ENCODING, "confluent" if default else "plain").strip().lower()
+    if name not in ("confluent", "plain"):
+        raise click.UsageError(f"Unsupported {_JSON_ENCODING}. Choose from: confluent, plain")
+    return name == "confluent"
 
 
 def key_serializer(properties: Mapping[str, str]) -> RecordEncoder | None:
@@ -162,7 +174,8 @@ def choose_schema(
         raise click.UsageError(f"{strategy} requires {part}.schema")
     uses_latest = enabled("use.latest.version")
     return SchemaChoice(
-        standard_json=reader in READERS,
+        standard_json=uses_standard_json(properties, reader in READERS),
+        is_assumed=_JSON_ENCODING not in properties,
         name_prefix=prefix,
         uses_latest=uses_latest,
         part=part,

@@ -37,6 +37,7 @@ class Schema(ABC):
     """The full name of the Avro type or of the first Protobuf message, or a JSON schema's title."""
 
     _standard_json = False
+    _is_assumed = False
     _declared_names = True
 
     def __init__(self, references: Mapping[str, "Schema"]) -> None:
@@ -82,15 +83,18 @@ class Schema(ABC):
             raise InvalidRecord("only Protobuf schemas have named messages")
         return ()
 
-    def with_standard_json(self, *, declared_names: bool = False) -> Self:
+    def with_standard_json(self, *, declared_names: bool = False, assumed: bool = False) -> Self:
         """Return a copy whose JSON values follow the specification of Avro or Protobuf.
 
         Confluent's console tools use that form. In Avro, bytes are one character each, logical
         types are not converted, and a union names its branch. In Protobuf, 64-bit integers are
         strings, and names are in lowerCamelCase unless ``declared_names`` is set.
+
+        If the form is only ``assumed``, an Avro decimal such as "12.34" is refused as ambiguous.
         """
         schema = copy(self)
         schema._standard_json, schema._declared_names = True, declared_names
+        schema._is_assumed = assumed
         return schema
 
     def reasons_cannot_read(self, writer: "Schema") -> list[str]:

@@ -38,6 +38,10 @@ class InvalidRecord(ValueError):
         return f"{place}: {self.reason}" if place else self.reason
 
 
+class AmbiguousValue(InvalidRecord):
+    """A value that is valid in two JSON encodings, with different meanings."""
+
+
 class MissingLibrary(ImportError):
     """A library from the ``registry`` extra is not installed."""
 

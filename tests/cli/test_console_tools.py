@@ -373,9 +373,60 @@ def test_confluents_classes_use_avros_json_encoding(k, topic):
     assert "shop.Order" in subjects.stdout
 
 
+@pytest.mark.parametrize(
+    ("price", "encoding", "outcome"),
+    [
+        ("12.34", None, "json.encoding=plain"),
+        ({"bytes": "-0.5"}, None, "json.encoding=plain"),
+        ("12.34", "base64", "Unsupported json.encoding"),
+        ("12.34", "plain", "12.34"),
+        ("12.34", "confluent", "2112952860.68"),
+        ("1.", None, "125.90"),
+    ],
+)
+def test_an_ambiguous_decimal_needs_its_encoding(k, topic, price, encoding, outcome):
+    decimal = {"type": "bytes", "logicalType": "decimal", "precision": 18, "scale": 2}
+    schema = {"type": "record", "name": "P", "fields": [{"name": "p", "type": ["null", decimal]}]}
+    url = f"schema.registry.url={k.schema_registry_url}"
+    pairs = [url, f"value.schema={json.dumps(schema)}"]
+    pairs += [f"json.encoding={encoding}"] if encoding else []
+    options = ("--line-reader", "AvroMessageReader", *given(*pairs, option="--property"))
+    done = kavka(k, "produce", "--topic", topic, *options, stdin=json.dumps({"p": price}))
+    if "json.encoding" in outcome:
+        assert done.returncode != 0
+        assert outcome in done.stderr
+        assert k.records(topic, missing_ok=True) == []
+    else:
+        plain = given(url, "json.encoding=plain", option="--property")
+        printed = first(k, topic, 1, "--formatter", "AvroMessageFormatter", *plain)
+        assert json.loads(printed.stdout) == {"p": outcome}
+
+
 def test_protobufs_standard_json():
     schema = parse_schema("PROTOBUF", 'syntax = "proto3"; message M { int64 user_id = 1; }', {})
     payload = schema.with_standard_json().encode({"userId": "7"})
     assert schema.with_standard_json().decode(payload) == {"userId": "7"}
     assert schema.with_standard_json(declared_names=True).decode(payload) == {"user_id": "7"}
     assert schema.decode(payload) == {"user_id": 7}
+
+
+@pytest.mark.parametrize(
+    ("values", "options", "stored", "warnings"),
+    [
+        (["SENT", "SENT"], (), [b"HCS", b"HCS"], 1),
+        (["SENT", "cGFpZA=="], (), [b"HCS", b"paid"], 0),
+        (["SENT"], ("--data-encoding", "text"), [b"SENT"], 0),
+        (["SENT"], ("--data-encoding", "base64"), [b"HCS"], 0),
+    ],
+)
+def test_import_names_the_encoding_it_assumes(
+    k, topic, tmp_path, values, options, stored, warnings
+):
+    fields = {"topic": "t", "offset": 1, "timestamp": None, "key": None}
+    k.create_topic(topic, 1)
+    file = tmp_path / "records.jsonl"
+    file.write_text("\n".join(json.dumps(fields | {"value": each}) for each in values))
+    done = kavka(k, "import", "--topic", topic, "--input", str(file), *options)
+    assert sorted(each.value for each in k.records(topic)) == stored
+    assert done.stderr.count("Assuming base64") == warnings
+    assert done.stderr.count("--data-encoding text") == warnings

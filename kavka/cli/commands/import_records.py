@@ -139,6 +139,7 @@ class _Import:
         self._producer = Producer(cluster)
         self._progress = ProgressLine()
         self._skipped = 0
+        self._warnings: list[str] = []
         self._written: Counter[int] = Counter()  # by partition
 
     async def run(self) -> tuple[int, int]:
@@ -171,7 +172,9 @@ class _Import:
 
         options = self._options
         self._skipped = 0
-        for each in read_export(self._file, options.encoding, options.data_encoding):
+        for each in read_export(
+            self._file, options.encoding, options.data_encoding, self._warnings.append
+        ):
             if each.transaction not in (None, "committed") and not options.include_uncommitted:
                 self._skipped += 1
                 continue
@@ -213,6 +216,8 @@ class _Import:
             if count % _PROGRESS_RECORDS == 0:
                 self._progress.update(f"{count} records checked")
         self._progress.end()
+        for warning in self._warnings:
+            click.echo(f"WARN: {warning}", err=True)
         if oldest is not None:
             _warn_about_timestamps(oldest, settings)
         return count

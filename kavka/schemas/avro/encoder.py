@@ -2,6 +2,7 @@
 
 import base64
 import math
+import re
 import struct
 from collections.abc import Mapping
 from contextlib import suppress
@@ -12,23 +13,27 @@ from kavka.schemas.avro.defaults import default_value
 from kavka.schemas.avro.logical import logical_type, to_stored
 from kavka.schemas.avro.model import INTEGER_RANGES, NO_DEFAULT, Field, Type
 from kavka.schemas.binary import zigzag
-from kavka.schemas.errors import InvalidRecord, show
+from kavka.schemas.errors import AmbiguousValue, InvalidRecord, show
 from kavka.schemas.limits import Budget, check_depth
 
 # The order in which a union's branches are tried, lowest rank first. Unlisted kinds have rank 0.
 # The listed kinds come later because they may round a number or interpret a string as base64.
 _BRANCH_RANKS: Final = {"double": 2, "float": 3, "bytes": 4, "fixed": 4}
 _DOUBLE_DIGITS: Final = 15  # a double holds every number with this many digits
+_PLAIN_DECIMAL: Final = re.compile(r"[-+]?[0-9]+\.[0-9]+")
 
 
-def encode(root: Type, value: Any, budget: Budget, standard_json: bool = False) -> bytes:
+def encode(
+    root: Type, value: Any, budget: Budget, standard_json: bool = False, assumed: bool = False
+) -> bytes:
     if root.kind == "bytes":  # Confluent's serializers write top-level bytes without a length
-        return _bytes(_stored(root, value, standard_json))
-    return _Encoder(budget, standard_json).write(root, value, 1)
+        return _bytes(_stored(root, value, standard_json, assumed))
+    return _Encoder(budget, standard_json, assumed).write(root, value, 1)
 
 
 class _Encoder:
-    def __init__(self, budget: Budget, standard_json: bool) -> None:
+    def __init__(self, budget: Budget, standard_json: bool, assumed: bool) -> None:
+        self._assumed = assumed
         self._standard_json = standard_json
         self._budget = budget
 
@@ -46,7 +51,7 @@ class _Encoder:
                 for key, each in value.items()
             ]
         else:
-            return _scalar(avro, _stored(avro, value, self._standard_json))
+            return _scalar(avro, _stored(avro, value, self._standard_json, self._assumed))
         return b"".join([zigzag(len(items)), *items, b"\0"]) if items else b"\0"
 
     def _member(self, avro: Type, key: str | int, value: Any, depth: int) -> bytes:
@@ -96,6 +101,8 @@ class _Encoder:
                 continue
             try:
                 return zigzag(index) + self.write(branch, candidate, depth)
+            except AmbiguousValue:
+                raise
             except InvalidRecord as error:
                 errors.append(error)
         closest = max(errors, key=lambda error: len(error.path), default=None)
@@ -113,9 +120,14 @@ def _rank(branch: Type, value: Any) -> int:
     return _BRANCH_RANKS.get(branch.kind, 0)
 
 
-def _stored(avro: Type, value: Any, standard_json: bool) -> Any:
+def _stored(avro: Type, value: Any, standard_json: bool, assumed: bool) -> Any:
     logical = logical_type(avro)
     is_binary = standard_json and avro.kind in ("bytes", "fixed") and isinstance(value, str)
+    if is_binary and assumed and logical == "decimal" and _PLAIN_DECIMAL.fullmatch(value):
+        raise AmbiguousValue(
+            f"{show(value)} is ambiguous; set the reader property json.encoding=plain if it is a "
+            "number, or json.encoding=confluent if each character is a byte"
+        )
     if is_binary and (logical != "uuid" or len(value) == avro.size):
         try:
             return value.encode("latin-1")

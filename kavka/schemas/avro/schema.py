@@ -48,7 +48,7 @@ class AvroSchema(Schema):
         return decoder.decode(self._root, payload, native, budget, self._standard_json)
 
     def _encode(self, value: Any, indexes: Sequence[int], budget: Budget) -> bytes:
-        return encoder.encode(self._root, value, budget, self._standard_json)
+        return encoder.encode(self._root, value, budget, self._standard_json, self._is_assumed)
 
 
 def _without_comments(text: str) -> str:
