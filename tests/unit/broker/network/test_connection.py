@@ -365,6 +365,20 @@ def test_idle_connections_are_closed_and_busy_ones_are_not(make_network, lines) 
     assert "idle for longer than connections.max.idle.ms" in lines()[0]
 
 
+def test_a_connection_that_waits_for_its_turn_is_not_idle(make_network) -> None:
+    network = make_network(idle=10.0)
+    clients = [network.client()[0] for _ in range(5)]
+    network.service.serve = network.spend(2 * BUDGET_SECONDS, network.service.serve)
+    for client in clients:
+        client.sendall(frame(Command.ECHO, 1))
+    network.loop.run_once()
+    assert len(network.service.served) == 1
+    network.clock.advance(60.0)
+    network.manager.sweep()
+    network.loop.settle()
+    assert [network.received(client) for client in clients] == [response(1)] * 5
+
+
 def test_a_timer_closes_idle_connections(make_network) -> None:
     network = make_network(idle=10.0)
     _, connection = network.client()
