@@ -9,12 +9,13 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from kavka.replication.isr import IsrChange, StoredState
+from kavka.replication.isr import NEVER, IsrChange, StoredState, isr_without_elr
 from kavka.replication.isr_writer import IsrWriter, IsrWriteResult
 from kavka.replication.partition import Partition
 from kavka.runtime.loggers import get_logger
 
 if TYPE_CHECKING:
+    from kavka.protocol.messages.k04_leader_and_isr import LeaderAndIsrPartitionState
     from kavka.replication.metadata import MetadataCache
 
 log = get_logger("kavka.replication")
@@ -62,17 +63,36 @@ class IsrManager:
         The replica manager calls this after a fetch by a follower that is outside the ISR or that
         fetched from below the high watermark.
         """
+        state = self._metadata.partition(partition.topic, partition.index)
+        # An offline replica that still fetches is shutting down, or has the log of a deleted topic
+        # with the same name. The high watermark must not wait for it to join.
+        offline = state is not None and broker_id in state.offline_replicas
+        if offline and broker_id not in partition.isr.maximal:
+            partition.remotes[broker_id].last_caught_up = NEVER
         if partition.should_join_isr(broker_id):
-            state = self._metadata.partition(partition.topic, partition.index)
-            # An offline replica that still fetches has the log of a deleted topic with the same
-            # name.
-            offline = state is not None and broker_id in state.offline_replicas
             if self._metadata.is_alive(broker_id) and not offline:
                 self._write(partition, partition.expand_isr(broker_id))
         elif partition.has_lost_records(broker_id):
             change = partition.remove_from_isr(broker_id)
             if change is not None:
                 self._write(partition, change)
+
+    def accept(self, partition: Partition, state: "LeaderAndIsrPartitionState") -> bool:
+        """Apply an ISR that the controller has changed within the leader epoch, if it is one."""
+        is_current = (state.leader, state.leader_epoch) == (self._node_id, partition.leader_epoch)
+        is_newer = state.partition_epoch > partition.isr.partition_epoch
+        if not (partition.is_leader and is_current and is_newer):
+            return False
+        self.forget(partition)  # a pending write expects an older znode, so it has no more effect
+        eligible = state.eligible_leader_replicas
+        members = isr_without_elr(state.isr, eligible)
+        partition.isr.assign(members, eligible, state.controller_epoch, state.partition_epoch)
+        partition.isr_replaced()
+        if eligible:
+            self.maybe_shrink_isr(partition)
+        partition.advance_high_watermark()
+        self._notify(partition)
+        return True
 
     def maybe_shrink_isr(self, partition: Partition) -> None:
         """Remove lagging followers from the ISR, and clear the ELR if it is no longer needed."""

@@ -23,7 +23,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.append_rules import AppendRules
 from kavka.protocol.records.batch import BatchHeader
 from kavka.protocol.topics import TopicPartition
-from kavka.replication.isr import Isr, IsrChange, RemoteReplica, StoredState, next_elr
+from kavka.replication.isr import NEVER, Isr, IsrChange, RemoteReplica, StoredState, next_elr
 from kavka.runtime.clock import Clock, SystemClock
 from kavka.storage.log.append import AppendInfo, AppendOrigin
 from kavka.storage.log.log import Log
@@ -590,9 +590,16 @@ class Partition:
         """
         if not self._is_current_epoch(found):
             return False
-        learned = self.isr.adopt(found)
-        self._sort_remotes()
+        if learned := self.isr.adopt(found):
+            self.isr_replaced()
         return learned
+
+    def isr_replaced(self) -> None:
+        """Stop waiting for the followers that another writer has left out of the ISR."""
+        self._sort_remotes()
+        for remote in self.remotes.values():
+            if remote.broker_id not in self.isr.members:
+                remote.last_caught_up = NEVER
 
     def _is_current_epoch(self, found: StoredState) -> bool:
         return (found.leader, found.leader_epoch) == (self.node_id, self.leader_epoch)

@@ -288,7 +288,7 @@ class ReplicaManager:
                 except Exception as error:  # even a bug must affect only this replica
                     outcome.error_code = self._reject(name, index, error)
                 else:
-                    if partition.is_leader:
+                    if partition is not None and partition.is_leader:
                         elected.append((partition, outcome))
                 if state.leader < 0 and (local := self.find(name, index)):
                     outcome.log_end_offset = local.log.log_end_offset
@@ -348,7 +348,8 @@ class ReplicaManager:
         topic_id: bytes,
         state: LeaderAndIsrPartitionState,
         config_of: Callable[[str], TopicConfig],
-    ) -> Partition:
+    ) -> Partition | None:
+        """Apply a partition's state. Return the partition if a new leader epoch has begun."""
         if self.node_id not in state.replicas:
             raise KafkaError(
                 ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the partition has no replica on this broker"
@@ -381,6 +382,8 @@ class ReplicaManager:
             partition.log.assign_topic_id(topic_id)
             partition.topic_id = topic_id
         if state.leader_epoch <= partition.leader_epoch:
+            if self._isr_manager is not None and self._isr_manager.accept(partition, state):
+                return None
             raise KafkaError(
                 ErrorCode.STALE_CONTROLLER_EPOCH,
                 "the request's leader epoch is not newer than the partition's current leader epoch",

@@ -235,6 +235,7 @@ class Registration(NamedTuple):
     endpoints: tuple[Endpoint, ...]
     rack: str | None = None
     encrypts: bool = False  # the broker has an encryption key; Kafka ignores this field
+    adopts_isr: bool = False  # as a leader, it accepts a new ISR within the same leader epoch
 
 
 def encode_registration(registration: Registration, now_ms: int) -> bytes:
@@ -252,6 +253,8 @@ def encode_registration(registration: Registration, now_ms: int) -> bytes:
         body["rack"] = registration.rack
     if registration.encrypts:
         body["encryption"] = True
+    if registration.adopts_isr:
+        body["adopts_isr"] = True
     return dump_body(body)
 
 
@@ -269,7 +272,8 @@ def decode_registration(path: str, data: bytes) -> Registration:
             host, _, port = address.rpartition(":")
             host = host.removeprefix("[").removesuffix("]")
             endpoints.append(Endpoint(name, protocols.get(name, name), host, int(port)))
-        return Registration(tuple(endpoints), body.get("rack"), body.get("encryption") is True)
+        encrypts, adopts_isr = body.get("encryption") is True, body.get("adopts_isr") is True
+        return Registration(tuple(endpoints), body.get("rack"), encrypts, adopts_isr)
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise BadNode(f"{path} does not describe a broker: {error!r}") from None
 

@@ -87,7 +87,8 @@ class ListenerRegistration:
         """
         self._registered = True
         rack = self._config.get_optional_str("broker.rack")
-        return Registration(tuple(self.advertised), rack, self._has_key())
+        adopts_isr = not self._config.has_fixed_protocol
+        return Registration(tuple(self.advertised), rack, self._has_key(), adopts_isr)
 
     def track_brokers(self, metadata: "MetadataCache") -> None:
         """Let the connection limits look up the number and addresses of the live brokers."""

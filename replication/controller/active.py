@@ -457,7 +457,8 @@ def _next_state(
     # here may be dead already.
     kept = tuple(r for r in before.eligible if r in complete and r not in choice.isr)
     eligible = next_elr(choice.isr, complete, minimum) or kept
-    return StateNode(choice.leader, before.leader_epoch + 1, choice.isr, controller_epoch, eligible)
+    epoch = before.leader_epoch + (0 if choice.keeps_epoch else 1)
+    return StateNode(choice.leader, epoch, choice.isr, controller_epoch, eligible)
 
 
 class _StateWrite(NamedTuple):

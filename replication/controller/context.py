@@ -168,8 +168,14 @@ class ControllerContext:
         return [tp for tp, partition in self.partitions() if broker_id in partition.replicas]
 
     def offline_replicas(self, partition: TopicPartition) -> list[int]:
-        replicas = self.get(partition).replicas
-        return [replica for replica in replicas if self.is_offline(replica, partition)]
+        """Return the replicas that must not join the ISR, such as stopping followers (KIP-841)."""
+        found = self.get(partition)
+        return [
+            replica
+            for replica in found.replicas
+            if self.is_offline(replica, partition)
+            or (replica in self.shutting_down and replica != found.leader)
+        ]
 
     def forget(self, topic: str) -> None:
         """Forget a topic, including its deletion mark and the record of its failed replicas."""

@@ -21,6 +21,7 @@ class ElectionResult(NamedTuple):
     leader: int
     isr: tuple[int, ...]
     barred: tuple[int, ...] = ()
+    keeps_epoch: bool = False  # the leader epoch continues
 
 
 class LogEnd(NamedTuple):

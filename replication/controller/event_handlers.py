@@ -495,8 +495,9 @@ class EventHandlers:
         await self._send(batch)
         remaining = [tp for tp in replicated if self.cluster.get(tp).leader == broker_id]
         followed = [tp for tp in replicated if self.cluster.get(tp).leader != broker_id]
-        # Stop its fetchers before removing it from the ISRs, or leaders would add it back
-        # immediately.
+        # Stop its fetchers and report it as offline before removing it from the ISRs, or leaders
+        # would add it back immediately.
+        batch.add_metadata(followed)
         for tp in followed:
             batch.add_stop_replica([broker_id], tp, delete=False)
         await self._send(batch)

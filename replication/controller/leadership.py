@@ -171,6 +171,11 @@ class LeaderElector:
 
         ``replicas`` maps each partition to the broker to remove. If that broker is the partition's
         leader, the partition is left without a leader.
+
+        A follower in controlled shutdown leaves within the leader epoch (KAFKA-15021), because a
+        Java consumer commits nothing until it has validated its position in a new one. After a
+        failure, a new epoch must fence the replica's late fetches. Leaders that run Kafka or a
+        version before 0.6.0 always need one, or they ignore the request.
         """
 
         def decision(tp: TopicPartition, partition: ControllerPartition) -> ElectionResult | None:
@@ -184,7 +189,11 @@ class LeaderElector:
                 # Without a leader no replica can get ahead, so keep the ISR: the first member to
                 # return has every record.
                 choice = ElectionResult(choice.leader, partition.isr)
-            return choice if choice != ElectionResult(partition.leader, partition.isr) else None
+            if choice == ElectionResult(partition.leader, partition.isr):
+                return None
+            leader = self._cluster.brokers.get(choice.leader)
+            adopts = leader is not None and leader.registration.adopts_isr
+            return choice._replace(keeps_epoch=adopts and gone in self._cluster.shutting_down)
 
         # The removed replica gets no LeaderAndIsr, which would make it start fetching again.
         await self._decide(replicas, decision, batch, excluded=replicas)
