@@ -4,6 +4,7 @@ Each is honoured or refused. :mod:`kavka.client.settings` reads those for connec
 ones tune buffers, backoff and metrics, and are ignored.
 """
 
+import math
 from collections.abc import Mapping
 from typing import Final, NamedTuple, TypeVar, cast
 
@@ -147,7 +148,8 @@ def producer_properties(values: Mapping[str, str]) -> ProducerProperties:
         ignore_keys=partitioner == "UniformStickyPartitioner"
         or (not partitioner and _get(values, "partitioner.ignore.keys", False)),
         max_block=_seconds(values, "max.block.ms", 60_000),
-        delivery_timeout=_seconds(values, "delivery.timeout.ms", 120_000),
+        # Java rejects 0, and for librdkafka it means no limit.
+        delivery_timeout=_seconds(values, "delivery.timeout.ms", 120_000) or math.inf,
         metadata_max_age=_seconds(values, "metadata.max.age.ms", 300_000),
     )
 

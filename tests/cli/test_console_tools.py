@@ -430,3 +430,10 @@ def test_import_names_the_encoding_it_assumes(
     assert sorted(each.value for each in k.records(topic)) == stored
     assert done.stderr.count("Assuming base64") == warnings
     assert done.stderr.count("--data-encoding text") == warnings
+
+
+def test_a_delivery_timeout_of_zero_means_no_limit(k, topic):
+    k.create_topic(topic, 1)
+    k.faults.on("Produce", topic=topic).error("NOT_LEADER_OR_FOLLOWER").once()
+    kavka(k, "produce", "--topic", topic, *given("delivery.timeout.ms=0"), stdin="one\n")
+    assert [each.value for each in k.records(topic)] == [b"one"]
