@@ -1,7 +1,7 @@
 """Data directories of released versions open completely and accept new writes.
 
-Format 1 was recorded with commit b6e476d, format 2 (encrypted) with commit 2136333, and format 3
-(with a share group and schemas) with commit c9b578b.
+Format 1 was recorded with commit b6e476d, format 2 (encrypted) with commit 2136333, format 3
+(with a share group and schemas) with commit c9b578b, and format 5 with commit e754636.
 """
 
 import pytest
@@ -12,7 +12,7 @@ from tests.support.broker_process import free_port, running_broker, wait_for
 from tests.upgrade import sample
 
 
-@pytest.fixture(scope="module", params=[1, 2, 3], ids=lambda number: f"format-{number}")
+@pytest.fixture(scope="module", params=[1, 2, 3, 5], ids=lambda number: f"format-{number}")
 def upgraded(request, tmp_path_factory):
     """Yield the client settings of a broker on a sample: anonymous, and as the sample's user."""
     directory = tmp_path_factory.mktemp("upgrade")
@@ -80,16 +80,16 @@ def test_transactions_continue_and_the_stored_user_reads_them(upgraded):
     assert set(admin.AdminClient(user).list_topics(timeout=60).topics) == {"payments"}
 
 
-@pytest.fixture(scope="module")
-def format_3(tmp_path_factory):
-    """Yield a broker on the first sample that has a share group and schemas."""
+@pytest.fixture(scope="module", params=[3, 5], ids=lambda number: f"format-{number}")
+def since_3(request, tmp_path_factory):
+    """Yield a broker on a sample that has a share group and schemas."""
     directory = tmp_path_factory.mktemp("upgrade")
-    with running_broker(directory / "data", sample.unpack(3, directory)) as broker:
+    with running_broker(directory / "data", sample.unpack(request.param, directory)) as broker:
         yield broker
 
 
-def test_a_share_group_receives_only_the_record_that_it_released(format_3):
-    address = {"bootstrap.servers": format_3.bootstrap}
+def test_a_share_group_receives_only_the_record_that_it_released(since_3):
+    address = {"bootstrap.servers": since_3.bootstrap}
     client, group = admin.AdminClient(address), admin.ConfigResource("group", "workers")
     assert client.describe_configs([group])[group].result(60)["share.auto.offset.reset"].value == (
         "earliest"
@@ -98,7 +98,7 @@ def test_a_share_group_receives_only_the_record_that_it_released(format_3):
     producer.produce("jobs", b"new")
     assert producer.flush(60) == 0
     received = []
-    with sample.worker(format_3.bootstrap) as consumer:
+    with sample.worker(since_3.bootstrap) as consumer:
         while (b"new", 1) not in received:
             for job in wait_for("a job", lambda: consumer.poll(0.1)):
                 received.append((job.value(), job.delivery_count()))
@@ -106,8 +106,8 @@ def test_a_share_group_receives_only_the_record_that_it_released(format_3):
     assert received == [(sample.JOBS[sample.RELEASED_JOB], 2), (b"new", 1)]
 
 
-def test_schemas_keep_their_ids_and_new_ones_get_the_next(format_3):
-    client = sample.registry(format_3.settings)
+def test_schemas_keep_their_ids_and_new_ones_get_the_next(since_3):
+    client = sample.registry(since_3.settings)
     for number, (subject, schema) in enumerate(sample.SCHEMAS, 1):
         stored = client.get_schema(number)
         assert (stored.schema_str, stored.references or []) == (
