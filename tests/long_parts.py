@@ -16,6 +16,7 @@ PARTS = {
     "differential": "differential/",
     "clients": "clients/|copying/|fixture/",
     "console": "chromium/|console/|instances/",
+    "upgrade": "upgrade/",
     "other": "",
 }
 

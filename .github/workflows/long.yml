@@ -35,6 +35,8 @@ jobs:
         part: ${{ fromJSON(needs.parts.outputs.names) }}
     steps:
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # tests/upgrade runs the tests of the latest release
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11" # the oldest allowed dependencies have no wheels for later ones

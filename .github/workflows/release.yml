@@ -54,8 +54,17 @@ jobs:
           name: image
           path: kavka-*-image-amd64.tar.gz
 
+  upgrade:
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # for the tests of the previous release
+      - run: bash .ci/run --long --part=upgrade
+
   release:
-    needs: [packages, image]
+    needs: [packages, image, upgrade]
     runs-on: ubuntu-latest
     timeout-minutes: 10
     permissions:
