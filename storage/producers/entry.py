@@ -146,6 +146,10 @@ class ProducerEntry:
                 return batch
         return None
 
+    def precedes_transaction(self, batch: BatchMetadata) -> bool:
+        """Return whether a batch is in the log, but not part of the open transaction, if any."""
+        return self.txn_first_offset < 0 or 0 <= batch.first_offset < self.txn_first_offset
+
     def forget_batches(self) -> None:
         """Drop the retained batches and the last sequence number."""
         self._batches = b""

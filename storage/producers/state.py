@@ -246,9 +246,11 @@ class ProducerState:
             # A batch with the expected sequence cannot be a duplicate, so search only otherwise.
             if base_sequence != (entry.last_sequence + 1) & MAX_SEQUENCE:
                 batch = entry.find(base_sequence, header.last_sequence)
-                if batch is not None:
-                    return Duplicate(batch.first_offset, batch.last_offset, batch.timestamp)
-                raise self._out_of_order(header, entry)
+                if batch is None:
+                    raise self._out_of_order(header, entry)
+                if header.attributes & TRANSACTIONAL_MASK and entry.precedes_transaction(batch):
+                    raise self._reused_sequence(header)
+                return Duplicate(batch.first_offset, batch.last_offset, batch.timestamp)
         elif header.producer_epoch < entry.epoch:
             raise self._fenced(header, entry)
         elif base_sequence != 0:
@@ -312,6 +314,19 @@ class ProducerState:
             ErrorCode.INVALID_PRODUCER_EPOCH,
             f"producer {header.producer_id} on {self.name} has epoch {header.producer_epoch}, but "
             f"the current epoch is {entry.epoch}",
+        )
+
+    def _reused_sequence(self, header: BatchHeader) -> KafkaError:
+        """Return the error for a batch with the sequence numbers of an ended transaction's batch.
+
+        librdkafka reuses them if it aborts after a lost acknowledgement. Taking the new batch for a
+        duplicate would drop it from its transaction. OUT_OF_ORDER_SEQUENCE_NUMBER would be fatal to
+        librdkafka, and Java can retry UNKNOWN_PRODUCER_ID until the transaction times out.
+        """
+        return KafkaError(
+            ErrorCode.INVALID_TXN_STATE,
+            f"producer {header.producer_id} epoch {header.producer_epoch} on {self.name} reused "
+            f"sequence {header.base_sequence} of an earlier transaction, and must abort this one",
         )
 
     def _out_of_order(self, header: BatchHeader, entry: ProducerEntry) -> KafkaError:

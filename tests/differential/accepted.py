@@ -47,6 +47,7 @@ class Situation(Enum):
     NO_PRODUCER_EPOCH = auto()
     PREVIOUS_MEMBER_EPOCH = auto()
     REBALANCE = auto()
+    REPEATED_SEQUENCE = auto()
     STATIC_MEMBER_REJOINS = auto()
     UNKNOWN_OPERATION = auto()
     UNKNOWN_PARTITION = auto()
@@ -164,6 +165,13 @@ ACCEPTED = (
         lambda case: True,
         "If Kafka recompresses a client's LogAppendTime batch, all records get the batch's time.",
         Situation.APPEND_TIME_FLAG,
+        diverges=True,
+    ),
+    Accepted(
+        PRODUCE_ERROR,
+        _values(ErrorCode.NONE, ErrorCode.INVALID_TXN_STATE),
+        "Kafka takes a batch for a duplicate of one in an earlier transaction, and drops it.",
+        Situation.REPEATED_SEQUENCE,
         diverges=True,
     ),
     # Reading

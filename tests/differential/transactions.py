@@ -157,6 +157,8 @@ class TransactionalProducer:
         transactional_id = pair.mostly(self.id, None, f"{self.id}-none", rate=self.error_rate / 4)
         version = self._draw_version(ProduceRequest)
         self._last_request = (writes.produce_request(data, -1, transactional_id), version)
+        if repeats_sequence:
+            pair.situations.append(Situation.REPEATED_SEQUENCE)
         accepted = writes.produce(pair, data, version, transactional_id=transactional_id)
         for partition in accepted:
             self._sequences[identity, partition] = next_sequences[partition]
@@ -235,6 +237,7 @@ class TransactionalProducer:
     def retry(self):
         """Send the last request again, as after a lost response."""
         if self._last_request:
+            self.pair.situations.append(Situation.REPEATED_SEQUENCE)
             self._call(*self._last_request)
 
     def describe(self):

@@ -105,6 +105,9 @@ class Model:
                     there.base_sequence == sequences[0]
                     and len(sequences) == there.last_offset_delta + 1
                 ):
+                    since = self.open_since(producer)
+                    if header.is_transactional and (since is None or event.first < since):
+                        return ErrorCode.INVALID_TXN_STATE
                     return Duplicate(event.first, event.last, event.timestamp)
             if batches:
                 newest = batches[-1].header
