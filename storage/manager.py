@@ -30,6 +30,7 @@ from kavka.storage.checkpoints import (
 )
 from kavka.storage.compaction.cleaner import LogCleaner
 from kavka.storage.directories.departures import RemovedPartitions, rename_log
+from kavka.storage.directories.handover import finish_handovers
 from kavka.storage.directories.key_manager import KeyManager
 from kavka.storage.directories.loading import DiscoveredLog, load_all, reject_duplicates
 from kavka.storage.directories.log_directories import LogDirectories
@@ -100,6 +101,7 @@ class LogManager:
         config.on_change([_PRODUCER_EXPIRATION], self._producer_expiration_changed)
         self._logs: dict[TopicPartition, Log] = {}
         self._directory_of: dict[TopicPartition, LogDirectory] = {}
+        self._start_waiters: dict[LogDirectory, list[Callable[[], None]]] = {}
         self._started = False
         self._early_rolls = 0
         self._flusher: Flusher | None = None
@@ -153,6 +155,7 @@ class LogManager:
             found += (DiscoveredLog(directory, each, config_of(each.topic)) for each in live)
             pending_deletion += to_delete
             strays |= unused
+        found = finish_handovers(self._fs, self.directories, found, self._random)
         reject_duplicates(found)
         total = RecoveryStats()
         for one, loaded in await load_all(
@@ -224,7 +227,7 @@ class LogManager:
         self._directory_of[added.topic_partition] = directory
         directory.add(added)
         added.on_rolled = self._rolled
-        added.on_records_deleted = self.maintenance.free_soon
+        added.on_records_deleted = self._records_deleted
         added.on_truncated = self._truncated
         added.unsynced.wait_for_checkpoints = lambda: self.directories.wait_for_checkpoints(
             directory
@@ -399,6 +402,18 @@ class LogManager:
             topic_id=of.topic_id,
         ).log
 
+    def checkpoint_copy(self, copy: Log, directory: LogDirectory) -> None:
+        """Checkpoint the start offset of a copy that is about to replace a log. *Blocks.*
+
+        A crash right after the move would otherwise bring deleted records back. Raises OSError.
+        """
+        directory.add(copy)
+        directory.record_offsets((LOG_START_OFFSETS,), copy)
+        directory.stage_checkpoints((LOG_START_OFFSETS,))
+        directory.remove(copy.topic_partition)  # the move can still fail
+        self._removed.add(copy.topic_partition, directory)
+        directory.write_checkpoints()
+
     def replace(self, current: Log, copy: Log, directory: LogDirectory) -> None:
         """Replace the log ``current`` with ``copy``, whose files are now in ``directory``."""
         topic_partition = current.topic_partition
@@ -443,6 +458,33 @@ class LogManager:
             self._early_rolls += 1
             if self._early_rolls % _EARLY_ROLLS_PER_WAKE == 0:
                 self.cleaner.wake()
+
+    def _records_deleted(self, purged: Log) -> None:
+        self.maintenance.free_soon(purged)
+        self.checkpoint_start(purged)
+
+    def checkpoint_start(self, of: Log, done: Callable[[], None] = lambda: None) -> None:
+        """Checkpoint a log's start offset in a thread, then call ``done``, even after a failure.
+
+        The calls of one event loop iteration share a write.
+        """
+        home = self._directory_of[of.topic_partition]
+        home.record_offsets((LOG_START_OFFSETS,), of)
+        if home not in self._start_waiters:
+            self.directories.loop.call_soon(self._write_start_offsets, home)
+        self._start_waiters.setdefault(home, []).append(done)
+
+    def _write_start_offsets(self, home: LogDirectory) -> None:
+        waiters = self._start_waiters.pop(home)
+
+        def done() -> None:
+            for waiter in waiters:
+                waiter()
+
+        if home.offline is None:
+            self.directories.checkpoint(home, (LOG_START_OFFSETS,), done, done)
+        else:
+            done()
 
     def _truncated(self, truncated: Log, deletions: list[SegmentDeletion]) -> None:
         self.remove_segments(deletions)

@@ -2,7 +2,8 @@
 
 The leader advances its log start offset immediately, and the followers do so on their next fetch.
 The response waits for all live replicas, so that the deleted records cannot reappear after a leader
-change.
+change. It also waits for the leader's checkpoint, so that they cannot reappear after a crash. If
+the disk has no room for the checkpoint, the request succeeds anyway, because it frees space.
 
 An offset of -1 in the request stands for the high watermark.
 
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
     from kavka.broker.requests.request import Request
 
 INVALID_LOW_WATERMARK = -1
+_CHECKPOINT_TIMEOUT_MS = 30_000  # a shorter request timeout limits only the wait for followers
 
 
 def handle(
@@ -48,6 +50,7 @@ def handle(
     )
     response = DeleteRecordsResponse()
     deletions: list[PartitionDeletion] = []
+    timeout_ms = max(body.timeout_ms, _CHECKPOINT_TIMEOUT_MS)
     # As in Kafka, the last offset wins if a partition is listed twice.
     offsets: dict[str, dict[int, int]] = {}
     for topic in body.topics:
@@ -70,6 +73,9 @@ def handle(
                 broker.purgatory.notify(partition)
                 deletion = PartitionDeletion(partition, target, partition_result)
                 if not deletion.is_done(broker.metadata):
+                    timeout_ms = body.timeout_ms
+                if not partition_result.error_code:
+                    deletion.await_checkpoint(broker)
                     deletions.append(deletion)
             except KafkaError as error:
                 partition_result.error_code = error.code
@@ -85,22 +91,23 @@ def handle(
             for partition_result in topic.partitions
         ),
     )
+    deletions = [each for each in deletions if not each.is_done(broker.metadata)]
     if not deletions:
         return response
     pending = Pending()
     operation = DelayedDeleteRecords(deletions, response, broker.metadata, pending)
     keys = [*(deletion.partition for deletion in deletions), broker.metadata]
-    park(broker.purgatory, operation, keys, body.timeout_ms, pending)
+    park(broker.purgatory, operation, keys, timeout_ms, pending)
     return pending
 
 
 class PartitionDeletion:
-    """The deletion of records from one partition, while it waits for the followers.
+    """The deletion of records from one partition, while it waits for the disk and the followers.
 
     The leader has already advanced its log start offset.
     """
 
-    __slots__ = ("_result", "_target", "partition")
+    __slots__ = ("_awaits_checkpoint", "_result", "_target", "partition")
 
     def __init__(
         self, partition: Partition, target: int, partition_result: DeleteRecordsPartitionResult
@@ -108,6 +115,17 @@ class PartitionDeletion:
         self.partition = partition
         self._target = target
         self._result = partition_result
+        self._awaits_checkpoint = False
+
+    def await_checkpoint(self, broker: "Broker") -> None:
+        """Keep the deletion incomplete until the new log start offset has been checkpointed."""
+
+        def done() -> None:
+            self._awaits_checkpoint = False
+            broker.purgatory.notify(self.partition)
+
+        self._awaits_checkpoint = True
+        broker.logs.checkpoint_start(self.partition.log, done)
 
     def is_done(self, metadata: MetadataCache) -> bool:
         """Return whether the deletion is complete or has failed, and update the partition's result.
@@ -123,7 +141,7 @@ class PartitionDeletion:
             partition_result.low_watermark = INVALID_LOW_WATERMARK
             return True
         partition_result.low_watermark = self.partition.low_watermark(metadata.brokers)
-        return partition_result.low_watermark >= self._target
+        return partition_result.low_watermark >= self._target and not self._awaits_checkpoint
 
     def time_out(self) -> None:
         """Report REQUEST_TIMED_OUT. The followers still apply the deletion later."""

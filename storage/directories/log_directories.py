@@ -384,11 +384,13 @@ class LogDirectories:
         directory: LogDirectory,
         names: tuple[str, ...],
         written: Callable[[], None] | None = None,
+        failed: Callable[[], None] | None = None,
     ) -> None:
         """Write a directory's checkpoint files ``names``, in a background thread.
 
         The files get the offsets that were collected with ``LogDirectory.record_offsets``.
-        ``written`` is called once all checkpoints requested so far are durable.
+        ``written`` is called once all checkpoints requested so far are durable, and ``failed``
+        if they cannot be written. Neither is called for a directory that is already offline.
         """
         if directory.offline is not None:
             return
@@ -400,6 +402,8 @@ class LogDirectories:
                 directory.write_checkpoints()
             except OSError as error:
                 loop.call_soon_threadsafe(self._not_written, directory, names, error)
+                if failed is not None:
+                    loop.call_soon_threadsafe(failed)
             else:
                 if written is not None:
                     loop.call_soon_threadsafe(written)
@@ -512,6 +516,9 @@ class DirectoryLogManager(Protocol):
 
     def load_copy(self, of: Log, path: str, log_start_offset: int) -> Log:
         """Load or create a copy of the log ``of`` in ``path``. *Blocks.*"""
+
+    def checkpoint_copy(self, copy: Log, directory: LogDirectory) -> None:
+        """Checkpoint the start offset of a copy that is about to replace a log. *Blocks.*"""
 
     def replace(self, current: Log, copy: Log, directory: LogDirectory) -> None:
         """Replace the log ``current`` with ``copy``."""

@@ -6,27 +6,31 @@ loop step copies and syncs the rest, gives the future directory the partition's 
 the old one to ``-delete``. That step runs between two requests, so it is atomic for clients.
 
 A move that is interrupted by a shutdown is not resumed. The next startup removes the future
-directory, and the partition stays where it was.
+directory, and the partition stays where it was. It also stays if any of its bytes is not part of a
+valid batch, because the copy would lack the records behind the damage.
 """
 
 import asyncio
 import os
 import random
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.records.batch import iter_batches
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_essential
-from kavka.storage.directories.departures import rename_log
+from kavka.storage.directories.handover import hand_over
 from kavka.storage.directories.log_directories import DirectoryLogManager
 from kavka.storage.directories.log_directory import LogDirectory
+from kavka.storage.encryption.batches import OVERHEAD
 from kavka.storage.fs import FileSystem, storage_error
-from kavka.storage.log.fetch_slice import FetchSlice
+from kavka.storage.log.fetch_slice import EncryptedSlice, FetchSlice
 from kavka.storage.log.log import Log
+from kavka.storage.log.segment import Segment
 from kavka.storage.log.truncation import truncate, truncate_fully
 from kavka.storage.names import deletion_directory, future_directory
 
@@ -38,10 +42,18 @@ MAX_FLUSHES: Final = 3  # maximum flushes before that step; a fast producer appe
 _RATE: Final = "replica.alter.log.dirs.io.max.bytes.per.second"
 
 
+class _Chunk(NamedTuple):
+    """A byte range of a source segment. Its last batch may be incomplete."""
+
+    segment: Segment
+    part: FetchSlice
+    end_offset: int  # of the segment
+
+
 class LogDirMove:
     """A log directory move in progress."""
 
-    __slots__ = ("current", "cut_to", "future", "target", "task", "topic_partition")
+    __slots__ = ("copied_to", "current", "cut_to", "future", "target", "task", "topic_partition")
 
     def __init__(self, current: Log, future: Log, target: LogDirectory) -> None:
         self.topic_partition = current.topic_partition
@@ -49,6 +61,7 @@ class LogDirMove:
         self.future = future
         self.target = target
         self.task: asyncio.Task[None] | None = None
+        self.copied_to: tuple[Segment, int] | None = None  # with the position of the next batch
         self.cut_to: int | None = None
         """The lowest offset to which the source log was truncated during the move, or None.
 
@@ -213,9 +226,9 @@ class LogDirMover:
             self._require_online(move)
             if move.cut_to is not None:
                 truncate(future, move.cut_to)
-                move.cut_to = None
-            slices = self._next_slices(move)
-            if sum(part.size for part in slices) <= FINAL_COPY_BYTES:
+                move.cut_to = move.copied_to = None
+            chunk = _next_chunk(move)
+            if chunk is None or _bytes_from(move.current, chunk) <= FINAL_COPY_BYTES:
                 if syncs and (copied - synced <= FINAL_COPY_BYTES or syncs == MAX_FLUSHES):
                     return
                 # Flush in a thread now, so that the final step blocks the event loop only briefly.
@@ -225,32 +238,13 @@ class LogDirMover:
                 await loop.run_in_executor(None, job.run)
                 future.finish_flush(job)
                 continue
-            for data in await loop.run_in_executor(None, _read, slices):
-                self._require_online(move)
-                if move.was_cut:
-                    break  # the data just read may have been truncated
-                future.append_as_follower(memoryview(data))
+            data = await loop.run_in_executor(None, _read, chunk.part)
+            self._require_online(move)
+            if not move.was_cut:  # or the data just read may have been truncated
+                _append(move, chunk, data)
                 copied += len(data)
             due = began + copied / self._config.get_int(_RATE)
             await asyncio.sleep(max(due - self._clock.monotonic(), 0))
-
-    def _next_slices(self, move: LogDirMove) -> list[FetchSlice]:
-        """Return the next byte ranges of the source log to copy, about :data:`CHUNK` bytes in all.
-
-        The first range holds at least one complete batch.
-        """
-        offset = move.future.log_end_offset
-        slices: list[FetchSlice] = []
-        left = CHUNK
-        for segment in move.current.segments.reaching(offset):
-            if left <= 0:
-                break
-            position = segment.find_position(offset)
-            if position < segment.size:
-                size = min(max(left, segment.batch_size_at(position)), segment.size - position)
-                slices.append(segment.slice(position, size, offset))
-                left -= size
-        return slices
 
     def _require_online(self, move: LogDirMove) -> None:
         for one in (move.current, move.future):
@@ -262,9 +256,7 @@ class LogDirMover:
     def _swap(self, move: LogDirMove) -> None:
         """Replace the current log with the future log. *Blocks* while the last records are synced.
 
-        A crash partway leaves a complete copy of the partition in both log directories. The broker
-        then refuses to start until the operator removes one copy. Raises KafkaError
-        KAFKA_STORAGE_ERROR and OSError.
+        Raises KafkaError and OSError.
         """
         logs, fs = self._logs, self._fs
         current, future, target = move.current, move.future, move.target
@@ -275,15 +267,12 @@ class LogDirMover:
         self._catch_up(move)
         future.restore_high_watermark(current.high_watermark)
         future.close()
+        if current.log_start_offset > future.log_start_offset:
+            future.start_at(current.log_start_offset)
+            logs.checkpoint_copy(future, target)
         final = target.partition_path(topic_partition)
         gone = os.path.join(home.path, deletion_directory(topic_partition, self._random))
-        fs.rename(future.directory, final)
-        try:
-            fs.sync_dir(target.path)
-            rename_log(fs, current, gone)
-        except OSError:
-            fs.rename(final, future.directory)
-            raise
+        hand_over(fs, current, gone, future, final)
         try:
             moved = logs.load_copy(current, final, current.log_start_offset)
         except OSError as error:
@@ -303,9 +292,8 @@ class LogDirMover:
     def _catch_up(self, move: LogDirMove) -> None:
         """Copy the remaining records."""
         future, end_offset = move.future, move.current.log_end_offset
-        while slices := self._next_slices(move):
-            for data in _read(slices):
-                future.append_as_follower(memoryview(data))
+        while chunk := _next_chunk(move):
+            _append(move, chunk, _read(chunk.part))
         if future.log_end_offset < end_offset:  # the log's last records were removed
             if any(segment.size for segment in move.current.segments):
                 future.roll(base_offset=end_offset)  # compacted; the file name keeps the end offset
@@ -313,5 +301,55 @@ class LogDirMover:
                 truncate_fully(future, end_offset)
 
 
-def _read(slices: list[FetchSlice]) -> list[bytearray]:
-    return [bytearray(part.view()) for part in slices]
+def _next_chunk(move: LogDirMove) -> _Chunk | None:
+    """Return the next :data:`CHUNK` bytes to copy, at least one batch, or None at the log end.
+
+    A chunk starts at the byte where the last one ended, because a search could skip damage.
+    """
+    current, offset = move.current, move.future.log_end_offset
+    for segment in current.segments.reaching(offset):
+        if move.copied_to is not None and move.copied_to[0] is segment:
+            position = move.copied_to[1]
+        elif offset <= segment.base_offset:
+            position = 0
+        else:  # truncated or compacted since the last chunk
+            position = segment.find_position(offset)
+        if position < segment.size:
+            size = min(max(CHUNK, segment.batch_size_at(position)), segment.size - position)
+            following = current.segments.after(segment)
+            end_offset = current.log_end_offset if following is None else following.base_offset
+            return _Chunk(segment, segment.slice(position, size, offset), end_offset)
+    return None
+
+
+def _bytes_from(current: Log, chunk: _Chunk) -> int:
+    """Count the bytes from ``chunk`` to the log end, stopping above :data:`FINAL_COPY_BYTES`."""
+    left = -chunk.part.position
+    for segment in current.segments.reaching(chunk.segment.base_offset):
+        left += segment.size
+        if left > FINAL_COPY_BYTES:
+            break
+    return left
+
+
+def _read(part: FetchSlice) -> bytearray:
+    return bytearray(part.view())
+
+
+def _append(move: LogDirMove, chunk: _Chunk, data: bytearray) -> None:
+    """Append a chunk's complete batches to the future log. Raises KafkaError."""
+    size, part = 0, chunk.part
+    try:
+        size = move.future.append_as_follower(memoryview(data)).size
+    except KafkaError as error:
+        if error.code is ErrorCode.KAFKA_STORAGE_ERROR:
+            raise
+    if not size or move.future.log_end_offset > chunk.end_offset:  # no CRC covers an offset
+        raise KafkaError(
+            ErrorCode.CORRUPT_MESSAGE,
+            f"{part.file.path} has a batch that is damaged or in an old message format, at or "
+            f"after offset {part.first_offset_hint} (byte {part.position})",
+        )
+    if isinstance(part, EncryptedSlice):
+        size += sum(OVERHEAD for _ in iter_batches(data))
+    move.copied_to = chunk.segment, part.position + size

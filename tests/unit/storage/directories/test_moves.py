@@ -17,6 +17,7 @@ from kavka.storage.fs import FileSystem
 from kavka.storage.log.append import AppendInfo
 from kavka.storage.log.deletion import delete_old_segments
 from kavka.storage.log.log import Log
+from kavka.storage.log.segment import Segment
 from kavka.storage.log.truncation import truncate
 from tests import encryption
 from tests.support.logs import append, new_manager, read_values
@@ -359,3 +360,41 @@ def test_records_truncated_during_the_move_are_not_copied(tmp_path: Path) -> Non
         assert {value[-1:] for offset, value in values.items() if offset >= 400} == {"y"}
 
     run(tmp_path, test)
+
+
+@pytest.mark.parametrize("index", [0, -1], ids=["first segment", "last segment"])
+@pytest.mark.parametrize(
+    ("at", "damage"),
+    [(0, bytes(4096)), (5, b"\1"), (7, b"\0"), (9, b"\x10"), (100, b"?")],
+    ids=["zeros", "higher offset", "lower offset", "length", "value"],
+)
+def test_a_damaged_log_is_not_moved(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, index: int, at: int, damage: bytes
+) -> None:
+    async def test(world: World) -> None:
+        log = world.log(segment_bytes="100000")
+        fill(log, 250)
+        segment: Segment = log.segments[index]
+        path = Path(segment.file().path)
+        with path.open("r+b") as file:
+            file.seek(segment.find_position(segment.base_offset + 10) + at)
+            file.write(damage)
+        before = path.read_bytes()[: segment.size]
+        world.move(1)
+        await settled(world)
+        assert world.now() is log
+        assert path.read_bytes().startswith(before)
+        assert str(path) in caplog.text
+
+    run(tmp_path, test)
+
+
+def test_an_encrypted_segment_is_moved_in_several_chunks(tmp_path: Path) -> None:
+    async def test(world: World) -> None:
+        fill(world.log(encryption_enable="true"), 100, size=30_000)
+        world.move(1)
+        await settled(world)
+        assert world.home() == 1
+        assert list(read_values(world.now())) == list(range(100))
+
+    run(tmp_path, test, log_encryption_key_location=encryption.ONE)
