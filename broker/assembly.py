@@ -20,7 +20,7 @@ from kavka.broker.requests.dispatch import client_versions
 from kavka.broker.security.authentication import Authentication
 from kavka.broker.security.authorizer_factory import enforce_allowed_principals, open_authorizer
 from kavka.broker.security.tls.reloader import TlsReloader
-from kavka.broker.startup import Startup
+from kavka.broker.startup import Startup, store_directory
 from kavka.broker.topic_configs import TopicConfigs
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import GROUP_METADATA_TOPIC
@@ -41,6 +41,7 @@ from kavka.replication.purgatory import Purgatory
 from kavka.replication.replica_manager import ReplicaManager
 from kavka.replication.store.base import MetadataStore, StoreError
 from kavka.replication.store.retrying import SessionRetryingStore
+from kavka.replication.stored_metadata import read_topic_nodes
 from kavka.replication.znodes import Registration
 from kavka.runtime.loggers import get_logger
 from kavka.storage.directories.capacity_guard import CapacityGuard
@@ -206,7 +207,7 @@ class Assembly:
 
     async def _open_store(self, logs: LogManager) -> MetadataStore:
         opening: asyncio.Future[MetadataStore] = asyncio.ensure_future(
-            self.world.open_store(self.config, logs.directories[0].path, self.clock)
+            self.world.open_store(self.config, store_directory(self.config, logs), self.clock)
         )
         self._teardown.push_async_callback(_close_store, opening)
         # A local store must finish opening to be closed. The wait for ZooKeeper can be cancelled.
@@ -293,7 +294,9 @@ class Assembly:
     ) -> tuple[ReplicaManager, CapacityGuard]:
         config, clock, loop = self.config, self.clock, asyncio.get_running_loop()
         topic_configs = TopicConfigs(config, override_store)
+        topics = await read_topic_nodes(SessionRetryingStore(store))
         await logs.start(topic_configs.get)
+        topic_configs.protect_unknown(logs, topics)  # before the tasks of ``logs`` first run
         purgatory = Purgatory(clock, loop)
         capacity = CapacityGuard(config, logs, self.world.disk)
         capacity.on_deleted = audit_automatic_deletion

@@ -24,6 +24,7 @@ from kavka.broker.statistics.counters import collections
 from kavka.broker.world import World
 from kavka.config.dynamic import with_undo_advice
 from kavka.config.option import ConfigError
+from kavka.config.volumes import main_directory
 from kavka.replication.registration import RegistrationError
 from kavka.replication.store.base import StoreError
 from kavka.runtime import log_format, platform
@@ -201,7 +202,7 @@ def run(config: "BrokerConfig", while_serving: WhileServing | None = None) -> in
     platform.raise_open_file_limit()
     try:
         _require_supported(World().disk)
-        add_audit_file(config.log_dirs[0], BROKER_AUDIT_FILE)
+        add_audit_file(main_directory(config.log_dirs), BROKER_AUDIT_FILE)
         with asyncio.Runner(loop_factory=platform.new_event_loop) as runner:
             return runner.run(_serve_supervised(config, while_serving))
     except StartupError as error:

@@ -17,14 +17,17 @@ the evidence, and registers afterwards.
 
 import asyncio
 import contextlib
+import os
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.context import Broker
+from kavka.config.volumes import STORE_FILE, main_directory, store_directories
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC
 from kavka.replication import registration
 from kavka.replication.controller_inbox import DeletionSyncChannel
 from kavka.replication.store.base import MetadataStore
+from kavka.runtime.loggers import get_logger
 from kavka.storage.directories.meta import LogDirectoryError
 from kavka.storage.manager import LogManager
 
@@ -33,8 +36,23 @@ if TYPE_CHECKING:
     from kavka.broker.world import World
     from kavka.config.broker import BrokerConfig
 
+log = get_logger("kavka.server")
+
 _DRAIN_SECONDS: Final = 5.0  # shutdown timeout for coroutine handlers
 _FLUSH_SECONDS: Final = 1.0  # shutdown timeout for sending the last responses
+
+
+def store_directory(config: "BrokerConfig", logs: LogManager) -> str:
+    """Return the directory for a standalone broker's metadata. Raises LogDirectoryError."""
+    found, directories = store_directories(config.log_dirs), logs.directories
+    if len(found) > 1:
+        log.warning("Found several %s and used the first paths=%s", STORE_FILE, ",".join(found))
+    elif config.embedded and not found and (reasons := directories.offline_reasons()):
+        # A new file could hide the real one when its disk returns.
+        raise LogDirectoryError(
+            f"no {STORE_FILE} was found, and {reasons}; repair it, or remove it from log.dirs"
+        )
+    return os.path.abspath(main_directory(config.log_dirs))
 
 
 class Startup:

@@ -1,11 +1,12 @@
 """The effective configs of topics, and the application of their changes to open logs."""
 
-from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Final
 
 from kavka.broker.coordination import internal_topics
 from kavka.config import topic as topic_settings
 from kavka.config.option import ConfigError
+from kavka.replication.metadata import is_same_topic
 from kavka.runtime.loggers import get_logger
 
 if TYPE_CHECKING:
@@ -15,8 +16,12 @@ if TYPE_CHECKING:
     from kavka.replication.controller.override_store import OverrideStore
     from kavka.replication.metadata import MetadataCache
     from kavka.replication.replica_manager import ReplicaManager
+    from kavka.replication.znodes import TopicNode
+    from kavka.storage.log.log import Log
 
 log = get_logger("kavka.server")
+
+_NO_POLICY: Final = {"cleanup.policy": ""}  # no retention, compaction or capacity.policy
 
 
 class TopicConfigs:
@@ -32,9 +37,31 @@ class TopicConfigs:
         try:
             return topic_settings.resolve({**overrides, **fixed}, self._config)
         except ConfigError as error:
-            # Another tool bypassed validation, but the topic must stay available.
+            # Another tool bypassed validation, but the topic must stay available. Its policy is
+            # unknown, and the default one could delete records that were meant to stay.
             log.error("Ignored invalid topic configs: %s topic=%s", error.message, topic)
-            return topic_settings.resolve(fixed, self._config)
+            return topic_settings.resolve({**_NO_POLICY, **fixed}, self._config)
+
+    def protect_unknown(
+        self, logs: "Iterable[Log]", topics: "Mapping[str, TopicNode | None]"
+    ) -> None:
+        """Take the cleanup policy from the logs that belong to no partition of ``topics``.
+
+        A log gets its topic's policy if the controller assigns it to this broker later.
+        """
+        config = topic_settings.resolve(_NO_POLICY, self._config)
+        for each in logs:
+            name, index = each.topic_partition
+            topic = topics.get(name)
+            if topic and index in topic.partitions and is_same_topic(topic.topic_id, each.topic_id):
+                continue
+            each.update_config(config)
+            log.warning(
+                "Found a log that the metadata does not know, and applied no retention to it "
+                "path=%s bytes=%d",
+                each.directory,
+                each.size,
+            )
 
     def apply_changes_to(self, replicas: "ReplicaManager", metadata: "MetadataCache") -> None:
         """Keep the configs of open logs up to date with dynamic config changes.

@@ -14,8 +14,9 @@ import os
 import random
 import socket
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
+from kavka.config.volumes import STORE_FILE
 from kavka.runtime.clock import Clock, SystemClock
 from kavka.runtime.platform import new_event_loop
 from kavka.runtime.thread_pool import ThreadPool, ThreadPoolFactory
@@ -27,8 +28,6 @@ if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
     from kavka.replication.store.base import MetadataStore
 
-_STORE_FILE: Final = "metadata.db"
-
 OpenStore: TypeAlias = "Callable[[BrokerConfig, str, Clock], Awaitable[MetadataStore]]"
 """A function that opens a metadata store session, or raises StoreError.
 
@@ -38,7 +37,7 @@ Its arguments are the config, the directory for a standalone broker's store, and
 
 async def open_store(config: "BrokerConfig", directory: str, clock: Clock) -> "MetadataStore":
     """Open the metadata store: ZooKeeper in a cluster, or a local file on a standalone broker."""
-    path = os.path.join(directory, _STORE_FILE)
+    path = os.path.join(directory, STORE_FILE)
     if config.embedded:
         from kavka.replication.store.local import LocalStore
 

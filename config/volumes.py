@@ -25,8 +25,9 @@ DATA_DIRECTORIES: Final = {
 
 # After the generated name, Docker and Podman add "/_data". containerd (Kubernetes) does not.
 _ANONYMOUS_VOLUME: Final = re.compile(r".*/[0-9a-f]{64}(/_data)?")
+STORE_FILE: Final = "metadata.db"
 # A directory has only the second file if users were created before the first start.
-_DATA_FILES: Final = ("meta.properties", "metadata.db")
+_DATA_FILES: Final = ("meta.properties", STORE_FILE)
 
 
 def default_directory(environment: Mapping[str, str]) -> str | None:
@@ -72,6 +73,20 @@ def warnings(environment: Mapping[str, str], log_dirs: Sequence[str]) -> list[st
 def has_data(directory: str) -> bool:
     """Return whether a broker has stored anything in ``directory``."""
     return any(os.access(os.path.join(directory, name), os.F_OK) for name in _DATA_FILES)
+
+
+def store_directories(log_dirs: Sequence[str], suffix: str = "") -> list[str]:
+    """Return the log directories that hold a standalone broker's metadata."""
+    name = STORE_FILE + suffix
+    return [each for each in log_dirs if os.access(os.path.join(each, name), os.F_OK)]
+
+
+def main_directory(log_dirs: Sequence[str]) -> str:
+    """Return the directory for files that belong to no partition, such as the audit log.
+
+    That is the one with the standalone metadata, even after its migration, or else the first.
+    """
+    return (store_directories(log_dirs) or store_directories(log_dirs, ".moved") or log_dirs)[0]
 
 
 def _kafka_mount_point(mounts: Mapping[str, str], environment: Mapping[str, str]) -> str | None:

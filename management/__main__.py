@@ -14,6 +14,7 @@ import threading
 
 from kavka.audit.files import CONSOLE_AUDIT_FILE, add_audit_file
 from kavka.config.option import ConfigError
+from kavka.config.volumes import main_directory
 from kavka.management import startup
 from kavka.runtime import log_format
 from kavka.runtime.loggers import get_logger
@@ -33,7 +34,7 @@ def main() -> int:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C also reaches the broker, which stops us
     params = startup.read(sys.stdin.buffer)
     log_format.set_up(params.config.get_str("log.level"))
-    add_audit_file(params.config.log_dirs[0], CONSOLE_AUDIT_FILE)
+    add_audit_file(main_directory(params.config.log_dirs), CONSOLE_AUDIT_FILE)
     threading.Thread(target=_watch_broker, args=(params.control,), daemon=True).start()
     from kavka.management.server import serve
 

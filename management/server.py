@@ -25,6 +25,7 @@ from kavka.config.limits import (
     TLS_HANDSHAKE_SECONDS_MAX,
 )
 from kavka.config.listeners import MANAGEMENT
+from kavka.config.volumes import main_directory
 from kavka.management.http.libraries import (
     H11Protocol,
     ServerState,
@@ -372,11 +373,11 @@ async def _console(app: "AppState") -> "ASGIApp":
     from kavka.management.tasks.engine import TaskEngine
 
     config = app.config
-    app.metrics = await MetricsService.start(app.brokers, config.log_dirs[0])
+    app.metrics = await MetricsService.start(app.brokers, main_directory(config.log_dirs))
     app.tasks = TaskEngine(
         app.brokers,
         app.cluster_for,
-        config.log_dirs[0],
+        main_directory(config.log_dirs),
         schemas_for=app.schemas_for,
         credentials=app.credentials,
     )

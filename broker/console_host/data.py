@@ -2,7 +2,7 @@
 
 Management entries are kept in the metadata store below ``/kavka/management``, where every broker
 can read them and they survive the loss of any broker. Export files are written by a broker's
-console into that broker's first log directory. The consoles of all brokers read an export file by
+console into that broker's main log directory. The consoles of all brokers read an export file by
 requesting it from the broker that holds the file.
 
 In a cluster, each broker with a console keeps a copy of the entries in memory, so that they can be

@@ -4,6 +4,7 @@ from typing import TYPE_CHECKING, Final
 
 from kavka.broker.requests.deferred import respond_in_task
 from kavka.broker.security.authorization import Operation, require_cluster
+from kavka.config.volumes import main_directory
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30006_read_audit import ReadAuditRequest, ReadAuditResponse
 
@@ -28,7 +29,7 @@ async def _read(broker: "Broker", body: ReadAuditRequest) -> ReadAuditResponse:
 
     if not 0 <= body.file < len(FILES):
         raise KafkaError(ErrorCode.INVALID_REQUEST, "Unknown audit log file")
-    directory = broker.config.log_dirs[0]
+    directory = main_directory(broker.config.log_dirs)
     data, start = await broker.loop.run_in_executor(
         None, read_before, directory, FILES[body.file], body.end, _CHUNK_BYTES
     )

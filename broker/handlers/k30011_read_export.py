@@ -4,6 +4,7 @@ from typing import TYPE_CHECKING
 
 from kavka.broker.requests.deferred import respond_in_task
 from kavka.broker.security.authorization import Operation, require_cluster
+from kavka.config.volumes import main_directory
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k30011_read_export import ReadExportRequest, ReadExportResponse
 
@@ -25,6 +26,6 @@ async def _read(broker: "Broker", body: ReadExportRequest) -> ReadExportResponse
     from kavka.broker.console_host.data import read_export_chunk
 
     data, size = await broker.loop.run_in_executor(
-        None, read_export_chunk, broker.config.log_dirs[0], body.file, body.start
+        None, read_export_chunk, main_directory(broker.config.log_dirs), body.file, body.start
     )
     return ReadExportResponse(size=size, data=data)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 from kavka.config.dynamic import undo_command, with_undo_advice
 from kavka.config.listeners import MANAGEMENT, Endpoint
 from kavka.config.option import ConfigError
+from kavka.config.volumes import main_directory
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_logged, start_restarting
 from kavka.security.tls import TLS_POLL_SECONDS, console_has_own_key
@@ -125,7 +126,7 @@ class TlsReloader:
             if self._staging is None:
                 from kavka.security.tls.staging import Staging
 
-                self._staging = Staging(self._config.log_dirs[0])
+                self._staging = Staging(main_directory(self._config.log_dirs))
             return self._staging
 
     def in_use(self) -> "list[TlsSettings]":

@@ -146,9 +146,10 @@ def _verify_files(directory: str | None, path: str | None, noted: str) -> int:
         ROTATED_SUFFIX,
     )
     from kavka.config import load
+    from kavka.config.volumes import main_directory
 
     if directory is None:
-        directory = load.load(path, {}, ()).log_dirs[0]
+        directory = main_directory(load.load(path, {}, ()).log_dirs)
     verdicts: dict[str, ChainReport] = {}
     for name in (BROKER_AUDIT_FILE, CONSOLE_AUDIT_FILE):
         lines: list[bytes] = []

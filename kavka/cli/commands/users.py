@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from kavka.replication.controller.override_store import OverrideStore
     from kavka.replication.store.base import MetadataStore
 
-_STORE_FILE: Final = "metadata.db"
 _MECHANISM_NAMES: Final = ("SCRAM-SHA-256", "SCRAM-SHA-512")
 
 T = TypeVar("T")
@@ -275,13 +274,14 @@ async def opened_store(config: "BrokerConfig") -> "AsyncIterator[MetadataStore]"
     try:
         store: MetadataStore
         if config.embedded:
+            from kavka.config.volumes import STORE_FILE, main_directory
             from kavka.replication.store.local import LocalStore
 
-            directory = os.path.abspath(config.log_dirs[0])
+            directory = os.path.abspath(main_directory(config.log_dirs))
             fs = FileSystem()
             fs.mkdir(directory, parents=True)
             lock = DirectoryLock(fs, directory)
-            store = await LocalStore.open(os.path.join(directory, _STORE_FILE), clock)
+            store = await LocalStore.open(os.path.join(directory, STORE_FILE), clock)
         else:
             from kavka.broker.cluster import zookeeper
 
