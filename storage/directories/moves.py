@@ -227,8 +227,8 @@ class LogDirMover:
             if move.cut_to is not None:
                 truncate(future, move.cut_to)
                 move.cut_to = move.copied_to = None
-            chunk = _next_chunk(move)
-            if chunk is None or _bytes_from(move.current, chunk) <= FINAL_COPY_BYTES:
+            chunks = _next_chunks(move)
+            if sum(each.part.size for each in chunks) <= FINAL_COPY_BYTES:
                 if syncs and (copied - synced <= FINAL_COPY_BYTES or syncs == MAX_FLUSHES):
                     return
                 # Flush in a thread now, so that the final step blocks the event loop only briefly.
@@ -238,11 +238,10 @@ class LogDirMover:
                 await loop.run_in_executor(None, job.run)
                 future.finish_flush(job)
                 continue
-            data = await loop.run_in_executor(None, _read, chunk.part)
+            data = await loop.run_in_executor(None, _read, chunks)
             self._require_online(move)
             if not move.was_cut:  # or the data just read may have been truncated
-                _append(move, chunk, data)
-                copied += len(data)
+                copied += _append(move, chunks, data)
             due = began + copied / self._config.get_int(_RATE)
             await asyncio.sleep(max(due - self._clock.monotonic(), 0))
 
@@ -292,8 +291,8 @@ class LogDirMover:
     def _catch_up(self, move: LogDirMove) -> None:
         """Copy the remaining records."""
         future, end_offset = move.future, move.current.log_end_offset
-        while chunk := _next_chunk(move):
-            _append(move, chunk, _read(chunk.part))
+        while chunks := _next_chunks(move):
+            _append(move, chunks, _read(chunks))
         if future.log_end_offset < end_offset:  # the log's last records were removed
             if any(segment.size for segment in move.current.segments):
                 future.roll(base_offset=end_offset)  # compacted; the file name keeps the end offset
@@ -301,13 +300,17 @@ class LogDirMover:
                 truncate_fully(future, end_offset)
 
 
-def _next_chunk(move: LogDirMove) -> _Chunk | None:
-    """Return the next :data:`CHUNK` bytes to copy, at least one batch, or None at the log end.
+def _next_chunks(move: LogDirMove) -> list[_Chunk]:
+    """Return the next ranges to copy, about :data:`CHUNK` bytes in all and at least one batch.
 
     A chunk starts at the byte where the last one ended, because a search could skip damage.
     """
     current, offset = move.current, move.future.log_end_offset
+    chunks: list[_Chunk] = []
+    left = CHUNK
     for segment in current.segments.reaching(offset):
+        if left <= 0:
+            break
         if move.copied_to is not None and move.copied_to[0] is segment:
             position = move.copied_to[1]
         elif offset <= segment.base_offset:
@@ -315,41 +318,39 @@ def _next_chunk(move: LogDirMove) -> _Chunk | None:
         else:  # truncated or compacted since the last chunk
             position = segment.find_position(offset)
         if position < segment.size:
-            size = min(max(CHUNK, segment.batch_size_at(position)), segment.size - position)
+            size = min(max(left, segment.batch_size_at(position)), segment.size - position)
             following = current.segments.after(segment)
             end_offset = current.log_end_offset if following is None else following.base_offset
-            return _Chunk(segment, segment.slice(position, size, offset), end_offset)
-    return None
+            part = segment.slice(position, size, max(offset, segment.base_offset))
+            chunks.append(_Chunk(segment, part, end_offset))
+            left -= size
+    return chunks
 
 
-def _bytes_from(current: Log, chunk: _Chunk) -> int:
-    """Count the bytes from ``chunk`` to the log end, stopping above :data:`FINAL_COPY_BYTES`."""
-    left = -chunk.part.position
-    for segment in current.segments.reaching(chunk.segment.base_offset):
-        left += segment.size
-        if left > FINAL_COPY_BYTES:
+def _read(chunks: list[_Chunk]) -> list[bytearray]:
+    return [bytearray(each.part.view()) for each in chunks]
+
+
+def _append(move: LogDirMove, chunks: list[_Chunk], contents: list[bytearray]) -> int:
+    """Append the complete batches to the future log, and return their size. Raises KafkaError."""
+    total = 0
+    for (segment, part, end_offset), data in zip(chunks, contents, strict=True):
+        try:
+            size = move.future.append_as_follower(memoryview(data)).size
+        except KafkaError as error:
+            if error.code is ErrorCode.KAFKA_STORAGE_ERROR:
+                raise
+            size = 0
+        if not size or move.future.log_end_offset > end_offset:  # no CRC covers an offset
+            raise KafkaError(
+                ErrorCode.CORRUPT_MESSAGE,
+                f"{part.file.path} has a batch that is damaged or in an old message format, at or "
+                f"after offset {part.first_offset_hint} (byte {part.position})",
+            )
+        if isinstance(part, EncryptedSlice):
+            size += sum(OVERHEAD for _ in iter_batches(data))
+        total += size
+        move.copied_to = segment, part.position + size
+        if part.position + size < segment.size:
             break
-    return left
-
-
-def _read(part: FetchSlice) -> bytearray:
-    return bytearray(part.view())
-
-
-def _append(move: LogDirMove, chunk: _Chunk, data: bytearray) -> None:
-    """Append a chunk's complete batches to the future log. Raises KafkaError."""
-    size, part = 0, chunk.part
-    try:
-        size = move.future.append_as_follower(memoryview(data)).size
-    except KafkaError as error:
-        if error.code is ErrorCode.KAFKA_STORAGE_ERROR:
-            raise
-    if not size or move.future.log_end_offset > chunk.end_offset:  # no CRC covers an offset
-        raise KafkaError(
-            ErrorCode.CORRUPT_MESSAGE,
-            f"{part.file.path} has a batch that is damaged or in an old message format, at or "
-            f"after offset {part.first_offset_hint} (byte {part.position})",
-        )
-    if isinstance(part, EncryptedSlice):
-        size += sum(OVERHEAD for _ in iter_batches(data))
-    move.copied_to = chunk.segment, part.position + size
+    return total
