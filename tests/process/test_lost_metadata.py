@@ -1,9 +1,13 @@
 """A standalone broker whose metadata is not in its first log directory, or is lost."""
 
+import asyncio
 import shutil
 
 import pytest
 
+from kavka.replication import znodes
+from kavka.replication.store.local import LocalStore
+from kavka.runtime.clock import SystemClock
 from tests.support.broker_process import running_broker, wait_for
 from tests.support.logs import batch, records
 from tests.support.wire import WireClient
@@ -65,3 +69,16 @@ def test_a_topic_outlives_its_metadata_and_can_be_restored(data, is_recreated):
             client.create_topics("t", retention_ms="-1")
         assert values(client, "t") == [b"old"]
         assert f"applied no retention to it path={data}/t-0" in broker.log()
+
+
+def test_a_topic_with_an_invalid_config_gets_no_default_retention(data):
+    async def bypass_validation():
+        store = await LocalStore.open(str(data / "metadata.db"), SystemClock())
+        config = znodes.encode_config({"retention.ms": "-1", "segment.ms": "soon"})
+        await store.set(znodes.config_path("topics", "t"), config)
+        await store.close()
+
+    asyncio.run(bypass_validation())
+    with running_broker(data, SETTINGS) as broker, WireClient(broker.port) as client:
+        await_retention_check(client)
+        assert values(client, "t") == [b"old"]
