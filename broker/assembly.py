@@ -45,6 +45,7 @@ from kavka.replication.stored_metadata import read_topic_nodes
 from kavka.replication.znodes import Registration
 from kavka.runtime.loggers import get_logger
 from kavka.storage.directories.capacity_guard import CapacityGuard
+from kavka.storage.fs import FileSystem
 from kavka.storage.manager import LogManager
 
 if TYPE_CHECKING:
@@ -201,7 +202,8 @@ class Assembly:
                 self.failed.set()
 
         directories.on_offline(fail_if_all_offline)
-        known_id = directories.open(None if config.embedded else world.mount_id)
+        is_in_memory = config.embedded and type(world.disk) is not FileSystem
+        known_id = directories.open(None if is_in_memory else world.mount_id)
         self._teardown.push_async_callback(logs.stop)
         return logs, known_id
 

@@ -33,7 +33,7 @@ from kavka.runtime.clock_jumps import GuardedClock
 from kavka.runtime.log_output import flush_log, print_line
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import FatalError, handling_fatal_errors, start_essential
-from kavka.storage.directories.meta import LogDirectoryError
+from kavka.storage.directories.meta import FATAL_SIGNAL, LogDirectoryError
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -255,6 +255,7 @@ async def _serve(
     except Exception:
         await console.stop()
         raise
+    _record_fatal_signals(server.broker)
     console.start(server.broker)
     # The objects that exist now are long-lived, so the collector can skip them.
     gc.freeze()
@@ -283,6 +284,16 @@ async def _serve(
     await console.stop()
     await server.stop()
     return 1 if server.failed.is_set() else 0
+
+
+def _record_fatal_signals(broker: "Broker") -> None:
+    """Let the next start tell a death by SIGBUS, which means lost writes, from a harmless kill."""
+    import faulthandler
+
+    for directory in broker.logs.directories.online():  # all are emptied, and the last is used
+        with contextlib.suppress(OSError):
+            path = os.path.join(directory.path, FATAL_SIGNAL)
+            faulthandler.enable(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o644))
 
 
 def _on_signal(

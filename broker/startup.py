@@ -92,7 +92,7 @@ class Startup:
         directories, current = broker.logs.directories, broker.listeners.registration
         if directories.lost_unsynced_writes:  # no other replica has the lost records
             await _start_new_leader_epochs(broker)
-            await directories.clear_data_loss()
+        await directories.clear_data_loss()
         await registration.register(broker.store, broker.node_id, current(), broker.clock.wall_ms())
         await broker.controller.start()
         await _start_coordinators(broker, inbox)

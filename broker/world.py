@@ -59,7 +59,7 @@ async def open_store(config: "BrokerConfig", directory: str, clock: Clock) -> "M
 
 
 def _mount_id(path: str) -> str:
-    from kavka.storage.directories.mounts import mount_id  # not needed by a standalone broker
+    from kavka.storage.directories.mounts import mount_id
 
     return mount_id(path)
 

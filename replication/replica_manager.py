@@ -45,6 +45,7 @@ from kavka.runtime.loggers import get_logger
 from kavka.storage.directories.capacity import Capacity
 from kavka.storage.log.append import AppendInfo, AppendOrigin
 from kavka.storage.log.log import Log
+from kavka.storage.log.losses import skip_lost_tail
 from kavka.storage.maintenance.truncated import TruncatedRecords
 from kavka.storage.manager import LogManager
 
@@ -392,6 +393,10 @@ class ReplicaManager:
         if state.leader_epoch < partition.log.leader_epochs.highest_loaded:
             self._adopt_log(partition.log)
             leader = NO_LEADER  # neither append nor truncate until a later epoch begins
+        if leader != NO_LEADER and partition.log.lost_tail is not None:
+            if len(state.replicas) == 1:
+                skip_lost_tail(partition.log)
+            partition.log.lost_tail = None
         self._cancel_epoch_work(partition)
         was_leader = partition.is_leader
         eligible = state.eligible_leader_replicas

@@ -17,7 +17,8 @@ If the broker was a partition's leader, it always bumps the leader epoch, becaus
 unacknowledged records that followers have already fetched. Without a new epoch, the followers could
 not distinguish those records from new records with the same offsets.
 
-A process that was merely killed has lost nothing, because its writes are in the page cache.
+A process that was merely killed has lost nothing, because its writes are in the page cache. A
+log that ends below its checkpointed high watermark has lost its tail, however the broker ended.
 """
 
 from collections.abc import Callable, Mapping

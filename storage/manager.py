@@ -25,6 +25,7 @@ from kavka.runtime.loggers import get_logger
 from kavka.runtime.thread_pool import ThreadPoolFactory
 from kavka.storage.checkpoints import (
     CLEANER_OFFSETS,
+    HIGH_WATERMARKS,
     LOG_START_OFFSETS,
     RECOVERY_POINTS,
 )
@@ -37,9 +38,11 @@ from kavka.storage.directories.log_directories import LogDirectories
 from kavka.storage.directories.log_directory import CHECKPOINTS, LogDirectory
 from kavka.storage.directories.moves import LogDirMover
 from kavka.storage.fs import FileSystem, storage_error
+from kavka.storage.log.deletion import forget_missing_head
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.flush import Flusher
 from kavka.storage.log.log import Log
+from kavka.storage.log.losses import Evidence, note_lost_head
 from kavka.storage.log.recovery import LoadedLog, RecoveryStats, load_log
 from kavka.storage.log.topic_id import ZERO_TOPIC_ID
 from kavka.storage.maintenance.removal import FileRemover
@@ -86,7 +89,7 @@ class LogManager:
         self._fs = fs
         self._clock = clock
         self._random = rng
-        open_files = open_files or OpenFiles()
+        self.open_files = open_files = open_files or OpenFiles()
         self.directories = LogDirectories(config, fs, clock, workers, boot)
         self.key_manager = KeyManager(config, self.directories, fs, clock, rng)
         self.key_manager.on_rotated.append(self._force_roll_checks)
@@ -220,6 +223,12 @@ class LogManager:
             producer_expiration_ms=self._config.get_int(_PRODUCER_EXPIRATION),
             topic_id=topic_id,
             flush=is_new,  # at startup, load_all flushes all logs together
+            evidence=Evidence(
+                0 if is_new else directory.high_watermarks.get(topic_partition, 0),
+                directory.cleaner_offsets.get(topic_partition, 0),
+                directory.lost_unsynced_writes or directory.is_replaced,
+                self._config.embedded,
+            ),
         )
 
     def _adopt(self, directory: LogDirectory, added: Log) -> None:
@@ -233,6 +242,7 @@ class LogManager:
             directory
         )
         added.health.on_error = lambda error: self.directories.failed(directory, error)
+        added.on_damage = lambda each: self.directories.loop.call_soon(self._damaged, each)
         added.on_config = self.maintenance.configured
         self.maintenance.configured(added)
         # The setting may have changed while the log was loaded or copied.
@@ -466,13 +476,14 @@ class LogManager:
     def checkpoint_start(self, of: Log, done: Callable[[], None] = lambda: None) -> None:
         """Checkpoint a log's start offset in a thread, then call ``done``, even after a failure.
 
-        The calls of one event loop iteration share a write.
+        The calls of one event loop iteration share a write. The log is flushed too, because its
+        leader epochs must confirm the offset.
         """
         home = self._directory_of[of.topic_partition]
         home.record_offsets((LOG_START_OFFSETS,), of)
         if home not in self._start_waiters:
             self.directories.loop.call_soon(self._write_start_offsets, home)
-        self._start_waiters.setdefault(home, []).append(done)
+        self._start_waiters.setdefault(home, []).append(partial(self.flusher.request, of, done))
 
     def _write_start_offsets(self, home: LogDirectory) -> None:
         waiters = self._start_waiters.pop(home)
@@ -491,7 +502,7 @@ class LogManager:
         self.mover.on_truncated(truncated)
         home, files = (
             self._directory_of[truncated.topic_partition],
-            (RECOVERY_POINTS, LOG_START_OFFSETS),
+            (RECOVERY_POINTS, LOG_START_OFFSETS, HIGH_WATERMARKS),
         )
         home.record_offsets(files, truncated)
         self.directories.checkpoint(home, files)
@@ -502,6 +513,22 @@ class LogManager:
         done = asyncio.Event()
         self.flusher.request(of, done.set)
         await done.wait()
+
+    async def checkpoint_rolled(self, of: Log) -> None:
+        """Flush a log's rolled segments, and wait until its recovery point is checkpointed."""
+        if of.unsynced.has_full_segments or of.recovery_point < of.segments.last.base_offset:
+            await self.flush(of)
+        if of.offline is None:
+            home, done = self._directory_of[of.topic_partition], asyncio.Event()
+            home.record_offsets((RECOVERY_POINTS,), of)
+            self.directories.checkpoint(home, (RECOVERY_POINTS,), done.set, done.set)
+            await done.wait()
+
+    def _damaged(self, damaged: Log) -> None:
+        with contextlib.suppress(KafkaError):  # the disk has failed, which was logged
+            if damaged.offline is None and (deletions := forget_missing_head(damaged)):
+                self.remove_segments(deletions)
+                note_lost_head(damaged)
 
     def remove_segments(self, deletions: list[SegmentDeletion]) -> None:
         """Delete the files of removed segments in a thread, after file.delete.delay.ms."""

@@ -13,6 +13,7 @@ LOG_SUFFIX: Final = ".log"
 INDEX_SUFFIX: Final = ".index"
 TIME_INDEX_SUFFIX: Final = ".timeindex"
 TXN_INDEX_SUFFIX: Final = ".txnindex"
+TXN_CHECKSUM_SUFFIX: Final = ".txncrc"  # shows that the transaction index exists and is whole
 SNAPSHOT_SUFFIX: Final = ".snapshot"
 GAP_SUFFIX: Final = ".gap"  # holds the first offset of a valid gap before this segment
 INDEX_SUFFIXES: Final = (INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX)
@@ -24,7 +25,9 @@ SWAP_SUFFIX: Final = ".swap"  # a complete compacted segment that is being swapp
 _MAX_NAME: Final = 255
 _UNIQUE: Final = r"(.+)\.[0-9a-f]{32}-(delete|future|stray)"
 _OFFSET_DIGITS: Final = 20
-_SEGMENT_SUFFIXES: Final = frozenset({LOG_SUFFIX, SNAPSHOT_SUFFIX, *INDEX_SUFFIXES})
+_SEGMENT_SUFFIXES: Final = frozenset(
+    {LOG_SUFFIX, SNAPSHOT_SUFFIX, GAP_SUFFIX, TXN_CHECKSUM_SUFFIX, *INDEX_SUFFIXES}
+)
 
 
 class DirectoryName(NamedTuple):

@@ -47,12 +47,13 @@ class OpenFiles:
     register or remove a segment.
     """
 
-    __slots__ = ("_lock", "_ring", "limit")
+    __slots__ = ("_lock", "_ring", "has_evicted", "limit")
 
     def __init__(self, limit: int | None = None) -> None:
         self.limit = descriptor_budget() if limit is None else limit
         self._ring: OrderedDict[ClosableSegment, None] = OrderedDict()
         self._lock = Lock()
+        self.has_evicted = False  # log maintenance then flushes the closed files, and clears this
 
     def opened(self, segment: ClosableSegment) -> None:
         """Register a segment that has opened its file, evicting others if the cache is full."""
@@ -69,6 +70,7 @@ class OpenFiles:
                     candidate.in_use = False
                     ring[candidate] = None
                 elif candidate.is_open:
+                    self.has_evicted = True
                     candidate.close_file()
             ring[segment] = None
 

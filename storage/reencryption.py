@@ -15,6 +15,7 @@ from kavka.storage.directories.key_use import keys_in_use, segment_paths
 from kavka.storage.encryption.keys import Key, Keyring, id_of
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.segment import Segment
+from kavka.storage.log.survey import Damage
 from kavka.storage.names import CLEANED_SUFFIX, parse_segment_file
 from kavka.storage.open_files import OpenFiles
 
@@ -124,7 +125,9 @@ def _copy(fs: FileSystem, old: Segment, keys: Keyring, key: Key | None) -> Segme
     new.begin()
     new.encrypt_with(key)
     try:
-        for batch in old.batches():
+        for batch in old.reader().survey(0, old.base_offset):
+            if isinstance(batch, Damage):  # encryption would give it a valid checksum
+                raise old.error_at(batch)
             data = old.read_batch(batch)
             new.append(
                 (data,),

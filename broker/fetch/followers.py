@@ -45,7 +45,7 @@ def has_stale_log_start(entry: "FetchPartition", log: "Log") -> bool:
 
     The follower must learn the new offset promptly, because DeleteRecords waits for all followers.
     """
-    return 0 <= entry.sent_log_start_offset < log.log_start_offset
+    return 0 <= entry.sent_log_start_offset < log.deleted_before
 
 
 def is_throttled(

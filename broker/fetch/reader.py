@@ -178,7 +178,7 @@ def _read_recent(
         read.aborted = NO_ABORTED
     read.high_watermark = log.high_watermark
     read.last_stable_offset = log.last_stable_offset
-    read.log_start_offset = log.log_start_offset
+    read.log_start_offset = log.log_start_offset if replica_id < 0 else log.deleted_before
     return read
 
 
@@ -236,7 +236,7 @@ def _read(
                 _read_records(read, log, options, bound, result)
         read.high_watermark = log.high_watermark
         read.last_stable_offset = log.last_stable_offset
-        read.log_start_offset = log.log_start_offset
+        read.log_start_offset = log.log_start_offset if replica_id < 0 else log.deleted_before
         if replica_id >= 0 and has_stale_log_start(entry, log):
             read.urgent = True
         if options.isolation_level == READ_COMMITTED and read.aborted is None:

@@ -332,7 +332,7 @@ class FollowedPartitions:
                 if len(view) - size >= HEADER_SIZE:
                     self._confirm_epoch(state, read_header(view, size).leader_epoch)
             moved = partition.follow_high_watermark(data.high_watermark)
-            if data.log_start_offset > partition_log.log_start_offset:
+            if data.log_start_offset > partition_log.deleted_before:
                 moved = partition_log.increment_log_start_offset(data.log_start_offset)
         except KafkaError as error:
             self.on_local_error(state, error)

@@ -296,7 +296,9 @@ class LogReconciler:
                     end_offset,
                     start,
                 )
+                deleted_before = partition_log.deleted_before
                 truncate_fully(partition_log, start)
+                partition_log.deleted_before = deleted_before  # only a Fetch response confirms it
         except KafkaError as error:
             self._partitions.on_local_error(state, error)
             return

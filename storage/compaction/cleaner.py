@@ -85,6 +85,9 @@ class CleanerLogManager(RetentionLogManager, Protocol):
 
     def get(self, topic_partition: TopicPartition) -> Log | None: ...
 
+    async def checkpoint_rolled(self, of: Log) -> None:
+        """Flush a log's rolled segments, and wait until its recovery point is checkpointed."""
+
     def cleaned_to(self, topic_partition: TopicPartition) -> int | None:
         """Return the checkpointed first dirty offset, or None."""
 
@@ -227,8 +230,8 @@ class LogCleaner:
         chosen = cleanable.filthiest(candidates)
         if chosen is None or self._stopping:
             return None
-        if chosen[0].unsynced.has_full_segments:  # the worker needs their complete files
-            await self._logs.flush(chosen[0])
+        # The worker needs complete files, and log recovery accepts only gaps that were flushed.
+        await self._logs.checkpoint_rolled(chosen[0])
         # The log may have changed meanwhile, or another worker may have taken it.
         again = self.dirty_range(chosen[0])
         return (chosen[0], again) if again and again.is_due(_rules(chosen[0])) else None
@@ -241,6 +244,7 @@ class LogCleaner:
             or candidate.offline is not None
             or topic_partition in self._running
             or topic_partition in self.uncleanable
+            or any(each.damage for each in candidate.segments)
             or self._logs.get(topic_partition) is not candidate
         ):
             return None

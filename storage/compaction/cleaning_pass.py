@@ -59,8 +59,7 @@ def make_job(
         ),
         first_dirty=found.first_dirty,
         first_uncleanable=end,
-        later_segments=tuple(each.base_offset for each in segments[:-1] if each.base_offset >= end),
-        active_aborted=segments.last.txn_index.encoded(),
+        aborted=b"".join(each.txn_index.encoded() for each in segments),
         producers=tuple(
             ProducerLastBatch(entry.producer_id, entry.epoch, entry.last_offset)
             for entry in cleaned.producers.entries()

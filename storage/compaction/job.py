@@ -69,8 +69,7 @@ class CleaningJob(NamedTuple):
     segments: tuple[SourceSegment, ...]  # all segments below first_uncleanable, ascending
     first_dirty: int  # first offset that has not been cleaned yet
     first_uncleanable: int  # base offset of a segment
-    later_segments: tuple[int, ...]  # base offsets of inactive segments from there on
-    active_aborted: bytes  # the active segment's transaction index, which is only in memory
+    aborted: bytes  # all transaction indexes, from memory, because only startup checks their files
     producers: tuple[ProducerLastBatch, ...]
     now_ms: int  # existing delete horizons are compared with it, and new ones count from it
     delete_retention_ms: int

@@ -24,6 +24,8 @@ Differences from Kafka's ``Cleaner``:
 
 import os
 from collections.abc import Generator, Iterator, Sequence
+from itertools import pairwise
+from struct import Struct
 from typing import Final, NamedTuple
 
 from kavka.config.limits import DECOMPRESSED_BATCH_BYTES_MAX
@@ -36,7 +38,7 @@ from kavka.protocol.records.batch import (
     read_header,
     records_payload,
 )
-from kavka.protocol.records.control import EndTxnMarker, read_end_txn_marker
+from kavka.protocol.records.control import ControlType, EndTxnMarker, read_end_txn_marker
 from kavka.protocol.records.legacy import read_records
 from kavka.protocol.records.record import INT64_MAX
 from kavka.storage.compaction.job import (
@@ -60,16 +62,16 @@ from kavka.storage.compaction.transactions import CleanedTransactions
 from kavka.storage.encryption.batches import FRONT_SIZE, decrypt, key_id_of, whole_batches
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.segment import MAX_RELATIVE_OFFSET
-from kavka.storage.log.txn_index import AbortedTxn, TransactionIndex, decode_entries
+from kavka.storage.log.txn_index import AbortedTxn, decode_entries
 from kavka.storage.names import (
     CLEANED_SUFFIX,
     INDEX_SUFFIX,
     LOG_SUFFIX,
     TIME_INDEX_SUFFIX,
-    TXN_INDEX_SUFFIX,
     segment_file,
 )
 
+_OFFSETS: Final = Struct(">q15xi")  # the base offset and last offset delta of a v2 batch
 _SMALLEST_BUFFER: Final = 4096  # bytes; lower bound for the configured size
 _SEGMENT_BYTES_MAX: Final = 2**31 - 1  # the largest position that an index can hold
 _ENCRYPTION_GROWTH: Final = 1.75  # worst-case size factor, reached by the smallest batches
@@ -146,6 +148,9 @@ class Rewriter:
         self._last_of = {each.producer_id: each for each in job.producers}
         self._map = OffsetMap(job.map_bytes, job.first_uncleanable - job.first_dirty)
         self._end = job.first_dirty  # end of the range that the offset map covers
+        bases = [each.base_offset for each in job.segments]
+        self._limits = dict(pairwise([*bases, job.first_uncleanable]))  # the next base offsets
+        self._mapped: set[int] = set()  # producers whose open transaction counts as committed
         self._mtimes: dict[int, int] = {}  # by base offset, ms
         horizon = job.now_ms + job.delete_retention_ms
         self._new_horizon = horizon if horizon <= INT64_MAX else None
@@ -174,7 +179,7 @@ class Rewriter:
         clean = [each.base_offset for each in job.segments if each.base_offset < job.first_dirty]
         if clean:
             self._legacy_horizon = self._mtimes[clean[-1]] - job.delete_retention_ms
-        aborted = self._aborted_transactions()
+        aborted = [*decode_entries(job.aborted)]
         self._build_map(CleanedTransactions(self._reaching(aborted, job.first_dirty)))
         transactions = CleanedTransactions(aborted)
         sources = [each for each in job.segments if each.base_offset < self._end]
@@ -212,14 +217,6 @@ class Rewriter:
         stat = self._fs.stat(self._path(base_offset, suffix))
         return stat.size if stat else 0
 
-    def _aborted_transactions(self) -> list[AbortedTxn]:
-        job = self._job
-        found = [*decode_entries(job.active_aborted)]
-        for base_offset in (*(each.base_offset for each in job.segments), *job.later_segments):
-            path = self._path(base_offset, TXN_INDEX_SUFFIX)
-            found += TransactionIndex(self._fs, path, base_offset).entries()
-        return found
-
     @staticmethod
     def _reaching(aborted: list[AbortedTxn], offset: int) -> list[AbortedTxn]:
         return [txn for txn in aborted if txn.last_offset >= offset]
@@ -230,16 +227,28 @@ class Rewriter:
         file = fs.open(self._path(source.base_offset, LOG_SUFFIX))
         try:
             position, size = 0, source.size
-            read_size = self._buffer
+            read_size, expected = self._buffer, source.base_offset
+            limit = self._limits[source.base_offset]
             encrypted = key_id_of(fs.pread(file, FRONT_SIZE, 0)) != b""
             while position < size:
                 read = fs.pread(file, min(read_size, size - position), position)
                 self._control.account(len(read))
+                if len(read) < min(read_size, size - position):
+                    raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"{file.path} was cut short")
                 data = decrypt(read, self._job.keys) if encrypted else read
                 batches = [*iter_batches(data)]
                 if not batches:
                     read_size = self._whole_batch(read, size - position)
                     continue
+                for at, _, magic in batches:
+                    # No CRC covers an offset, and a wrong one would supersede newer records.
+                    base, delta = _OFFSETS.unpack_from(data, at) if magic == 2 else (expected, -1)
+                    if base < expected or (expected < base and base + delta >= limit):
+                        raise KafkaError(
+                            ErrorCode.CORRUPT_MESSAGE,
+                            f"offset {base} is out of order in {file.path}",
+                        )
+                    expected = base + delta + 1
                 yield data, batches
                 at, length, _ = batches[-1]
                 position += whole_batches(read) if encrypted else at + length
@@ -309,8 +318,17 @@ class Rewriter:
             return True
         header = self._header(data, at, size)
         if header.is_control:
-            transactions.on_marker(header, self._marker(data, at, header))
+            marker = self._marker(data, at, header)
+            transactions.on_marker(header, marker)
+            if marker and marker.type is ControlType.ABORT and header.producer_id in self._mapped:
+                raise KafkaError(
+                    ErrorCode.CORRUPT_MESSAGE,
+                    f"no transaction index lists the abort at offset {header.base_offset}",
+                )
+            self._mapped.discard(header.producer_id)
         elif not transactions.on_data(header) and header.last_offset >= first_dirty:
+            if header.is_transactional and header.records_count:
+                self._mapped.add(header.producer_id)
             payload = records_payload(data, at, header, DECOMPRESSED_BATCH_BYTES_MAX)
             put = offsets.put
             for _, _, offset, _, key, _ in spans(payload, header):

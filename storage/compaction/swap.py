@@ -93,6 +93,7 @@ class Swap:
         If the broker crashes after this, log recovery completes the swap.
         """
         self._check()
+        self._new.txn_index.encoded()  # loads it, so that later damage to the file has no effect
         self._state = _State.BEGUN
         self._log.swap = self
         self._new.rename(SWAP_SUFFIX)

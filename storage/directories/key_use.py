@@ -2,10 +2,12 @@
 
 import os
 from collections.abc import Iterator
+from contextlib import closing
 from typing import NamedTuple
 
 from kavka.storage.encryption.batches import FRONT_SIZE, key_id_of
-from kavka.storage.fs import FileSystem
+from kavka.storage.fs import File, FileSystem
+from kavka.storage.log.survey import BatchReader, Damage
 from kavka.storage.log.truncated_files import files_of, parse_tail
 from kavka.storage.names import (
     LOG_SUFFIX,
@@ -27,7 +29,7 @@ class KeyUse(NamedTuple):
 def keys_in_use(fs: FileSystem, log_dir: str) -> list[KeyUse]:
     """Return the keys that non-empty segments use. *Blocks.* Raises OSError.
 
-    Only the first batch of each segment is read, because all its batches have the same key.
+    Only the first intact batch of each segment is read, because all its batches have the same key.
     """
     found: dict[str, KeyUse] = {}
     for path in segment_paths(fs, log_dir):
@@ -35,13 +37,21 @@ def keys_in_use(fs: FileSystem, log_dir: str) -> list[KeyUse]:
             file = fs.open(path)
         except FileNotFoundError:
             continue  # deleted or renamed meanwhile
-        front = fs.pread(file, FRONT_SIZE, 0)
-        file.close()
-        if front.strip(b"\0"):
+        with closing(file):
+            front = _first_intact(fs, file)
+        if front:
             key_id = key_id_of(front).hex()
             known = found.get(key_id, KeyUse(key_id, 0, path))
             found[key_id] = known._replace(segments=known.segments + 1)
     return list(found.values())
+
+
+def _first_intact(fs: FileSystem, file: File) -> bytes:
+    base = int(os.path.basename(file.path).partition(".")[0])
+    for each in BatchReader(fs, file, fs.file_size(file), base + 2**31).survey(0, base):
+        if not isinstance(each, Damage):
+            return fs.pread(file, FRONT_SIZE, each.position)
+    return b""
 
 
 def segment_paths(fs: FileSystem, log_dir: str) -> Iterator[str]:

@@ -96,8 +96,8 @@ class LogDirectories:
         """Create and lock all directories, and return the id of the broker that they belong to.
 
         Returns None if neither the directories nor ``broker.id`` specify an id. ``mount_id``
-        returns an id for the mount that holds a path. A broker in a cluster passes this function in
-        order to detect a remount, which may have lost unsynced writes. *Blocks* briefly. On
+        returns an id for the mount that holds a path. It reveals a remount, which may have lost
+        unsynced writes. *Blocks* briefly. On
         failure, releases the locks and raises LogDirectoryError with a message for the user.
         """
         failed = "", ""
@@ -120,6 +120,9 @@ class LogDirectories:
                     failed = path, reason
             if all(directory.offline for directory in self):
                 raise _unusable(*failed)
+            if any(each.died_of_bus_error for each in self):
+                for each in self:
+                    each.lost_unsynced_writes |= not each.was_clean
             return meta.agree_on_broker_id(
                 {directory.path: directory.meta for directory in self}, self._config.broker_id
             )
@@ -167,11 +170,13 @@ class LogDirectories:
             found = directory.find(topic_partition)
             if found is None:
                 continue
-            if not (self.lost_unsynced_writes or directory.is_replaced):
+            lost = found.lost_tail
+            if not (self.lost_unsynced_writes or directory.is_replaced or lost):
                 return DataLoss.NONE
             syncs = found.config.flush_messages <= 1 and not directory.may_be_snapshot
             synced = syncs or not directory.lost_unsynced_writes
-            if synced and not directory.is_replaced:
+            is_short = lost is not None and lost.end_offset > found.log_end_offset
+            if synced and not (directory.is_replaced or is_short):
                 return DataLoss.UNACKNOWLEDGED
             if not found.log_end_offset:
                 return DataLoss.EMPTY

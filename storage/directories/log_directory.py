@@ -46,6 +46,7 @@ class LogDirectory:
         "_writing",
         "change_count",
         "cleaner_offsets",
+        "died_of_bus_error",
         "generation",
         "has_failed",
         "high_watermarks",
@@ -72,6 +73,7 @@ class LogDirectory:
         """Whether the disk was replaced or restored to an older state, losing even synced data."""
         self.may_be_snapshot = False
         """Whether this may be an older copy. An operator reports one by deleting the boot id."""
+        self.died_of_bus_error = False
         self.has_failed = False  # offline after an I/O error, rather than for lack of space
         self.generation = 0  # see ``kavka.replication.disk_history``
         self.change_count = 0  # as found at startup; see ``kavka.replication.rollback``
@@ -121,6 +123,7 @@ class LogDirectory:
                 noted = meta.read_boot_id(fs, path)
                 has_cache = bool(boot) and noted == boot and not remounted
                 self.lost_unsynced_writes = noted == _LOST or not (self.was_clean or has_cache)
+                self.died_of_bus_error = not self.was_clean and meta.had_bus_error(fs, path)
                 self.may_be_snapshot = not fs.exists(os.path.join(path, meta.BOOT))
         except BaseException:
             self.unlock()
@@ -273,7 +276,12 @@ class LogDirectory:
         if name == RECOVERY_POINTS:
             return of.recovery_point
         if name == HIGH_WATERMARKS:
-            return of.high_watermark
+            lost = of.lost_tail  # its evidence must survive another crash
+            return (
+                lost.end_offset
+                if lost and lost.end_offset > of.log_end_offset
+                else of.high_watermark
+            )
         if name == CLEANER_OFFSETS:
             return self.cleaner_offsets.get(of.topic_partition)
         assert name == LOG_START_OFFSETS  # needed only if the segment names do not imply it
@@ -378,10 +386,12 @@ class LogDirectory:
         meta.clear_clean_shutdown(self._fs, self.path)
 
     def store_boot_id(self, boot: bytes) -> None:
-        """Store the current boot id and clear the data loss flags, once a loss has been handled.
+        """Store the current boot and mount and clear the data loss flags, once a loss is handled.
 
         *May block long.* Raises OSError.
         """
+        if self._mount and meta.read_generation(self._fs, self.path)[1] != self._mount:
+            self.store_generation(self.generation)  # a standalone broker counts no generations
         is_missing = not self._fs.exists(os.path.join(self.path, meta.BOOT))
         if is_missing or meta.read_boot_id(self._fs, self.path) != boot:  # ``boot`` may be empty
             meta.write_boot_id(self._fs, self.path, boot)

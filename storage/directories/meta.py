@@ -18,6 +18,7 @@ from kavka.storage.fs import File, FileSystem, is_transient
 
 META_PROPERTIES: Final = "meta.properties"
 CLEAN_SHUTDOWN: Final = ".kafka_cleanshutdown"
+FATAL_SIGNAL: Final = ".kavka_fatal_signal"  # the output of faulthandler
 BOOT: Final = ".kavka_boot"
 GENERATION: Final = ".kavka_generation"
 CHANGE_COUNT: Final = ".kavka_change_count"
@@ -185,6 +186,14 @@ def read_boot_id(fs: FileSystem, log_dir: str) -> bytes:
 def write_boot_id(fs: FileSystem, log_dir: str, boot: bytes) -> None:
     """Store the machine's current boot id in the directory. *May block long.* Raises OSError."""
     fs.atomic_write(os.path.join(log_dir, BOOT), boot)
+
+
+def had_bus_error(fs: FileSystem, log_dir: str) -> bool:
+    """Return whether the last run died of SIGBUS, the I/O error of a memory-mapped append."""
+    try:
+        return b"Bus error" in fs.read_bytes(os.path.join(log_dir, FATAL_SIGNAL))
+    except FileNotFoundError:
+        return False
 
 
 def read_generation(fs: FileSystem, log_dir: str) -> tuple[int, str]:

@@ -265,6 +265,7 @@ class LogDirMover:
         logs.abort_cleaning(current)
         self._catch_up(move)
         future.restore_high_watermark(current.high_watermark)
+        future.leader_epochs.copy_from(current.leader_epochs)  # they confirm the start offset
         future.close()
         if current.log_start_offset > future.log_start_offset:
             future.start_at(current.log_start_offset)
@@ -311,6 +312,8 @@ def _next_chunks(move: LogDirMove) -> list[_Chunk]:
     for segment in current.segments.reaching(offset):
         if left <= 0:
             break
+        if segment.damage:
+            raise segment.error_at(segment.damage[0])
         if move.copied_to is not None and move.copied_to[0] is segment:
             position = move.copied_to[1]
         elif offset <= segment.base_offset:

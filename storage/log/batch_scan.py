@@ -39,46 +39,45 @@ class BatchPosition(NamedTuple):
         return -1 if self.header is None else self.header.leader_epoch
 
 
+def parse_batch(data: bytes, at: int, position: int) -> BatchPosition | None:
+    """Return the batch whose header is at index ``at``, or None if the header is invalid."""
+    if len(data) - at < _SMALLEST:
+        return None
+    offset, length, magic = _OFFSET_SIZE_MAGIC.unpack_from(data, at)
+    size = length + LOG_OVERHEAD
+    if magic == 2 or magic == ENCRYPTED:
+        if size < HEADER_SIZE or len(data) - at < HEADER_SIZE:
+            return None
+        header = read_header(data, at)
+        last = offset + header.last_offset_delta
+        fields = position, size, offset, last, header.max_timestamp, header
+        return tuple.__new__(BatchPosition, fields)  # twice as fast as the constructor
+    if size < _SMALLEST or not 0 <= magic < 2:
+        return None
+    timestamp = _TIMESTAMP_V1.unpack_from(data, at + 18)[0] if magic else NO_TIMESTAMP
+    return BatchPosition(position, size, offset, offset, timestamp, None)
+
+
 def scan(fs: FileSystem, file: File, start: int, end: int) -> Iterator[BatchPosition]:
     """Yield the batches in the byte range ``[start, end)`` of a log file, without verifying CRCs.
 
-    Stops before an incomplete batch. Raises KafkaError CORRUPT_MESSAGE for an invalid header.
+    Raises KafkaError CORRUPT_MESSAGE unless the batches fill the range exactly.
     """
-    position = start
+    position = chunk_start = start
     chunk = b""
-    chunk_start = start
-    while end - position >= _SMALLEST:
+    while position < end:
         at = position - chunk_start
         if at + HEADER_SIZE > len(chunk):
             chunk = fs.pread(file, min(_CHUNK, end - position), position)
-            chunk_start = position
-            at = 0
-            if len(chunk) < _SMALLEST:
-                return
-        base_offset, length, magic = _OFFSET_SIZE_MAGIC.unpack_from(chunk, at)
-        size = length + LOG_OVERHEAD
-        has_header = magic == 2 or magic == ENCRYPTED
-        if (
-            length < MIN_MESSAGE_SIZE
-            or not (has_header or 0 <= magic < 2)
-            or (has_header and size < HEADER_SIZE)
-        ):
+            chunk_start, at = position, 0
+        batch = parse_batch(chunk, at, position)
+        if batch is None or position + batch.size > end:
             raise KafkaError(
                 ErrorCode.CORRUPT_MESSAGE,
-                f"invalid batch header at position {position}: size {length}, magic {magic}",
+                f"invalid batch header at position {position} of {file.path}",
             )
-        if position + size > end:
-            return
-        if has_header:
-            header = read_header(chunk, at)
-            last = base_offset + header.last_offset_delta
-            yield BatchPosition(position, size, base_offset, last, header.max_timestamp, header)
-        else:
-            timestamp = NO_TIMESTAMP
-            if magic == 1 and size >= 26:
-                timestamp = _TIMESTAMP_V1.unpack_from(chunk, at + 18)[0]
-            yield BatchPosition(position, size, base_offset, base_offset, timestamp, None)
-        position += size
+        yield batch
+        position += batch.size
 
 
 def span_at(fs: FileSystem, file: File, position: int, end: int) -> tuple[int, int, int] | None:
@@ -97,14 +96,17 @@ def span_at(fs: FileSystem, file: File, position: int, end: int) -> tuple[int, i
     return base_offset, base_offset + last_offset_delta, size
 
 
-def first_ending_at(fs: FileSystem, file: File, start: int, end: int, offset: int) -> int:
-    """Return the position of the first batch whose last offset is at least ``offset``.
+def position_of(
+    fs: FileSystem, file: File, entry: tuple[int, int], end: int, offset: int
+) -> int | None:
+    """Return the position of the batch that contains ``offset``, searching from an index entry.
 
-    Searches the byte range ``[start, end)`` and returns ``end`` if there is no such batch. This
-    runs for every fetch, so unlike :func:`scan` it creates no objects for the batches it skips.
+    Returns None at anything unusual, such as a gap, an old format or an entry that does not match.
+    This runs for every fetch, so unlike :func:`scan` it creates no objects for the skipped batches.
     """
+    indexed_offset, start = entry
     position = chunk_start = start
-    chunk, read_size = b"", HEADER_SIZE
+    chunk, read_size, previous = b"", HEADER_SIZE, -1
     while end - position >= HEADER_SIZE:
         at = position - chunk_start
         if at + HEADER_SIZE > len(chunk):
@@ -116,11 +118,13 @@ def first_ending_at(fs: FileSystem, file: File, start: int, end: int, offset: in
         size = length + LOG_OVERHEAD
         if (magic != 2 and magic != ENCRYPTED) or size < HEADER_SIZE or position + size > end:
             break
-        if base_offset + last_offset_delta >= offset:
+        last = base_offset + last_offset_delta
+        if not previous < base_offset <= offset or (
+            position == start > 0 and last > indexed_offset
+        ):
+            break
+        if last >= offset:
             return position
-        position += size
+        position, previous = position + size, last
         read_size = _CHUNK if size < _CHUNK else HEADER_SIZE
-    for batch in scan(fs, file, position, end):
-        if batch.last_offset >= offset:
-            return batch.position
-    return end
+    return None

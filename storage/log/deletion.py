@@ -5,19 +5,23 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
+from itertools import islice
 from typing import Final
 
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.records.batch import NO_TIMESTAMP
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.time_slicing import SlicedWork
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.log import Log
 from kavka.storage.log.retention import LogBounds, RetentionRules, committed, deletable
 from kavka.storage.log.segment import MAX_RELATIVE_OFFSET, Segment
+from kavka.storage.log.segment_reader import MISSING_FILE
 
 logger = get_logger("kavka.storage.log.log")
 
 SEGMENTS_AT_ONCE: Final = 4  # per event loop iteration; renaming their files takes 1 to 3 ms
+_BATCHES_AT_ONCE: Final = 128
 _WORTH_ROLLING_BYTES: Final = 1024 * 1024
 _SNAPSHOTS_AT_ONCE: Final = 32  # one deletion removes the snapshots of at most this many segments
 
@@ -42,14 +46,56 @@ def _unindexed_timestamp(segment: Segment) -> int:
     The time index omits any batch whose header has a max timestamp of -1. For such a batch, this
     function uses the header's first timestamp instead. Sarama before 1.45.1 sends such batches, and
     earlier Kavka releases stored them unchanged. Only the segment's last batches are examined.
+    Damaged batches count as being as new as their file.
     """
-    newest = NO_TIMESTAMP
+    newest = segment.mtime_ms if segment.damage else NO_TIMESTAMP
     with suppress(KafkaError):  # a damaged segment must still expire
         for batch in segment.batches_from(segment.base_offset + MAX_RELATIVE_OFFSET):
             header = batch.header
             if header and header.max_timestamp < 0 and header.delete_horizon is None:
                 newest = max(newest, header.first_timestamp)
     return newest
+
+
+def confirm_ages(log: Log, reasons: list[str]) -> SlicedWork[None]:
+    """Compare the time index of each segment that is about to expire by age with its batches.
+
+    Only the batches from the index's last entry can be newer than that entry, usually a few.
+    ``reasons`` is the result of :func:`old_segments`. Raises KAFKA_STORAGE_ERROR.
+    """
+    for segment, reason in [*zip(log.segments, reasons, strict=False)]:
+        offset = segment.max_timestamp_offset if reason.startswith("retention.ms") else None
+        while offset is not None and segment is log.segments.floor(segment.base_offset):
+            log.health.require_online()
+            with log.health.during("read"):
+                offset = _confirm_age(segment, offset)
+            if offset is not None:
+                yield
+
+
+def _confirm_age(segment: Segment, offset: int) -> int | None:
+    """Check some batches from ``offset``; return where to continue, or None at the end."""
+    with suppress(KafkaError):  # a damaged segment must still expire
+        position = segment.find_position(offset)
+        batches = [*islice(segment.batches(position, skip_damage=True), _BATCHES_AT_ONCE)]
+        for batch in batches:
+            segment.raise_max_timestamp(batch.max_timestamp, batch.last_offset)
+        if len(batches) == _BATCHES_AT_ONCE:
+            return max(batches[-1].last_offset, offset) + 1
+    return None
+
+
+def forget_missing_head(log: Log) -> list[SegmentDeletion]:
+    """Drop the oldest segments if their files were deleted by hand. Raises KAFKA_STORAGE_ERROR."""
+    deletions = []
+    with log.health.during("delete a segment of"):
+        for _ in range(min(committed(log.segments, _bounds(log)), len(log.segments) - 1)):
+            if log.swap is not None or log.fs.exists(log.segments.first.path):
+                break
+            deletions.append(log.files.remove_first(MISSING_FILE))
+            log.log_start_offset = max(log.log_start_offset, log.segments.first.base_offset)
+            log.producers.on_log_start(log.log_start_offset)
+    return deletions
 
 
 def roll_if_mostly_deleted(log: Log) -> None:
@@ -60,8 +106,8 @@ def roll_if_mostly_deleted(log: Log) -> None:
     Raises KAFKA_STORAGE_ERROR.
     """
     active = log.segments.last
-    deleted = log.log_start_offset - active.base_offset
-    kept = log.log_end_offset - log.log_start_offset
+    deleted = log.deleted_before - active.base_offset
+    kept = log.log_end_offset - log.deleted_before
     if deleted > 0 and deleted >= kept and (kept == 0 or active.size >= _WORTH_ROLLING_BYTES):
         log.roll()
 
@@ -105,7 +151,7 @@ def delete_oldest(log: Log, count: int, reason: str) -> list[SegmentDeletion]:
 
 
 def _bounds(log: Log) -> LogBounds:
-    return LogBounds(log.log_start_offset, log.high_watermark, log.log_end_offset)
+    return LogBounds(log.deleted_before, log.high_watermark, log.log_end_offset)
 
 
 def _delete(log: Log, reasons: Sequence[str]) -> list[SegmentDeletion]:
@@ -127,7 +173,7 @@ def _delete(log: Log, reasons: Sequence[str]) -> list[SegmentDeletion]:
                 reason,
             )
     first = log.segments.first.base_offset
-    if first > log.log_start_offset:
+    if first > log.deleted_before:
         log.start_at(first)
     log.recovery_point = max(log.recovery_point, first)
     reach = log.segments[min(_SNAPSHOTS_AT_ONCE, len(log.segments) - 1)].base_offset

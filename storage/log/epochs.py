@@ -130,6 +130,11 @@ class LeaderEpochCache:
         self._starts[0] = start_offset
         self._changed()
 
+    def copy_from(self, other: "LeaderEpochCache") -> None:
+        """Replace all entries with those of ``other``."""
+        self._epochs, self._starts = [*other._epochs], [*other._starts]
+        self._changed()
+
     def clear(self) -> None:
         """Remove all entries.
 

@@ -211,7 +211,7 @@ class LogFiles:
         """
         path = os.path.join(self._directory, segment_file(base_offset, GAP_SUFFIX))
         if end_offset == self._truncated_to:  # which may be inside a gap
-            end_offset = self.active.read_end()[0]
+            end_offset = self.active.read_end()
         if base_offset > end_offset and not self._config.compact:
             self._fs.atomic_write(path, b"%d" % end_offset)
         elif self._fs.stat(path) is not None:  # left by a segment that was truncated away

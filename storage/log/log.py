@@ -29,6 +29,7 @@ from kavka.storage.log.append import (
     AppendOrigin,
     read_leader_batches,
 )
+from kavka.storage.log.damage import LostTail, report_damage, save_damage
 from kavka.storage.log.epochs import EpochEndOffset, LeaderEpochCache
 from kavka.storage.log.fetch_slice import EMPTY_SLICE, FetchSlice
 from kavka.storage.log.files import LogFiles, SegmentDeletion
@@ -37,6 +38,7 @@ from kavka.storage.log.health import LogHealth
 from kavka.storage.log.replay import check_producers, read_marker
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments
+from kavka.storage.log.survey import Damage
 from kavka.storage.log.topic_id import ZERO_TOPIC_ID, write_topic_id
 from kavka.storage.log.unsynced import UnsyncedState
 from kavka.storage.open_files import OpenFiles
@@ -76,6 +78,7 @@ class Log:
         "__weakref__",
         "clock",
         "config",
+        "deleted_before",
         "directory",
         "files",
         "fs",
@@ -85,7 +88,9 @@ class Log:
         "leader_epochs",
         "log_end_offset",
         "log_start_offset",
+        "lost_tail",
         "on_config",
+        "on_damage",
         "on_records_deleted",
         "on_rolled",
         "on_truncated",
@@ -131,12 +136,20 @@ class Log:
         self.leader_epochs = leader_epochs
         self.producers = producers
         self.log_start_offset = log_start_offset
+        self.deleted_before = log_start_offset
+        """The offset below which a request or a policy is known to have deleted the records.
+
+        Only this offset deletes segments, here and on followers. The log start offset is higher if
+        it was merely inferred. The first entry of the leader epoch checkpoint stores it.
+        """
         self.log_end_offset = log_end_offset
+        self.lost_tail: LostTail | None = None  # set from loading until the replica has a leader
         self.recovery_point = recovery_point
         self.high_watermark = log_start_offset
         self.last_flushed = clock.monotonic()  # seconds, for flush.ms
         self.swap: SegmentSwap | None = None
         self.on_config: Callable[[Log], None] | None = None
+        self.on_damage: Callable[[Log], object] | None = None
         self.on_records_deleted: Callable[[Log], None] | None = None
         self.on_rolled: Callable[[Log], None] | None = None
         """A callback that runs after each roll, to schedule the flush of the previous segment."""
@@ -421,7 +434,7 @@ class Log:
         may start below ``offset`` and is never cut short. If the first batch alone exceeds
         ``max_bytes``, the slice holds that whole batch when ``min_one`` is set, and is empty
         otherwise. Raises KAFKA_STORAGE_ERROR, or OFFSET_OUT_OF_RANGE if ``offset`` is outside the
-        log.
+        log. The slice ends before known damage, and a read of the damage raises CORRUPT_MESSAGE.
         """
         if self.health.offline is not None:
             self.health.require_online()
@@ -446,6 +459,8 @@ class Log:
                 if following is None and upper_bound_offset < end:
                     limit = segment.find_position(upper_bound_offset)
                 position = segment.find_position(offset)
+                if segment.damage and (until := segment.readable_end(offset, position)) < limit:
+                    limit, following = until, segment  # the slice cannot grow
                 if position < limit:
                     break
                 if following is None:
@@ -486,6 +501,13 @@ class Log:
             self.health.handle_error(error, "read")
             return None
 
+    def found_damage(self, path: str, found: Damage) -> None:
+        """Log and store a damaged range of the segment file ``path``, and notify the owner."""
+        report_damage(self.topic_partition, path, found, self.log_end_offset)
+        save_damage(self.fs, self.directory, self.segments)
+        if self.on_damage is not None:
+            self.on_damage(self)
+
     def end_offset_for_epoch(self, epoch: int) -> EpochEndOffset:
         """Return the end offset of a leader epoch (OffsetForLeaderEpoch, KIP-101, KIP-279)."""
         return self.leader_epochs.end_offset_for(epoch, self.log_end_offset)
@@ -504,7 +526,7 @@ class Log:
                 f"cannot delete up to offset {offset} of {self.topic_partition}: its high "
                 f"watermark is {self.high_watermark}",
             )
-        if offset <= self.log_start_offset:
+        if offset <= self.deleted_before:
             return False
         self.start_at(offset)
         if self.on_records_deleted is not None:
@@ -512,16 +534,18 @@ class Log:
         return True
 
     def start_at(self, offset: int) -> None:
-        """Set the log start offset, and update the leader epochs and producer state."""
-        self.log_start_offset = offset
+        """Mark the records below ``offset`` as deleted on purpose."""
+        self.deleted_before = offset
+        self.log_start_offset = max(offset, self.log_start_offset)
         self.leader_epochs.truncate_from_start(offset)
-        self.producers.on_log_start(offset)
+        self.producers.on_log_start(self.log_start_offset)
 
     def end_at(self, offset: int) -> None:
         """Set the log end offset after a truncation, and lower the other offsets to match."""
         self.log_end_offset = offset
         self.recovery_point = min(self.recovery_point, offset)
         self.log_start_offset = min(self.log_start_offset, offset)
+        self.deleted_before = min(self.deleted_before, offset)
         self.high_watermark = max(self.log_start_offset, min(self.high_watermark, offset))
         self.leader_epochs.truncate_from_end(offset)
 
@@ -596,6 +620,7 @@ class Log:
     def abandon(self) -> None:
         """Close all files without writing anything, for a deleted or offline log."""
         self.unsynced.detach_directory()
+        self.segments.watch(None)
         if self.swap is not None:
             self.swap.detach_directory()
         for segment in self.segments:

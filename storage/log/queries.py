@@ -2,6 +2,7 @@
 
 from bisect import bisect_right
 
+from kavka.protocol.errors import KafkaError
 from kavka.storage.log.fetch_slice import FetchSlice
 from kavka.storage.log.log import Log
 from kavka.storage.log.txn_index import AbortedTxn
@@ -46,9 +47,16 @@ def aborted_transactions(log: Log, offset: int, fetch_slice: FetchSlice) -> list
     The result may also include later transactions, because the slice's last offset is only
     estimated from the offset index. The extra transactions are harmless: a consumer ignores an
     aborted transaction until the consumer reaches that transaction's records.
+
+    The slice is shortened to end before transactions whose marker may be damaged. If it starts at
+    one, CORRUPT_MESSAGE is raised.
     """
     with log.health.during("read"):
         reaching = log.segments.reaching(offset)
+        for segment in reaching:
+            for each in segment.damage:
+                if 0 <= each.unreplayed_from < each.base_offset and offset < each.base_offset:
+                    _end_before(log, fetch_slice, each.unreplayed_from, segment.error_at(each))
         if fetch_slice.empty or all(segment.txn_index.is_empty for segment in reaching):
             return []
         upper_bound = log.log_end_offset
@@ -56,7 +64,7 @@ def aborted_transactions(log: Log, offset: int, fetch_slice: FetchSlice) -> list
         read = next((each for each in reaching if each.path == fetch_slice.file.path), None)
         if read is not None:
             entry = read.offset_index.first_at_or_after(fetch_slice.position + fetch_slice.size)
-            if entry is not None:
+            if entry is not None and read.is_indexed(entry):
                 # The entry's batch begins after the slice and ends with the entry's offset.
                 upper_bound = entry.offset
             elif (following := log.segments.after(read)) is not None:
@@ -68,3 +76,10 @@ def aborted_transactions(log: Log, offset: int, fetch_slice: FetchSlice) -> list
             if search.complete:
                 break
         return found
+
+
+def _end_before(log: Log, fetch_slice: FetchSlice, offset: int, error: KafkaError) -> None:
+    allowed = log.read(fetch_slice.first_offset_hint, fetch_slice.size, offset)
+    if allowed.empty:
+        raise error
+    fetch_slice.size = min(fetch_slice.size, allowed.size)

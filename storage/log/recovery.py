@@ -1,16 +1,16 @@
 """Log loading, and log recovery after an unclean shutdown. Kafka's ``LogLoader``.
 
-After a clean shutdown, only the batches after the last index entry are scanned. After a crash,
-every segment from the one that contains the recovery point is read. Below the recovery point only
-headers are read, because those records are known to be durable; past it, CRCs are verified too.
+After a clean shutdown, only the batches after each segment's last index entry are scanned. After a
+crash, every segment from the one that contains the recovery point is verified.
 
-The log is truncated before the first invalid batch, and a warning reports what was lost. Trailing
-zeros are preallocated space and are truncated silently. The recovered log is then flushed, which
-moves the recovery point to the log end offset.
+Recovery first marks what is unreadable, and ``losses.py`` then decides whether the log ends there.
+Trailing zeros are preallocated space and are truncated silently. The recovered log is then flushed,
+which moves the recovery point to the log end offset.
 """
 
+import errno
 import random
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from kavka.config.topic import TopicConfig
 from kavka.protocol.errors import KafkaError
@@ -21,7 +21,15 @@ from kavka.storage.checkpoints import LEADER_EPOCHS
 from kavka.storage.encryption.keys import NO_KEYS, Keyring
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.bulk_flush import flush_all
+from kavka.storage.log.damage import DAMAGE_FILE, damage_in, save_damage
 from kavka.storage.log.log import Log
+from kavka.storage.log.losses import (
+    Evidence,
+    apply_start_offset,
+    cut_tear,
+    note_lost_head,
+    note_lost_tail,
+)
 from kavka.storage.log.repair import MAX_OFFSET, LogRepair
 from kavka.storage.log.replay import rebuild_producers
 from kavka.storage.log.segment import Segment
@@ -37,6 +45,8 @@ from kavka.storage.open_files import OpenFiles
 from kavka.storage.producers.manager import ProducerStateManager
 
 log = get_logger("kavka.storage.log.recovery")
+
+_NO_EVIDENCE: Final = Evidence()
 
 
 class RecoveryStats(NamedTuple):
@@ -70,6 +80,7 @@ def load_log(
     topic_id: bytes = ZERO_TOPIC_ID,
     keys: Keyring = NO_KEYS,
     flush: bool = True,
+    evidence: Evidence = _NO_EVIDENCE,
 ) -> LoadedLog:
     """Load the log in ``directory``, creating the directory and an empty log if necessary.
 
@@ -85,9 +96,23 @@ def load_log(
         str(topic_partition),
         expiration_ms=producer_expiration_ms,
     )
-    repair = LogRepair(topic_partition, directory, config, fs, clock, open_files, producers, keys)
+    evidence = evidence._replace(lost_writes=evidence.lost_writes and not clean)
+    repair = LogRepair(
+        topic_partition,
+        directory,
+        config,
+        fs,
+        clock,
+        open_files,
+        producers,
+        keys,
+        recovery_point,
+        evidence,
+    )
     swaps = repair.clear_leftovers()
     repair.load_epochs()
+    first_epoch = repair.epochs.earliest
+    confirmed_start = MAX_OFFSET if first_epoch is None else first_epoch.start_offset
     segments = repair.load_segments()
     first_unverified = MAX_OFFSET
     # If a segment starts exactly at the recovery point, the previous one is recovered too. Its
@@ -97,22 +122,11 @@ def load_log(
         first_unverified = segments.floor(last_flushed).base_offset
     if swaps:
         segments = repair.complete_swaps(segments, swaps)
-    repair.check_indexes(segments, first_unverified)
+    repair.check_flushed(segments, first_unverified)
     if len(segments) and not clean:
-        repair.recover_from(segments, segments.floor(last_flushed), recovery_point)
+        repair.recover_from(segments, segments.floor(last_flushed))
     restarted = False
-    end_offset = _find_end(repair, segments) if len(segments) else log_start_offset
-    if len(segments) and end_offset < log_start_offset:
-        log.warning(
-            "Emptied the log because its end offset was below its start offset partition=%s "
-            "log_end_offset=%d log_start_offset=%d",
-            topic_partition,
-            end_offset,
-            log_start_offset,
-        )
-        for segment in segments:
-            repair.discard(segment)
-        segments, end_offset = Segments(()), log_start_offset
+    end_offset = _find_end(segments.last) if len(segments) else log_start_offset
     if not len(segments):
         first = Segment(
             fs,
@@ -128,8 +142,10 @@ def load_log(
             first.create()  # only its name records the new start offset
             restarted = True
         segments.add(first)
-    start_offset = max(log_start_offset, segments.first.base_offset)
-    repair.complete_epochs(segments, start_offset, end_offset)
+    start_offset = max(
+        min(log_start_offset, confirmed_start, end_offset), segments.first.base_offset
+    )
+    repair.complete_epochs(segments, min(start_offset, confirmed_start), end_offset)
     _load_producers(repair, segments, start_offset, end_offset, clean)
     found_id = ZERO_TOPIC_ID
     if PARTITION_METADATA in repair.names:
@@ -156,6 +172,21 @@ def load_log(
         new_names=not clean or not any(name.endswith(LOG_SUFFIX) for name in repair.names),
         keys=keys,
     )
+    result.deleted_before = min(start_offset, max(confirmed_start, 0))
+    try:
+        cut_bytes = cut_tear(result, recovery_point, evidence)
+        restarted |= apply_start_offset(result, log_start_offset, confirmed_start, evidence)
+    except KafkaError as error:
+        cause = error.__cause__
+        raise (cause if isinstance(cause, OSError) else OSError(errno.EIO, str(error))) from None
+    if clean or repair.orphans:  # after a crash, the leader epochs may not know of retention yet
+        note_lost_head(result)
+    note_lost_tail(result, recovery_point, evidence, repair.names, was_cut=cut_bytes > 0)
+    segments.watch(result.found_damage)
+    for segment, found in damage_in(segments, result.log_end_offset):
+        result.found_damage(segment.path, found)
+    if DAMAGE_FILE in repair.names:
+        save_damage(fs, directory, segments)
     recovered = repair.recovery.recovered
     if not clean or restarted or recovered:
         # The recovered data may exist only in the page cache, so flush it before advancing the
@@ -168,25 +199,13 @@ def load_log(
         segment.release()
     return LoadedLog(
         result,
-        RecoveryStats(len(recovered), repair.recovery.bytes, repair.recovery.cut_bytes),
+        RecoveryStats(len(recovered), repair.recovery.bytes, cut_bytes),
     )
 
 
-def _find_end(repair: LogRepair, segments: Segments) -> int:
-    """Return the log end offset, which is found by scanning the last segment.
-
-    If the scan cannot reach the end of the file, log recovery is run on that segment first.
-    """
-    last = segments.last
-    if last.base_offset not in repair.recovery.recovered and last.size:
-        try:
-            end, size = last.read_end()
-            if size == last.size:
-                return end
-        except KafkaError:
-            pass  # the recovery below logs the problem
-        repair.recover_from(segments, last, last.base_offset)
-    return last.read_end()[0]
+def _find_end(last: Segment) -> int:
+    """Return the log end offset. Damage at the end counts as one offset, to be truncated."""
+    return max([last.read_end(), *(each.base_offset + 1 for each in last.damage)])
 
 
 def _load_producers(

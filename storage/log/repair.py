@@ -1,6 +1,6 @@
 """The steps of log recovery for one partition directory.
 
-They clean up after interrupted operations, rebuild missing indexes and truncate corrupt segments.
+They clean up after interrupted operations, rebuild indexes and mark damage, but remove no record.
 :mod:`kavka.storage.log.recovery` runs them in order.
 """
 
@@ -17,12 +17,16 @@ from kavka.runtime.loggers import get_logger
 from kavka.storage.checkpoints import LEADER_EPOCHS, CorruptCheckpoint
 from kavka.storage.encryption.keys import Keyring
 from kavka.storage.fs import TEMPORARY_SUFFIX, FileSystem
+from kavka.storage.log.damage import DAMAGE_FILE, read_damage
 from kavka.storage.log.epochs import UNDEFINED_EPOCH, LeaderEpochCache
 from kavka.storage.log.index import CorruptIndex
-from kavka.storage.log.replay import rebuild_producers
-from kavka.storage.log.segment import Segment
-from kavka.storage.log.segment_recovery import SegmentRecovery, TruncationPoint
+from kavka.storage.log.losses import Evidence
+from kavka.storage.log.replay import rebuild_producers, skip_in_replay
+from kavka.storage.log.segment import MAX_RELATIVE_OFFSET, Segment
+from kavka.storage.log.segment_recovery import SegmentRecovery
 from kavka.storage.log.segments import Segments
+from kavka.storage.log.survey import Damage
+from kavka.storage.log.txn_index import AbortedTxn, TransactionIndex
 from kavka.storage.names import (
     CLEANED_SUFFIX,
     DELETED_SUFFIX,
@@ -30,8 +34,10 @@ from kavka.storage.names import (
     INDEX_SUFFIX,
     INDEX_SUFFIXES,
     LOG_SUFFIX,
+    SNAPSHOT_SUFFIX,
     SWAP_SUFFIX,
     TIME_INDEX_SUFFIX,
+    TXN_CHECKSUM_SUFFIX,
     TXN_INDEX_SUFFIX,
     parse_segment_file,
     segment_file,
@@ -60,6 +66,8 @@ class LogRepair:
         open_files: OpenFiles,
         producers: ProducerStateManager,
         keys: Keyring,
+        recovery_point: int,
+        evidence: Evidence,
     ) -> None:
         self.topic_partition = topic_partition
         self.directory = directory
@@ -73,7 +81,13 @@ class LogRepair:
         self.names = set(fs.listdir(directory))
         self.epochs = LeaderEpochCache(os.path.join(directory, LEADER_EPOCHS))
         self.epochs_lost = False
-        self.recovery = SegmentRecovery(fs, producers, self.epochs)
+        self.recovery = SegmentRecovery(producers, self.epochs)
+        self._recovery_point = recovery_point
+        self._evidence = evidence
+        self._known = read_damage(fs, directory) if DAMAGE_FILE in self.names else {}
+        self._lost_aborts: list[AbortedTxn] = []  # from the indexes of vanished segments
+        self.orphans: set[int] = set()
+        """The base offsets of the indexes whose ``.log`` file has vanished."""
 
     def path(self, name: str) -> str:
         return os.path.join(self.directory, name)
@@ -94,6 +108,8 @@ class LogRepair:
             stem, suffix = split_suffix(name)
             found = parse_segment_file(stem)
             if suffix in (DELETED_SUFFIX, TEMPORARY_SUFFIX):
+                if found and found[1] == LOG_SUFFIX and stem not in self.names:
+                    self.drop_indexes([found[0]])  # or they would suggest a vanished segment
                 self.remove(name)
             elif found is None:
                 continue
@@ -131,6 +147,7 @@ class LogRepair:
         for base in bases:
             self.remove(segment_file(base, TIME_INDEX_SUFFIX))
             self.remove(segment_file(base, TXN_INDEX_SUFFIX))
+            self.remove(segment_file(base, TXN_CHECKSUM_SUFFIX))
 
     def save_indexes(self, segment: Segment) -> None:
         """Write and sync a segment's rebuilt indexes now, because no later flush will cover them.
@@ -172,46 +189,87 @@ class LogRepair:
         return segment
 
     def load_segments(self) -> Segments:
-        """Return all segments in the directory, and remove orphaned indexes and gap markers."""
-        files = [found for found in map(parse_segment_file, self.names) if found]
-        bases = sorted(base for base, suffix in files if suffix == LOG_SUFFIX)
+        """Return all segments in the directory, and remove the files of those that are gone."""
+        files = sorted(filter(None, map(parse_segment_file, self.names)))
+        bases = {base for base, suffix in files if suffix == LOG_SUFFIX}
         for base, suffix in files:
-            if suffix in INDEX_SUFFIXES and base not in bases:
-                self.remove(segment_file(base, suffix))
-        for name in [name for name in self.names if name.endswith(GAP_SUFFIX)]:
-            if name.removesuffix(GAP_SUFFIX) + LOG_SUFFIX not in self.names:
+            if suffix != SNAPSHOT_SUFFIX and base not in bases:
+                name = segment_file(base, suffix)
+                if suffix == TXN_INDEX_SUFFIX:
+                    with suppress(CorruptIndex):
+                        self._lost_aborts += TransactionIndex(
+                            self.fs, self.path(name), base
+                        ).entries()
                 self.remove(name)
-        return Segments(map(self.segment, bases))
+                if suffix in INDEX_SUFFIXES:
+                    self.orphans.add(base)
+        return Segments(map(self.segment, sorted(bases)))
 
-    def check_indexes(self, segments: Segments, below: int) -> None:
-        """Rebuild missing or corrupt indexes of the segments that start before ``below``.
+    def check_flushed(self, segments: Segments, below: int) -> None:
+        """Check the end and the indexes of each segment that starts before ``below``.
 
-        The records are assumed to be intact, so CRCs are not verified.
+        Only a segment whose indexes must be rebuilt is read in full.
         """
-        for segment in [*segments]:
+        for segment in segments:
             if segment.base_offset >= below:
                 break
-            if not segment.size:
-                segment.reset_indexes()
-                segment.txn_index.reset()
-                continue
+            indexed = self._indexed_beyond_file(segment)
             try:
-                if segment_file(segment.base_offset, INDEX_SUFFIX) not in self.names:
-                    raise CorruptIndex("the offset index is missing")
-                segment.offset_index.sanity_check()
-                if segment_file(segment.base_offset, TIME_INDEX_SUFFIX) not in self.names:
-                    raise CorruptIndex("the time index is missing")
-                segment.time_index.sanity_check()
-                if segment_file(segment.base_offset, TXN_INDEX_SUFFIX) in self.names:
-                    segment.txn_index.sanity_check()
-            except CorruptIndex as error:
+                end = self._check_flushed(segment)
+            except (CorruptIndex, KafkaError) as error:
                 log.warning(
                     "Found a missing or corrupt index, rebuilding it: %s partition=%s segment=%d",
                     error,
                     self.topic_partition,
                     segment.base_offset,
                 )
-                self.recover_from(segments, segment, MAX_OFFSET, only=True)
+                self.replay_to(segments, segment.base_offset)
+                self.drop_indexes([segment.base_offset])
+                self.recovery.recover(segment, MAX_OFFSET)
+                self._check_gap(segment, segment.read_end(), indexed)
+                self.save_indexes(segment)
+            else:
+                self._check_gap(segment, end, indexed)
+            segment.release()
+        segments.recount()
+
+    def _check_flushed(self, segment: Segment) -> int:
+        """Return a segment's end offset. Raises CorruptIndex and KafkaError."""
+        base = segment.base_offset
+        if {
+            segment_file(base, TXN_INDEX_SUFFIX),
+            segment_file(base, TXN_CHECKSUM_SUFFIX),
+        } & self.names:
+            segment.txn_index.check_file()
+        if not segment.size:
+            segment.reset_indexes()
+            if segment.next_base is None:
+                segment.txn_index.reset()
+            return base
+        if segment_file(base, INDEX_SUFFIX) not in self.names:
+            raise CorruptIndex("the offset index is missing")
+        segment.offset_index.sanity_check()
+        if segment_file(base, TIME_INDEX_SUFFIX) not in self.names:
+            raise CorruptIndex("the time index is missing")
+        segment.time_index.sanity_check()
+        if (end := segment.read_end()) != (segment.next_base or self._recovery_point):
+            segment.verify(segment.offset_limit)
+            end = segment.read_end()
+        for offset, unreplayed_from in self._known.items():
+            if base <= offset < segment.offset_limit:
+                segment.verify(offset)
+                found = [each for each in segment.damage if each.base_offset == offset]
+                if found:
+                    segment.mark(found[0]._replace(unreplayed_from=unreplayed_from))
+                elif unreplayed_from >= 0 and offset < end:
+                    raise CorruptIndex("it was built while the segment was damaged")
+        if segment.next_base is None and (
+            segment.offset_index.lookup(base + MAX_RELATIVE_OFFSET).offset >= end
+            or segment.time_index.last_entry.offset >= end
+            or any(each.position + each.size == segment.size for each in segment.damage)
+        ):
+            raise CorruptIndex("it does not end with the last batch")
+        return end
 
     def complete_swaps(self, segments: Segments, swaps: list[int]) -> Segments:
         """Finish interrupted compactions by replacing old segments with their ``.swap`` segment."""
@@ -219,20 +277,20 @@ class LogRepair:
         for base in swaps:
             swap = self.segment(base, SWAP_SUFFIX)
             self.replay_to(Segments(kept) if kept else None, base)
-            cut = self.recovery.recover(swap, 0)
-            self.log_truncation(swap, cut, 0)
-            next_offset = swap.read_end()[0]
+            self.recovery.recover(swap, 0)
+            next_offset = swap.read_end()
             replaced = [
                 segment
                 for segment in kept
                 if segment.base_offset == base  # the swap segment may be empty
                 or (
                     segment.base_offset < next_offset
-                    and (segment.base_offset > base or segment.read_end()[0] > base)
+                    and (segment.base_offset > base or segment.read_end() > base)
                 )
             ]
-            if cut is not None and replaced:
-                self.discard(swap)  # it is corrupt, and its source segments still exist
+            # The first source segment is the first to go, so with it all of them still exist.
+            if swap.damage and any(segment.base_offset == base for segment in replaced):
+                self.discard(swap)
                 continue
             for segment in replaced:
                 self.discard(segment)
@@ -240,6 +298,7 @@ class LogRepair:
             # This syncs the directory, so a power loss cannot restore the discarded segments.
             self.save_indexes(swap)
             swap.rename("")
+            self.names.update(map(os.path.basename, swap.paths()[:3]))
             kept.append(swap)
             log.info(
                 "Completed an interrupted segment swap partition=%s segment=%d",
@@ -250,70 +309,92 @@ class LogRepair:
 
     def discard(self, segment: Segment) -> None:
         segment.release()
-        for path in segment.paths():
+        # The indexes go first, because an index without its segment suggests a loss.
+        for path in (*segment.paths()[1:], segment.path):
             self.fs.unlink(path, missing_ok=True)
 
     # -- recovery -----------------------------------------------------------------------------
 
-    def recover_from(
-        self, segments: Segments, first: Segment, recovery_point: int, *, only: bool = False
-    ) -> None:
-        """Recover the log's segments, starting with the one given by ``first``.
-
-        Recovery truncates a segment at its first invalid batch, and then deletes all later
-        segments. With ``only=True``, just one segment is recovered and the later segments are left
-        alone.
-        """
+    def recover_from(self, segments: Segments, first: Segment) -> None:
+        """Recover the log's segments, starting with the one given by ``first``."""
         self.replay_to(segments, first.base_offset)
-        if only:
-            self.drop_indexes([first.base_offset])
-        else:
-            # The checkpoint file may predate a truncation. Recovery rebuilds the valid entries.
-            self.epochs.truncate_from_end(first.base_offset)
+        # The checkpoint file may predate a truncation. Recovery rebuilds the valid entries.
+        self.epochs.truncate_from_end(first.base_offset)
         for segment in segments.reaching(first.base_offset):
-            following = None if only else segments.after(segment)
-            cut = self.recovery.recover(segment, recovery_point)
-            if only:
-                self.save_indexes(segment)
-            else:
-                segment.write_indexes()
-                self.producers.take_snapshot()
-            if (
-                cut is None
-                and following is not None
-                and self.is_torn(segment, following, recovery_point)
-            ):
-                cut = TruncationPoint(
-                    segment.size, self.producers.end_offset, 0, "the end of the segment is missing"
-                )
-            lost = 0
-            if cut is not None and not only:
-                lost = len(gone := segments.remove_from(segment.base_offset + 1))
-                for later in reversed(gone):  # newest first, so a crash leaves no gap
-                    self.recovery.count_lost(later)
-                    self.discard(later)
-            self.log_truncation(segment, cut, lost)
-            if only or lost:
-                break
+            indexed = self._indexed_beyond_file(segment)
+            self.recovery.recover(segment, self._recovery_point)
+            self._check_gap(segment, max(self.producers.end_offset, segment.base_offset), indexed)
+            segment.write_indexes()
+            self.producers.take_snapshot()
         segments.recount()
 
-    def is_torn(self, segment: Segment, following: Segment, recovery_point: int) -> bool:
-        """Return whether a crash lost records between ``segment`` and ``following``.
+    def _indexed_beyond_file(self, segment: Segment) -> int:
+        """Return an offset that a rolled segment's indexes list but its file lacks, or -1."""
+        if segment.next_base is None:
+            return -1
+        entry = segment.offset_index.lookup(segment.base_offset + MAX_RELATIVE_OFFSET)
+        if entry.position and not segment.is_indexed(entry):
+            # A wrong entry points at other data, and not at zeros or beyond the file.
+            return (
+                entry.offset
+                if 0 < entry.position == segment.reader().data_end(entry.position)
+                else -1
+            )
+        if segment.size and self._may_have_gap(segment.next_base):
+            return -1  # one wrong offset in the time index would turn a valid gap into a loss
+        timestamp, offset = segment.time_index.last_entry
+        return offset if timestamp >= 0 else -1
 
-        Such a loss shows as an offset gap after the batches recovered so far.
-        Segments are synced in order, so nothing after such a gap was ever reported as flushed.
-        Compaction also leaves gaps, so the result is always False for a log that may have been
-        compacted, and for a gap that was flushed or has a marker.
-        """
-        end = max(self.producers.end_offset, segment.base_offset)
-        marker = segment_file(following.base_offset, GAP_SUFFIX)
-        if marker in self.names and self.fs.read_bytes(self.path(marker)) == b"%d" % end:
-            return False
+    def _may_have_gap(self, before: int) -> bool:
         return (
-            following.base_offset > max(end, recovery_point)
-            and self.recovery.is_dense
-            and not self.config.compact
+            self.config.compact or before <= self._evidence.cleaned_to or not self.recovery.is_dense
         )
+
+    def _check_gap(self, segment: Segment, end: int, indexed: int) -> None:
+        """Mark the offsets between ``end`` and the next segment as damage if they were lost.
+
+        ``indexed`` is the result of :meth:`_indexed_beyond_file`. See ``losses.py`` for the rules.
+        """
+        following = segment.next_base
+        if following is None:
+            return
+        if segment.damage and (last := segment.damage[-1]).position + last.size == segment.size:
+            if last.base_offset >= following:  # padding, or what is left of a failed write
+                segment.damage, segment.size = segment.damage[:-1], last.position
+                segment.cut_file()
+            return
+        if end >= following:
+            return
+        marker = segment_file(following, GAP_SUFFIX)
+        is_marked = marker in self.names and self.fs.read_bytes(self.path(marker)) == b"%d" % end
+        if is_marked and end not in self._known:
+            return
+        is_witnessed = any(
+            end <= each < following for each in (indexed, *self.orphans, *self._known)
+        )
+        if not is_witnessed and self._may_have_gap(following):
+            return
+        if is_witnessed or (self._evidence.lost_writes and following > self._recovery_point):
+            reason = "the end of the segment, or the next segment, is missing"
+            begun = (
+                each.first_offset
+                for each in self._lost_aborts
+                if end <= each.last_offset < following
+            )
+            unreplayed_from = min(begun, default=self._known.get(end, -1))
+            lost = Damage(segment.size, 0, end, following - 1, reason, unreplayed_from)
+            segment.mark(lost)
+            if segment.base_offset in self.recovery.recovered:
+                skip_in_replay(self.producers, segment, lost)
+        else:
+            log.warning(
+                "Offsets are absent after a segment, which is a loss unless the topic was once "
+                "compacted partition=%s file=%s first_offset=%d last_offset=%d",
+                self.topic_partition,
+                segment.path,
+                end,
+                following - 1,
+            )
 
     def replay_to(self, segments: Segments | None, offset: int) -> None:
         """Rebuild the producer state as of ``offset``, the base offset of a segment to recover."""
@@ -323,22 +404,6 @@ class LogRepair:
             start = segments.first.base_offset
             rebuild_producers(self.producers, segments, min(start, offset), offset, self.clock)
 
-    def log_truncation(
-        self, segment: Segment, cut: TruncationPoint | None, lost_segments: int
-    ) -> None:
-        if cut is not None:
-            log.warning(
-                "Log recovery truncated a corrupt segment: %s partition=%s file=%s position=%d "
-                "offset=%d bytes=%d later_segments_deleted=%d",
-                cut.reason,
-                self.topic_partition,
-                segment.path,
-                cut.position,
-                cut.offset,
-                cut.bytes,
-                lost_segments,
-            )
-
     # -- leader epochs ------------------------------------------------------------------------
 
     def load_epochs(self) -> None:
@@ -346,7 +411,7 @@ class LogRepair:
             return
         try:
             self.epochs = LeaderEpochCache.load(self.fs, self.epochs.path)
-            self.recovery = SegmentRecovery(self.fs, self.producers, self.epochs)
+            self.recovery = SegmentRecovery(self.producers, self.epochs)
         except CorruptCheckpoint as error:
             log.warning(
                 "Found a corrupt leader epoch checkpoint, rebuilding it from the log: %s "
@@ -365,7 +430,7 @@ class LogRepair:
             epochs.clear()
             for segment in segments:
                 with suppress(KafkaError):  # a corrupt segment fails only those who read it
-                    for batch in segment.batches():
+                    for batch in segment.batches(skip_damage=True):
                         epochs.replay(batch.leader_epoch, batch.base_offset)
         # Releases up to 0.4.0 continued a copied log in the new topic's low epoch, which removed
         # the copied epochs from the cache. Their batches end where one of the first entries starts.

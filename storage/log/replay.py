@@ -11,6 +11,7 @@ from kavka.runtime.loggers import get_logger
 from kavka.storage.log.batch_scan import BatchPosition
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments
+from kavka.storage.log.survey import Damage
 from kavka.storage.producers.entry import AppendOrigin, CompletedTxn, Duplicate
 from kavka.storage.producers.manager import ProducerStateManager
 
@@ -79,6 +80,12 @@ def replay_batch(
     return producers.update(header, header.base_offset, header.max_timestamp, marker)
 
 
+def skip_in_replay(producers: ProducerStateManager, segment: Segment, found: Damage) -> None:
+    """Mark damage that the producer state had to do without. It may hide transaction markers."""
+    begun = (each.txn_first_offset for each in producers.entries() if each.txn_first_offset >= 0)
+    segment.mark(found._replace(unreplayed_from=min([found.base_offset, *begun])))
+
+
 def rebuild_producers(
     producers: ProducerStateManager,
     segments: Segments,
@@ -91,16 +98,26 @@ def rebuild_producers(
     Loads the newest usable snapshot and replays the batches after it. Returns whether any part of
     the log had to be replayed. Does not change transaction indexes. Raises OSError.
     """
-    start = producers.reload(log_start_offset, end_offset, expiry_time_ms(clock))
+
+    def skip(segment: Segment, first: int, end: int) -> None:
+        for each in segment.damage:
+            if first <= each.last_offset and each.base_offset < end:
+                skip_in_replay(producers, segment, each)
+
+    start = expected = producers.reload(log_start_offset, end_offset, expiry_time_ms(clock))
     if start < end_offset:
         for segment in segments.reaching(start):
             if segment.base_offset >= end_offset:
                 break
             try:
-                for batch in segment.batches(segment.find_position(start)):
+                for batch in segment.batches(segment.find_position(start), skip_damage=True):
                     if batch.last_offset >= end_offset:
                         break
+                    if segment.damage:
+                        skip(segment, expected, batch.base_offset)
                     replay_batch(producers, segment, batch)
+                    expected = batch.last_offset + 1
+                skip(segment, expected, end_offset)
             except KafkaError as error:
                 # Producers in the unreadable part stay unknown and may resume at any sequence.
                 log.warning(

@@ -1,34 +1,36 @@
 """A log segment: one ``.log`` file and its indexes. Kafka's ``LogSegment``."""
 
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from itertools import islice
 from typing import Final
 
-from kavka.protocol.errors import KafkaError
 from kavka.protocol.records.batch import NO_TIMESTAMP
-from kavka.runtime.loggers import get_logger
-from kavka.storage.encryption.batches import ENCRYPTED, decrypt
 from kavka.storage.encryption.keys import NO_KEYS, Keyring
 from kavka.storage.fs import Buffer, File, FileSystem
-from kavka.storage.log.batch_scan import BatchPosition, first_ending_at, scan, span_at
 from kavka.storage.log.index import OffsetIndex, TimeIndex
-from kavka.storage.log.segment_file import MAPPED_APPEND_LIMIT, SegmentFile
+from kavka.storage.log.segment_file import MAPPED_APPEND_LIMIT
+from kavka.storage.log.segment_reader import MAX_RELATIVE_OFFSET, SegmentReader
+from kavka.storage.log.survey import Damage
 from kavka.storage.log.txn_index import TransactionIndex
-from kavka.storage.names import INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX, segment_file
+from kavka.storage.names import (
+    DELETED_SUFFIX,
+    INDEX_SUFFIX,
+    TIME_INDEX_SUFFIX,
+    TXN_INDEX_SUFFIX,
+    segment_file,
+)
 from kavka.storage.open_files import OpenFiles
 
-log = get_logger("kavka.storage.log.log")
-
-MAX_RELATIVE_OFFSET: Final = 2**31 - 1
+__all__ = ["MAX_RELATIVE_OFFSET", "RECENT_READ_BYTES_MAX", "Segment"]
 
 _UNKNOWN_SIZE: Final = 2**31
 _POSITIONS_CACHED: Final = 128  # batch positions from the active segment's appends and searches
 RECENT_READ_BYTES_MAX: Final = 16 << 10  # up to this size, copying is cheaper than sendfile
 
 
-class Segment(SegmentFile):
+class Segment(SegmentReader):
     """A ``.log`` file with its indexes and cached metadata.
 
     One thread owns a segment: first the thread that loads it, then the event loop. Any method may
@@ -47,7 +49,6 @@ class Segment(SegmentFile):
         "is_active",
         "is_full",
         "largest_append",
-        "offset_index",
         "roll_jitter_ms",
         "time_index",
         "txn_index",
@@ -90,8 +91,10 @@ class Segment(SegmentFile):
         self.offset_index = OffsetIndex(fs, base + INDEX_SUFFIX, base_offset, index_bytes)
         self.time_index = TimeIndex(fs, base + TIME_INDEX_SUFFIX, base_offset, index_bytes)
         self.txn_index = TransactionIndex(fs, base + TXN_INDEX_SUFFIX, base_offset)
+        self.damage = ()
+        self.next_base = self.on_damage = None
         self.is_active = False
-        self.is_full = False  # one of the indexes is full
+        self.is_full = False  # one of the indexes is full, or the segment is damaged
         self.largest_append = _UNKNOWN_SIZE
         """An upper bound on the size of any batch in the segment.
 
@@ -167,10 +170,14 @@ class Segment(SegmentFile):
         try:
             self._fs.rename(old, self.path)
         except OSError as error:
-            # Even with ``exists`` false there may be a file, left by a failed creation.
-            if self.exists or not isinstance(error, FileNotFoundError):
-                self.suffix = old_suffix
+            # Even with ``exists`` false there may be a file, left by a failed creation. A file that
+            # is to be deleted may have been deleted by hand.
+            self.suffix = old_suffix
+            if not isinstance(error, FileNotFoundError) or (
+                self.exists and not (suffix == DELETED_SUFFIX and self._fs.exists(self.directory))
+            ):
                 raise
+            self.suffix = suffix
         base = os.path.join(self.directory, segment_file(self.base_offset, ""))
         self.offset_index.rename(base + INDEX_SUFFIX + suffix)
         self.time_index.rename(base + TIME_INDEX_SUFFIX + suffix)
@@ -178,7 +185,7 @@ class Segment(SegmentFile):
 
     def paths(self) -> list[str]:
         """Return the paths of all the segment's files, whether or not they exist."""
-        return [self.path, self.offset_index.path, self.time_index.path, self.txn_index.path]
+        return [self.path, self.offset_index.path, self.time_index.path, *self.txn_index.paths()]
 
     # -- writing --------------------------------------------------------------------------
 
@@ -262,7 +269,7 @@ class Segment(SegmentFile):
         self._entries_left = min(
             offsets.max_entries - len(offsets), times.max_entries - 1 - len(times)
         )
-        self.is_full = self._entries_left <= 0
+        self.is_full = self._entries_left <= 0 or bool(self.damage)
 
     # -- metadata -------------------------------------------------------------------------
 
@@ -280,6 +287,11 @@ class Segment(SegmentFile):
             if not self.is_active:
                 self.time_index.release()  # only one of possibly thousands of entries was needed
         return self._max_timestamp
+
+    def raise_max_timestamp(self, timestamp: int, offset: int) -> None:
+        """Correct the largest timestamp, after a batch has contradicted the time index."""
+        if timestamp > self.max_timestamp:
+            self._max_timestamp, self._max_timestamp_offset = timestamp, offset
 
     @property
     def max_timestamp_offset(self) -> int:
@@ -311,7 +323,7 @@ class Segment(SegmentFile):
         The segment's age for segment.ms is measured from this timestamp.
         """
         if self._first_timestamp is None:
-            first = next(self.batches(0), None)
+            first = next(self.batches(skip_damage=True), None)
             if first is None:
                 return NO_TIMESTAMP
             self._first_timestamp = first.max_timestamp
@@ -352,18 +364,11 @@ class Segment(SegmentFile):
 
     # -- reading --------------------------------------------------------------------------
 
-    def batches(self, start: int = 0, end: int | None = None) -> Iterator[BatchPosition]:
-        """Iterate over the batches from position ``start``, which must be a batch boundary."""
-        end = self.size if end is None else end
-        if start >= end:
-            return iter(())
-        return scan(self._fs, self.file(), start, end)
-
-    def read_batch(self, batch: BatchPosition) -> bytes:
-        """Read a batch, decrypting it if necessary. Raises KafkaError if it was tampered with."""
-        data = self.pread(batch.size, batch.position)
-        encrypted = batch.header is not None and batch.header.magic == ENCRYPTED
-        return decrypt(data, self._keys) if encrypted else data
+    def mark(self, found: Damage) -> None:
+        """Record damage, and leave further appends to a new segment."""
+        self._positions.clear()
+        self.is_full = True
+        super().mark(found)
 
     def read_recent(self, offset: int, end_offset: int | None, max_bytes: int) -> bytes | None:
         """Return a copy of the batches from ``offset`` up to ``end_offset``, or None.
@@ -374,7 +379,7 @@ class Segment(SegmentFile):
         """
         start = self._positions.get(offset)
         end = self.size if end_offset is None else self._positions.get(end_offset)
-        if start is None or end is None or self.may_be_encrypted:
+        if start is None or end is None or self.may_be_encrypted or self.damage:
             return None
         size = end - start
         if not 0 < size <= max_bytes or size > RECENT_READ_BYTES_MAX:
@@ -386,13 +391,13 @@ class Segment(SegmentFile):
         return data if len(data) == size else None
 
     def find_position(self, offset: int) -> int:
-        """Return the position of the first batch that ends at or after ``offset``.
+        """Return the position of the first batch or damage that ends at or after ``offset``.
 
         If there is no such batch, return the segment's ``size``.
         """
         position = self._positions.get(offset)
         if position is None:
-            position = self._search(offset)
+            position = self._search(max(offset, self.base_offset))
             # Cache the position, because consumer groups that read the same backlog usually fetch
             # the same offsets.
             if self.is_active and offset >= self.base_offset and position < self.size:
@@ -400,57 +405,6 @@ class Segment(SegmentFile):
                     self._forget_older_positions()
                 self._positions[offset] = position
         return position
-
-    def _search(self, offset: int) -> int:
-        file = self.file()
-        indexed_offset, start = self.offset_index.lookup(offset)
-        span = span_at(self._fs, file, start, self.size) if start else None
-        if span is not None and self.base_offset <= span[0] <= span[1] <= indexed_offset:
-            if span[1] >= offset:
-                return start
-            start += span[2]
-        elif start:  # an old message format, or a corrupt index
-            start = self._start_for(offset)
-        return first_ending_at(self._fs, file, start, self.size, offset)
-
-    def batches_from(self, offset: int) -> Iterator[BatchPosition]:
-        """Iterate over the batches, starting at or before the one that contains ``offset``."""
-        return self.batches(self._start_for(offset))
-
-    def _start_for(self, offset: int) -> int:
-        """Return the file position from which to scan for ``offset``, using the offset index.
-
-        If the index turns out to be corrupt, it is rebuilt first.
-        """
-        entry = self.offset_index.lookup(offset)
-        if entry.position:
-            # Trust an index entry only if a matching batch is stored at its position.
-            try:
-                batch = next(self.batches(entry.position), None)
-            except KafkaError:
-                batch = None
-            if batch is None or not (
-                self.base_offset <= batch.base_offset <= batch.last_offset <= entry.offset
-            ):
-                log.warning(
-                    "Found an invalid index entry, rebuilding the index file=%s entry=%s",
-                    self.offset_index.path,
-                    tuple(entry),
-                )
-                self.rebuild_indexes()
-                entry = self.offset_index.lookup(offset)
-        return entry.position
-
-    def read_end(self) -> tuple[int, int]:
-        """Return the offset and the file position that follow the segment's last batch.
-
-        For an empty segment, the offset is the base offset. The position is less than the segment's
-        ``size`` if the file has extra bytes after the last complete batch.
-        """
-        last, end = self.base_offset - 1, 0
-        for batch in self.batches_from(self.base_offset + MAX_RELATIVE_OFFSET):
-            last, end = batch.last_offset, batch.position + batch.size
-        return last + 1, end
 
     # -- truncation and index maintenance -------------------------------------------------
 
@@ -461,11 +415,15 @@ class Segment(SegmentFile):
         ``offset``.
         """
         position = self.find_position(offset)
-        first = next(self.batches(position), None)
-        if first is not None:
+        removed = [each for each in self.damage if each.position >= position]
+        if removed and removed[0].position == position:
+            offset = min(offset, removed[0].base_offset)
+        elif first := next(self.batches(position, skip_damage=True), None):
             offset = min(offset, first.base_offset)
+        if position < self.size:
             self._cut(self.file(), position)
             self.size = position
+        self.damage = tuple(each for each in self.damage if each not in removed)
         self.offset_index.truncate_to(offset)
         self.time_index.truncate_to(offset)
         self.txn_index.truncate_to(offset)
@@ -509,19 +467,22 @@ class Segment(SegmentFile):
         self.size = 0
 
     def rebuild_indexes(self) -> None:
-        """Rebuild the offset index and time index from the batch headers."""
-        end = self.size
-        self.reset_indexes()
-        for batch in scan(self._fs, self.file(), 0, end):
-            self.account(
-                batch.position,
-                batch.size,
-                batch.base_offset,
-                batch.last_offset,
-                batch.max_timestamp,
-                batch.last_offset,
-            )
-        self.size = end
+        """Rebuild the offset index and time index beside the old ones, which a failure keeps."""
+        new = Segment(self._fs, self.directory, self.base_offset, self._open_files, created_ms=0)
+        new.index_interval = self.index_interval
+        new.offset_index.max_entries = self.offset_index.max_entries
+        new.time_index.max_entries = self.time_index.max_entries
+        new.set_suffix(self.suffix)
+        new.reset_indexes()
+        for each in self.reader().survey(0, self.base_offset):
+            if isinstance(each, Damage):
+                self.mark(each)
+            else:
+                new.account(*each[:5], each.last_offset)
+        self.offset_index, self.time_index = new.offset_index, new.time_index
+        self._max_timestamp = new._max_timestamp
+        self._max_timestamp_offset = new._max_timestamp_offset
+        self._unindexed, self._entries_left = new._unindexed, 0
         if not self.is_active:
             self.write_indexes()
 

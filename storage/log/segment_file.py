@@ -36,7 +36,6 @@ that are still in the window (``Segment.read_recent``), whose pages the appends 
 import errno
 import os
 from collections.abc import Sequence
-from struct import Struct
 from typing import Final
 
 from kavka.config.limits import ENCRYPTED_READ_BYTES_MAX
@@ -60,7 +59,6 @@ LARGEST_RESERVE: Final = 1 << 24  # bytes; the largest step
 WRITES_AHEAD: Final = 4  # a step also covers this many writes of the current size
 KEPT_FREE: Final = 1 << 20  # bytes of each volume that records may never use
 
-_LENGTH: Final = Struct(">i")
 _ZEROS: Final = memoryview(bytes(max(*WINDOW_SIZES, LARGE_FILL_STEP)))  # never written: no memory
 
 
@@ -166,7 +164,7 @@ class SegmentFile:
         file = self._file
         self.in_use = True
         if file is None:
-            file = self._fs.open(self.path, write=True, create=not self.exists)
+            file = self._open()
             if self.exists:
                 self._reserved = self._fs.file_size(file)
             else:
@@ -176,6 +174,9 @@ class SegmentFile:
             self._file = file
             self._open_files.opened(self)
         return file
+
+    def _open(self) -> File:
+        return self._fs.open(self.path, write=True, create=not self.exists)
 
     def close_file(self) -> None:
         """Close the file and its mapping until they are needed again."""
@@ -190,8 +191,7 @@ class SegmentFile:
 
     def batch_size_at(self, position: int) -> int:
         """Return the size in bytes of the batch at ``position``."""
-        length: int = _LENGTH.unpack_from(self.pread(LOG_OVERHEAD, position), 8)[0]
-        return length + LOG_OVERHEAD
+        return int.from_bytes(self.pread(4, position + 8), "big") + LOG_OVERHEAD
 
     @property
     def key_id(self) -> bytes:
@@ -199,9 +199,13 @@ class SegmentFile:
         if self._key_id is None:
             if not self.size:
                 return b""
-            self._key_id = key_id_of(self.pread(FRONT_SIZE, 0))
+            self._key_id = key_id_of(self.pread(FRONT_SIZE, self._first_intact()))
             self.may_be_encrypted = self._key_id != b""
         return self._key_id
+
+    def _first_intact(self) -> int:
+        """Return the position of a batch whose header can be trusted."""
+        return 0
 
     def encrypt_with(self, key: Key | None) -> None:
         """Set the key that encrypts new appends, or None for no encryption.

@@ -1,10 +1,11 @@
 """The ordered segments of a log. Kafka's ``LogSegments``."""
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import overload
 
 from kavka.storage.log.segment import Segment
+from kavka.storage.log.survey import Damage
 
 
 class Segments(Sequence[Segment]):
@@ -14,13 +15,25 @@ class Segments(Sequence[Segment]):
     bytes of records in all segments. Code that appends to a segment must also update ``size``.
     """
 
-    __slots__ = ("_bases", "_segments", "size")
+    __slots__ = ("_bases", "_on_damage", "_segments", "size")
 
     def __init__(self, segments: Iterable[Segment]) -> None:
         self._segments = sorted(segments, key=lambda segment: segment.base_offset)
         self._bases = [segment.base_offset for segment in self._segments]
         self.size = 0
         self.recount()
+        self.watch(None)
+
+    def watch(self, on_damage: Callable[[str, Damage], None] | None) -> None:
+        """Set the callback for damage that is found in any segment, now or later."""
+        self._on_damage = on_damage
+        self._link(0, len(self))
+
+    def _link(self, start: int, end: int) -> None:
+        for index in range(max(start, 0), end):
+            segment = self._segments[index]
+            segment.next_base = self._bases[index + 1] if index + 1 < len(self) else None
+            segment.on_damage = self._on_damage
 
     def recount(self) -> None:
         """Recompute ``size``."""
@@ -79,6 +92,7 @@ class Segments(Sequence[Segment]):
         self._segments.append(segment)
         self._bases.append(segment.base_offset)
         self.size += segment.size
+        self._link(len(self) - 2, len(self))
 
     def remove_first(self) -> Segment:
         """Remove and return the oldest segment."""
@@ -103,6 +117,7 @@ class Segments(Sequence[Segment]):
         self._segments[start : start + len(run)] = [new]
         self._bases[start : start + len(run)] = [new.base_offset]
         self.size += new.size - sum(segment.size for segment in run)
+        self._link(start, start + 1)
 
     def remove_from(self, offset: int) -> list[Segment]:
         """Remove and return all segments that start at or past ``offset``."""
@@ -110,4 +125,5 @@ class Segments(Sequence[Segment]):
         gone = self._segments[index:]
         del self._segments[index:], self._bases[index:]
         self.size -= sum(segment.size for segment in gone)
+        self._link(index - 1, index)
         return gone

@@ -18,10 +18,12 @@ from typing import Final, NamedTuple
 from kavka.storage.fs import File, FileSystem
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment_file import KEPT_FREE
+from kavka.storage.log.survey import read_around_errors
 from kavka.storage.names import LOG_SUFFIX, parse_segment_file, segment_file
 
 _NAME: Final = re.compile(r"truncated-([0-9]+)-(committed|uncommitted)-([0-9]+)-([0-9]+)")
 _PARTIAL: Final = ".partial"  # not .tmp, which log recovery would try to unlink
+_DAMAGED: Final = ".damaged"  # ends the name of a file that holds no intact batch
 _CHUNK: Final = 1 << 20
 
 
@@ -49,11 +51,12 @@ class FileRange(NamedTuple):
     size: int
     base_offset: int
     may_link: bool  # the range is a whole file that is no longer written to
+    is_damaged: bool = False
 
     @property
     def name(self) -> str:
         """The name of the file in the tail's directory."""
-        return segment_file(self.base_offset, LOG_SUFFIX)
+        return segment_file(self.base_offset, LOG_SUFFIX) + _DAMAGED * self.is_damaged
 
 
 def ranges_from(log: Log, offset: int) -> list[FileRange]:
@@ -65,9 +68,18 @@ def ranges_from(log: Log, offset: int) -> list[FileRange]:
             base, position = segment.base_offset, 0
             if is_cut and segment.size:
                 position = segment.find_position(offset)
-                base = next((each.base_offset for each in segment.batches(position)), base)
+                batches = segment.batches(position, skip_damage=True)
+                base = next((each.base_offset for each in batches), base)
+            for each in segment.damage:
+                if each.position > position:
+                    size = each.position - position
+                    ranges.append(FileRange(segment.path, position, size, base, False))
+                if each.position >= position:
+                    if each.size:
+                        ranges.append(FileRange(segment.path, *each[:3], False, True))
+                    position, base = each.position + each.size, each.last_offset + 1
             if size := segment.size - position:
-                may_link = not is_cut and segment is not log.segments.last
+                may_link = not (is_cut or position) and segment is not log.segments.last
                 ranges.append(FileRange(segment.path, position, size, base, may_link))
     return ranges
 
@@ -80,15 +92,16 @@ def parse_tail(name: str) -> Tail | None:
     return Tail(int(found[1]), found[2] == "committed", int(found[3]), int(found[4]), 0)
 
 
-def files_of(fs: FileSystem, directory: str) -> list[FileRange]:
+def files_of(fs: FileSystem, directory: str, *, with_damaged: bool = False) -> list[FileRange]:
     """Return the ``.log`` files of a tail in offset order, or none if it has been removed."""
     files = []
     with suppress(FileNotFoundError, NotADirectoryError):
         for name in fs.listdir(directory):
             path = os.path.join(directory, name)
-            found = parse_segment_file(name)
+            is_damaged = with_damaged and name.endswith(_DAMAGED)
+            found = parse_segment_file(name.removesuffix(_DAMAGED * is_damaged))
             if found and found[1] == LOG_SUFFIX and (stat := fs.stat(path)):
-                files.append(FileRange(path, 0, stat.size, found[0], True))
+                files.append(FileRange(path, 0, stat.size, found[0], True, is_damaged))
     return files
 
 
@@ -97,7 +110,8 @@ def load_tails(fs: FileSystem, directory: str) -> list[Tail]:
     tails = []
     for name in fs.listdir(directory):
         if tail := parse_tail(name):
-            size = sum(each.size for each in files_of(fs, os.path.join(directory, name)))
+            files = files_of(fs, os.path.join(directory, name), with_damaged=True)
+            size = sum(each.size for each in files)
             tails.append(tail._replace(size=size))
         elif parse_tail(name.removesuffix(_PARTIAL)):
             fs.remove_tree(os.path.join(directory, name))
@@ -114,6 +128,7 @@ def write_tail(
     """
     parent, partial = os.path.dirname(directory), directory + _PARTIAL
     try:
+        fs.remove_tree(partial)
         fs.mkdir(partial)
         copied = [each for each in ranges if not (each.may_link and _link(fs, each, partial))]
         # Filling the disk in vain would make the appends of other partitions fail.
@@ -157,6 +172,8 @@ def _copy(fs: FileSystem, part: FileRange, target: File, is_cancelled: Callable[
         for done in range(0, part.size, _CHUNK):
             if is_cancelled():
                 raise OSError(errno.EAGAIN, "the broker is stopping")
-            data = fs.pread(source, min(_CHUNK, part.size - done), part.position + done)
+            data = read_around_errors(
+                fs, source, min(_CHUNK, part.size - done), part.position + done
+            )
             fs.pwrite(target, data, done)
     fs.fdatasync(target)

@@ -11,6 +11,7 @@ from typing import Final
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.records.batch import BatchHeader
 from kavka.runtime.time_slicing import SlicedWork
+from kavka.storage.log.damage import save_damage
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.log import Log
 from kavka.storage.log.replay import EndMarker, marker_of, rebuild_producers
@@ -119,7 +120,7 @@ def truncate_fully(log: Log, offset: int) -> None:
         log.files.truncate_fully(offset)
         log.producers.reset(offset)
         log.leader_epochs.clear()
-        log.log_start_offset = log.recovery_point = offset
+        log.log_start_offset = log.deleted_before = log.recovery_point = offset
         log.end_at(offset)
         _notify_owner(log, deletions)
 
@@ -130,6 +131,7 @@ def _notify_owner(log: Log, deletions: list[SegmentDeletion]) -> None:
     The log manager runs ``deletions`` in a thread and checkpoints the new log end offset. If the
     log has no manager, the files are deleted right here.
     """
+    save_damage(log.fs, log.directory, log.segments)
     if log.on_truncated is not None:
         log.on_truncated(log, deletions)
     else:

@@ -2,21 +2,24 @@
 
 Entries are 34 bytes, big-endian, ordered by last offset: ``version:int16 = 0, producer_id,
 first_offset, last_offset, last_stable_offset:int64``. A segment without aborted transactions has no
-file.
+file, so a lost index would look like none. A ``.txncrc`` file therefore holds its checksum. If the
+two disagree, as they also do after an earlier release has changed the index, it is rebuilt.
 
 Like the other indexes (:mod:`kavka.storage.log.index`), it is held in memory while it grows,
 written out by the log, and rebuilt after a crash. The in-memory form is the file's bytes, so
 loading and searching run no Python code per entry.
 """
 
+from binascii import crc32
 from bisect import bisect_left
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from struct import Struct
 from typing import Final, NamedTuple
 
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.index import CorruptIndex
+from kavka.storage.names import TXN_CHECKSUM_SUFFIX, TXN_INDEX_SUFFIX
 from kavka.storage.producers.entry import CompletedTxn
 
 _VERSION: Final = 0
@@ -61,6 +64,10 @@ class TransactionIndex:
         self.base_offset = base_offset
         self._data: bytearray | None = None
         self._saved = 0  # bytes in the file; -1 if the file is not a prefix of _data
+
+    def paths(self) -> tuple[str, str]:
+        """Return the paths of the index and of its checksum."""
+        return self.path, _checksum_path(self.path)
 
     def append(self, completed: CompletedTxn) -> None:
         """Add an aborted transaction. Calls must be in order of marker offset."""
@@ -131,7 +138,8 @@ class TransactionIndex:
         if data is None or self._saved == len(data):
             return False
         if not data:
-            self._fs.unlink(self.path, missing_ok=True)
+            for path in self.paths():
+                self._fs.unlink(path, missing_ok=True)
             self._saved = 0
             return True
         file = self._fs.open(self.path, write=True, create=True)
@@ -141,10 +149,27 @@ class TransactionIndex:
             self._fs.truncate(file, start)
             added = data[start:]
             self._fs.pwrite(file, added, start)
+            self._write_checksum(data[: start + len(added)])
             self._saved = start + len(added)
         finally:
             file.close()
         return True
+
+    def _write_checksum(self, data: bytearray) -> None:
+        with closing(self._fs.open(_checksum_path(self.path), write=True, create=True)) as file:
+            self._fs.pwrite(file, b"%08x" % crc32(data), 0)
+
+    def check_file(self) -> None:
+        """Validate the file, and give it a checksum if it has none. Raises CorruptIndex."""
+        self.sanity_check()
+        try:
+            stored = self._fs.read_bytes(_checksum_path(self.path))[:8]
+        except FileNotFoundError:
+            with suppress(OSError):  # a full disk must not prevent a start
+                self._write_checksum(self._load())
+            return
+        if stored and stored != b"%08x" % crc32(self._load()):
+            raise CorruptIndex(f"transaction index {self.path} does not match its checksum")
 
     def release(self) -> None:
         """Write the entries to the file and drop them from memory. The next lookup reloads them."""
@@ -155,6 +180,8 @@ class TransactionIndex:
         """Rename the file if it exists, keeping the entries in memory."""
         with suppress(FileNotFoundError):
             self._fs.rename(self.path, path)
+        with suppress(FileNotFoundError):
+            self._fs.rename(_checksum_path(self.path), _checksum_path(path))
         self.path = path
 
     def sanity_check(self) -> None:
@@ -183,6 +210,11 @@ class TransactionIndex:
         self._data = bytearray(data)
         self._saved = len(data)
         return self._data
+
+
+def _checksum_path(path: str) -> str:
+    stem, _, suffix = path.rpartition(TXN_INDEX_SUFFIX)
+    return stem + TXN_CHECKSUM_SUFFIX + suffix
 
 
 def decode_entries(data: bytes) -> Iterator[AbortedTxn]:

@@ -29,7 +29,14 @@ def walk(
             current = log.segments.floor(offset)
             if current is not segment:
                 segment, position = current, _first_position(current, offset, timestamp)
-            batches = [*islice(current.batches(position), _BATCHES_PER_STEP)]
+                passed = (each for each in current.damage if each.position < position)
+                offset = max([offset, *(each.last_offset + 1 for each in passed)])
+            limit = current.readable_end(offset, position)
+            batches = [
+                *islice(current.batches(position, limit, skip_damage=True), _BATCHES_PER_STEP)
+            ]
+            limit = current.readable_end(offset, position)  # the scan may have found damage
+            batches = [each for each in batches if each.position < limit]
         if batches:
             position = batches[-1].position + batches[-1].size
             offset = max(offset, batches[-1].last_offset + 1)

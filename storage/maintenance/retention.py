@@ -15,6 +15,7 @@ from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import report
 from kavka.storage.log.deletion import (
     SEGMENTS_AT_ONCE,
+    confirm_ages,
     delete_old_segments,
     old_segments,
     prepare_deletion,
@@ -55,27 +56,30 @@ async def expire(
     """
     now_ms, end = expiry_time_ms(clock), each.log_end_offset
 
-    def due() -> int:
+    async def due() -> int:
         """Count the segments to delete next, and set the time by which they have expired."""
         nonlocal now_ms
         at_most = SEGMENTS_AT_ONCE
         if only_purged:
             following = each.segments[1 : 1 + at_most]
-            at_most = sum(segment.base_offset <= each.log_start_offset for segment in following)
+            at_most = sum(segment.base_offset <= each.deleted_before for segment in following)
         if outlived := min(at_most, _outlived(each, clock)):
-            now_ms = clock.wall_ms()
-            return len(old_segments(each, now_ms, outlived))
-        now_ms = min(now_ms, expiry_time_ms(clock))
-        return len(old_segments(each, now_ms, at_most))
+            now_ms, at_most = clock.wall_ms(), outlived
+        else:
+            now_ms = min(now_ms, expiry_time_ms(clock))
+        reasons = old_segments(each, now_ms, at_most)
+        for _ in confirm_ages(each, reasons):  # the deletion then uses the confirmed timestamps
+            await asyncio.sleep(0)
+        return min(len(reasons), len(each.segments)) if may_continue(each) else 0
 
     try:
         if may_continue(each):
             roll_if_mostly_deleted(each)
-        while may_continue(each) and (count := due()):
+        while may_continue(each) and (count := await due()):
             if prepare_deletion(each, count):
                 await owner.flush(each)
                 if each in _first_seen and may_continue(each):
-                    count = min(count, due())  # other segments may be the oldest by now
+                    count = min(count, await due())  # other segments may be the oldest by now
             gone = delete_old_segments(each, now_ms, count) if may_continue(each) else []
             if not gone:
                 return

@@ -16,6 +16,7 @@ from kavka.storage.checkpoints import HIGH_WATERMARKS, LOG_START_OFFSETS, RECOVE
 from kavka.storage.log.flush import Flusher
 from kavka.storage.log.log import Log
 from kavka.storage.maintenance.retention import RetentionLogManager, expire
+from kavka.storage.open_files import OpenFiles
 
 log = get_logger("kavka.storage.upkeep.upkeep")
 
@@ -28,6 +29,9 @@ class MaintenanceLogManager(RetentionLogManager, Protocol):
 
     @property
     def flusher(self) -> Flusher: ...
+
+    @property
+    def open_files(self) -> OpenFiles: ...
 
     def __iter__(self) -> Iterator[Log]: ...
 
@@ -97,6 +101,7 @@ class LogMaintenance:
             checkpoint(HIGH_WATERMARKS),
         )
         every(FLUSH_CHECK * 1000, FLUSH_CHECK, self.check_flush)
+        every(FLUSH_CHECK * 1000, FLUSH_CHECK, self.flush_closed)
         expiry_ms = number("producer.id.expiration.check.interval.ms")
         every(expiry_ms, expiry_ms / 1000, self.expire_producers)
         self._tasks.append(start_restarting(self._free_purged, loop))
@@ -156,6 +161,17 @@ class LogMaintenance:
         for each in self._timed:
             if each.unflushed and (now - each.last_flushed) * 1000 >= each.config.flush_ms:
                 self._logs.flusher.request(each)
+
+    async def flush_closed(self) -> None:
+        """Flush the logs whose file was closed with unflushed records, one at a time.
+
+        The kernel can forget a write error once no descriptor of the file is left.
+        """
+        if self._logs.open_files.has_evicted:
+            self._logs.open_files.has_evicted = False
+            async for each in iterate_in_slices(self._logs, _LOGS_AT_ONCE):
+                if each.unflushed and each.offline is None and not each.files.active.is_open:
+                    await self._logs.flush(each)
 
     async def expire_producers(self) -> None:
         """Remove expired producer ids from all logs."""

@@ -155,7 +155,7 @@ class TruncatedRecords:
             if not goes_on():
                 return False
             log.health.require_online()
-            first = max(offset, log.log_start_offset)  # earlier records were deleted on purpose
+            first = max(offset, log.deleted_before)
             ranges = ranges_from(log, first)
             tail = self._tail_of(log, first, ranges, is_superseded) if ranges else None
             if tail is None or not self._keeps(log, tail):
@@ -187,7 +187,7 @@ class TruncatedRecords:
 
     def _tail_of(self, log: Log, offset: int, ranges: list[FileRange], is_superseded: bool) -> Tail:
         self._last_ms = max(self._clock.wall_ms(), self._last_ms + 1)  # makes the name unique
-        first = max(min(offset, ranges[0].base_offset), log.log_start_offset)  # a batch goes whole
+        first = max(min(offset, ranges[0].base_offset), log.deleted_before)  # a batch goes whole
         size = sum(each.size for each in ranges)
         is_committed = offset < log.high_watermark and not is_superseded
         return Tail(self._last_ms, is_committed, first, log.log_end_offset - 1, size)
@@ -349,7 +349,7 @@ class TruncatedRecords:
                 await asyncio.to_thread(remove_tail, self._fs, target)
             else:
                 source = os.path.join(log.directory, name)
-                files = await asyncio.to_thread(files_of, self._fs, source)
+                files = await asyncio.to_thread(files_of, self._fs, source, with_damaged=True)
                 if files and (failure := await self._write(target, files)):
                     raise failure
             mirrored ^= {name}

@@ -154,7 +154,8 @@ def test_rename_moves_the_file(tmp_path: Path) -> None:
     transactions.append(aborted(1000, 101, 110, 111))
     transactions.write_out()
     transactions.rename(transactions.path.removesuffix(".deleted"))
-    assert [path.name for path in tmp_path.iterdir()] == [f"{100:020}.txnindex"]
+    names = sorted(path.name for path in tmp_path.iterdir())
+    assert names == [f"{100:020}.txncrc", f"{100:020}.txnindex"]
 
 
 class FullDisk(FileSystem):

@@ -1,0 +1,189 @@
+"""The rules by which log recovery tells a torn write from damage, and a loss from a valid gap.
+
+* A *tear* is the unfinished end of a log. It is set aside with all that follows, and the log is
+  truncated. Intact batches can follow a tear only if unsynced writes were lost.
+* Anything else that is unreadable is *damage*. It stays in place, and the log continues after it.
+* Compaction leaves offset gaps, so a gap is damage only if another file shows that it had records.
+"""
+
+import os
+from collections.abc import Collection
+from typing import NamedTuple
+
+from kavka.runtime.loggers import get_logger
+from kavka.storage.checkpoints import LOG_START_OFFSETS
+from kavka.storage.fs import is_transient
+from kavka.storage.log.damage import LostTail, damage_in, placeholder
+from kavka.storage.log.log import Log
+from kavka.storage.log.segment import MAX_RELATIVE_OFFSET, Segment
+from kavka.storage.log.segment_file import MAPPED_APPEND_LIMIT
+from kavka.storage.log.survey import Damage
+from kavka.storage.log.truncated_files import Tail, ranges_from, write_tail
+from kavka.storage.log.truncation import truncate, truncate_fully
+from kavka.storage.names import parse_segment_file
+
+logger = get_logger("kavka.storage.log.recovery")
+
+
+class Evidence(NamedTuple):
+    """The facts about a log's last run, apart from its start offset and recovery point."""
+
+    high_watermark: int = 0
+    cleaned_to: int = 0  # compaction may have left gaps below this offset
+    lost_writes: bool = True  # whether an unclean shutdown may have lost unsynced writes
+    is_only_copy: bool = False
+
+
+def cut_tear(log: Log, recovery_point: int, evidence: Evidence) -> int:
+    """Set aside and truncate the log's torn end, if any; return its bytes. Raises OSError."""
+    for segment, found in [*damage_in(log.segments, log.log_end_offset)]:
+        if _is_tear(log, segment, found, recovery_point, evidence):
+            size = _set_aside(log, found.base_offset, evidence)
+            if size is None:
+                continue
+            later = len(log.segments.reaching(segment.base_offset)) - 1
+            truncate(log, found.base_offset)
+            logger.warning(
+                "Log recovery truncated a corrupt segment: %s partition=%s file=%s position=%d "
+                "offset=%d bytes=%d later_segments_set_aside=%d",
+                found.reason,
+                log.topic_partition,
+                segment.path,
+                found.position,
+                found.base_offset,
+                size,
+                later,
+            )
+            return size
+    return 0
+
+
+def _is_tear(
+    log: Log, segment: Segment, found: Damage, recovery_point: int, evidence: Evidence
+) -> bool:
+    is_last = segment is log.segments.last
+    if is_last and found.position + found.size == segment.size:
+        return True  # its offsets are unknown, so the log cannot continue after it
+    if found.last_offset < recovery_point or (found.size and found.base_offset < recovery_point):
+        return False
+    # A kill can interrupt the copy into a memory mapping, which writes its bytes in any order.
+    return evidence.lost_writes or (
+        is_last
+        and segment.size - found.position <= MAPPED_APPEND_LIMIT
+        and found.base_offset >= evidence.high_watermark
+    )
+
+
+def _set_aside(log: Log, offset: int, evidence: Evidence) -> int | None:
+    """Copy the log from ``offset``; return the bytes, or None if intact batches found no room."""
+    ranges = ranges_from(log, offset)
+    size = sum(each.size for each in ranges)
+    intact = [each.base_offset for each in ranges if not each.is_damaged]
+    # A replica fetches the records again, so only the only copy needs an operator.
+    is_committed = evidence.is_only_copy and bool(intact) and intact[0] < evidence.high_watermark
+    tail = Tail(log.clock.wall_ms(), is_committed, offset, log.log_end_offset - 1, size)
+    while log.fs.exists(path := os.path.join(log.directory, tail.name)):
+        tail = tail._replace(time_ms=tail.time_ms + 1)
+    try:
+        if ranges:
+            write_tail(log.fs, path, ranges, lambda: False)
+    except OSError as error:
+        if not is_transient(error):
+            raise
+        if intact:
+            return None
+    return size
+
+
+def apply_start_offset(log: Log, checkpointed: int, confirmed: int, evidence: Evidence) -> bool:
+    """Apply the checkpointed start offset; return whether the log was emptied.
+
+    ``confirmed`` is the start offset according to the leader epochs. The records between the two
+    are hidden, but not deleted. Raises OSError and KafkaError.
+    """
+    end = log.log_end_offset
+    if checkpointed <= log.log_start_offset:
+        return False
+    is_emptied = checkpointed > end and (evidence.lost_writes or checkpointed == confirmed)
+    is_emptied = is_emptied and _set_aside(log, log.deleted_before, Evidence()) is not None
+    if is_emptied:
+        outcome = "the log restarts there"
+        truncate_fully(log, checkpointed)
+    elif checkpointed > end:
+        outcome = "it was ignored"
+    else:
+        outcome = "the records below it are hidden but kept"
+        log.log_start_offset = log.high_watermark = checkpointed
+        log.producers.on_log_start(checkpointed)
+    logger.warning(
+        "The log did not confirm its start offset, so %s partition=%s file=%s offset=%d "
+        "log_end_offset=%d",
+        outcome,
+        log.topic_partition,
+        os.path.join(os.path.dirname(log.directory), LOG_START_OFFSETS),
+        checkpointed,
+        end,
+    )
+    return is_emptied
+
+
+def note_lost_head(log: Log) -> None:
+    """Warn if the oldest segments are gone, although no request or policy deleted them."""
+    if log.deleted_before < log.segments.first.base_offset:
+        logger.warning(
+            "The segments before this file are missing; other replicas keep theirs partition=%s "
+            "file=%s first_offset=%d last_offset=%d",
+            log.topic_partition,
+            log.segments.first.path,
+            log.deleted_before,
+            log.segments.first.base_offset - 1,
+        )
+
+
+def note_lost_tail(
+    log: Log, recovery_point: int, evidence: Evidence, names: Collection[str], *, was_cut: bool
+) -> None:
+    """Set ``lost_tail`` if the log was cut, or ends before records that no crash can have taken.
+
+    ``names`` are the files that its directory had.
+    """
+    known_end = recovery_point
+    if not evidence.lost_writes or log.config.flush_messages <= 1:
+        known_end = max(known_end, evidence.high_watermark)
+    if was_cut:
+        log.lost_tail = LostTail(log.log_end_offset, False, False)
+    if known_end > log.log_end_offset:
+        named = max((found[0] for found in map(parse_segment_file, names) if found), default=0)
+        log.lost_tail = LostTail(
+            known_end, min(named, recovery_point) > log.log_end_offset, not names
+        )
+        logger.error(
+            "The log ended before its checkpoint, so its newest records are missing partition=%s "
+            "file=%s first_offset=%d last_offset=%d",
+            log.topic_partition,
+            log.segments.last.path,
+            log.log_end_offset,
+            known_end - 1,
+        )
+
+
+def skip_lost_tail(log: Log) -> None:
+    """Continue the only copy of a log after its lost tail, so that no offset is assigned twice.
+
+    *Blocks.* Raises KAFKA_STORAGE_ERROR.
+    """
+    lost, first = log.lost_tail, log.log_end_offset
+    if lost is None or lost.may_be_new or lost.end_offset <= first:
+        return
+    last = lost.end_offset - 1
+    if not log.size:  # all segments were deleted by hand
+        truncate_fully(log, lost.end_offset)
+    elif lost.is_certain:
+        before = log.segments.last
+        log.roll(base_offset=lost.end_offset)
+        log.log_end_offset = log.producers.end_offset = lost.end_offset
+        before.mark(Damage(before.size, 0, first, last, "the end of the log was missing"))
+    else:  # a wrong checkpoint alone must not stop consumers
+        first = max(first, last - MAX_RELATIVE_OFFSET)
+        batch = placeholder(first, last, log.leader_epochs.latest_epoch, log.clock.wall_ms())
+        log.append_as_follower(memoryview(batch))

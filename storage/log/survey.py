@@ -1,0 +1,187 @@
+"""Verification of a ``.log`` file: every byte belongs to an intact batch or to a damaged range.
+
+A batch's CRC does not cover its offset, length or leader epoch, so those are compared with its
+neighbours. After damage, the survey searches for the next intact batch and continues there.
+"""
+
+import errno
+import re
+from binascii import crc32
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from kavka.protocol.records.batch import HEADER_SIZE, LOG_OVERHEAD, MAGIC_OFFSET, crc_ok
+from kavka.storage.encryption.batches import ENCRYPTED, checksum_ok
+from kavka.storage.fs import PAGE_SIZE, File, FileSystem
+from kavka.storage.log.batch_scan import BatchPosition, parse_batch
+
+_FIRST_READ: Final = 1 << 13  # bytes; doubles with each read, because most surveys are short
+_LARGEST_READ: Final = 1 << 20
+_UNREADABLE_PAGES_MAX: Final = 16  # in one read; with more, the disk has failed
+
+
+class Damage(NamedTuple):
+    """A byte range of a segment that should hold certain offsets, but has no intact batch."""
+
+    position: int
+    size: int  # 0 if the bytes are missing
+    base_offset: int
+    last_offset: int  # below ``base_offset`` if no offset is affected
+    reason: str
+    unreplayed_from: int = -1
+    """If the producer state was built without this range: the first offset of the transactions
+    that were open there, whose outcome is unknown, or else ``base_offset``."""
+
+
+def read_around_errors(fs: FileSystem, file: File, size: int, position: int) -> bytes:
+    """Read a range, with zeros in place of a few bad sectors. Raises OSError if the disk failed."""
+    try:
+        return fs.pread(file, size, position)
+    except OSError as error:
+        if error.errno != errno.EIO:
+            raise
+        failure = error
+    # The margins show whether anything else in the file is readable.
+    margin = _UNREADABLE_PAGES_MAX * PAGE_SIZE
+    start, pages, unreadable = max(position - position % PAGE_SIZE - margin, 0), [], 0
+    for at in range(start, min(position + size + margin, fs.file_size(file)), PAGE_SIZE):
+        try:
+            pages.append(fs.pread(file, PAGE_SIZE, at))
+        except OSError:
+            pages.append(bytes(PAGE_SIZE))
+            unreadable += 1
+            if unreadable > _UNREADABLE_PAGES_MAX:
+                raise
+    if unreadable == len(pages):
+        raise failure
+    return b"".join(pages)[position - start : position - start + size]
+
+
+class BatchReader:
+    """Buffered, verifying reader for the first ``end`` bytes of a log file. Raises OSError.
+
+    ``offset_limit`` is the first offset that the file cannot hold.
+    """
+
+    __slots__ = ("_chunk", "_end", "_file", "_fs", "_limit", "_read_size", "_start")
+
+    def __init__(self, fs: FileSystem, file: File, end: int, offset_limit: int) -> None:
+        self._fs = fs
+        self._file = file
+        self._end = end
+        self._limit = offset_limit
+        self._chunk = b""
+        self._start = 0  # file position of the chunk
+        self._read_size = _FIRST_READ
+
+    def survey(self, position: int, expected: int) -> Iterator[BatchPosition | Damage]:
+        """Yield the intact batches and damaged ranges from ``position``, a batch boundary.
+
+        ``expected`` is the lowest offset that can follow.
+        """
+        epoch = -1
+        while position < self._end:
+            batch = self.batch_at(position)
+            if batch is None:
+                cut = self._header_at(position)
+                reason = (
+                    f"a batch of {cut.size} bytes is incomplete" if cut else "invalid batch header"
+                )
+            elif not (reason := self.flaw(batch, expected, epoch)):
+                yield batch
+                position, expected = position + batch.size, batch.last_offset + 1
+                epoch = batch.leader_epoch
+                continue
+            following = self._next_intact(position, expected)
+            end = self._end if following is None else following.position
+            after = self._limit if following is None else following.base_offset
+            yield Damage(position, end - position, expected, after - 1, reason)
+            position, expected = end, after
+
+    def _need(self, position: int, size: int) -> int:
+        """Buffer ``size`` bytes from ``position``, and return their index in the buffer."""
+        if position < self._start or position + size > self._start + len(self._chunk):
+            size = max(size, min(self._read_size, self._end - position))
+            self._read_size = min(2 * self._read_size, _LARGEST_READ)
+            data = read_around_errors(self._fs, self._file, size, position)
+            self._chunk, self._start = data.ljust(size, b"\xff"), position  # the file may be cut
+        return position - self._start
+
+    def _header_at(self, position: int) -> BatchPosition | None:
+        at = self._need(position, HEADER_SIZE)
+        return parse_batch(self._chunk, at, position)
+
+    def batch_at(self, position: int) -> BatchPosition | None:
+        """Return the unverified batch at ``position``, or None if there is no complete one."""
+        batch = self._header_at(position) if 0 <= position < self._end else None
+        return batch if batch is not None and position + batch.size <= self._end else None
+
+    def flaw(self, batch: BatchPosition, expected: int, epoch: int = -1) -> str:
+        """Return what is wrong with a batch, or "". ``epoch`` is that of the previous batch."""
+        if not expected <= batch.base_offset <= batch.last_offset:
+            return f"offset {batch.base_offset} is out of order"
+        if not self._checksum_ok(batch):
+            return "the checksum of a batch does not match"
+        has_gap = batch.base_offset > expected
+        if has_gap and batch.last_offset >= self._limit:
+            return f"offset {batch.last_offset} is too large for the segment"
+        if (has_gap or batch.leader_epoch != epoch) and (
+            after := self.batch_at(batch.position + batch.size)
+        ):
+            lowest_last = expected + batch.last_offset - batch.base_offset
+            if lowest_last < after.base_offset <= batch.last_offset:
+                return f"offset {batch.base_offset} is out of order"
+            if 0 <= epoch == after.leader_epoch != batch.leader_epoch:
+                return f"leader epoch {batch.leader_epoch} is out of order"
+        return ""
+
+    def _checksum_ok(self, batch: BatchPosition) -> bool:
+        at = self._need(batch.position, batch.size)
+        if batch.header is not None:
+            holds = checksum_ok if batch.header.magic == ENCRYPTED else crc_ok
+            return holds(self._chunk, at, batch.size)
+        crc = int.from_bytes(self._chunk[at + LOG_OVERHEAD : at + MAGIC_OFFSET], "big")
+        return crc32(self._chunk[at + MAGIC_OFFSET : at + batch.size]) == crc
+
+    def _next_intact(self, position: int, expected: int) -> BatchPosition | None:
+        """Return the first intact batch after the damaged one at ``position``.
+
+        A record's value can hold a valid batch. One that lies within the damaged batch's stated
+        length therefore counts only if it continues that batch's offsets and CRC.
+        """
+        damaged = self._header_at(position)
+        if damaged is not None and not expected <= damaged.base_offset < self._limit:
+            damaged = None
+        for at in self._candidates(position + 1, expected):
+            batch = self.batch_at(at)
+            if batch is None or batch.base_offset >= self._limit or self.flaw(batch, expected):
+                continue
+            if (
+                damaged is None
+                or at >= position + damaged.size
+                or self._checksum_ok(damaged._replace(size=at - position))
+            ):
+                return batch
+        return None
+
+    def _candidates(self, position: int, expected: int) -> Iterator[int]:
+        """Yield the positions whose bytes could start a batch, without Python code per byte."""
+        highs = {each.to_bytes(8, "big")[:4] for each in (expected, self._limit)}
+        offset = b"(?:%b)...." % b"|".join(map(re.escape, sorted(highs)))
+        pattern = re.compile(rb"(?s)(?=%b(?!\0{4})[\0-\x7f].{7}[\0-\x02\x12])" % offset)
+        for start in range(position, self._end, _FIRST_READ):
+            size = min(_FIRST_READ + MAGIC_OFFSET, self._end - start)
+            at = self._need(start, size)
+            if (data := self._chunk[at : at + size]) != bytes(size):
+                yield from (start + found.start() for found in pattern.finditer(data))
+
+    def data_end(self, position: int) -> int:
+        """Return the position after the file's last non-zero byte, but at least ``position``."""
+        end = self._end
+        while end > position:
+            start = max(position, end - _LARGEST_READ)
+            data = read_around_errors(self._fs, self._file, end - start, start)
+            if data != bytes(len(data)):
+                return start + len(data.rstrip(b"\0"))
+            end = start
+        return position

@@ -1,0 +1,46 @@
+"""A replica that starts with less than it had does not make the others lose the same."""
+
+import pytest
+
+from tests.simulator.cluster import Cluster
+from tests.simulator.steps import assert_nothing_is_lost, kill, pass_time, produce, start, state
+
+pytestmark = pytest.mark.simulator
+
+FIRST = f"/data/t-0/{0:020}.log"
+
+
+@pytest.fixture
+def cluster():
+    cluster = Cluster(log_retention_ms="-1", min_insync_replicas="2")
+    produce(cluster, 30)
+    pass_time(cluster, 6)  # the high watermarks are checkpointed
+    return cluster
+
+
+@pytest.mark.parametrize("is_cut", [False, True])
+def test_the_others_keep_what_a_damaged_leader_has_lost(cluster, is_cut):
+    for node in cluster.nodes.values():
+        node.kill(power=False)
+    fs = cluster.nodes[1].fs
+    file = fs.open(FIRST, write=True)
+    if is_cut:
+        fs.truncate(file, 800)
+    else:
+        fs.pwrite(file, b"!", 800)
+    start(cluster, 1, 2, 3)
+    assert_nothing_is_lost(cluster)
+
+
+def test_followers_keep_the_segments_that_were_deleted_by_hand_on_their_leader(cluster):
+    cluster.nodes[1].process.loop.call_soon(cluster.log(1).roll)
+    produce(cluster, 1)
+    pass_time(cluster, 1)
+    kill(cluster, 1)
+    cluster.nodes[1].fs.unlink(FIRST)
+    start(cluster, 1)
+    cluster.wait(lambda: cluster.isr() == {1, 2, 3})
+    kill(cluster, state(cluster).leader)
+    cluster.wait(lambda: cluster.leads(1))
+    produce(cluster, 1)
+    assert [cluster.log(number).log_start_offset for number in (1, 3)] == [30, 0]

@@ -1,0 +1,21 @@
+"""The damage matrix: a sample of its cells, and with ``--long`` all of them with several seeds."""
+
+import pytest
+
+from tests.unit.storage.damage_matrix import CELLS, SEGMENTS, run_cell
+
+SAMPLE = [
+    each for number, each in enumerate(CELLS) if number % (3 if each[0] in SEGMENTS else 11) == 0
+]
+
+
+@pytest.mark.parametrize("cell", SAMPLE, ids=" ".join)
+def test_damage_to_one_file_destroys_nothing_else(cell):
+    run_cell(*cell, 0)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(1, 6))
+def test_every_cell(seed):
+    for cell in CELLS:
+        run_cell(*cell, seed)
