@@ -45,7 +45,6 @@ from kavka.replication.stored_metadata import read_topic_nodes
 from kavka.replication.znodes import Registration
 from kavka.runtime.loggers import get_logger
 from kavka.storage.directories.capacity_guard import CapacityGuard
-from kavka.storage.fs import FileSystem
 from kavka.storage.manager import LogManager
 
 if TYPE_CHECKING:
@@ -202,8 +201,7 @@ class Assembly:
                 self.failed.set()
 
         directories.on_offline(fail_if_all_offline)
-        is_in_memory = config.embedded and type(world.disk) is not FileSystem
-        known_id = directories.open(None if is_in_memory else world.mount_id)
+        known_id = directories.open(world.mount_id if world.disk.is_persistent else None)
         self._teardown.push_async_callback(logs.stop)
         return logs, known_id
 
@@ -328,10 +326,12 @@ class Assembly:
                 node_id=node_id,
                 metadata=metadata,
                 store=store,
+                logs=logs,
                 peers=peers,
                 teardown=self._teardown,
                 on_isr_written=note_change,
             )
+        logs.on_damage = replicas.log_damaged
         logs.mover.on_moved = replicas.log_moved
         logs.directories.on_offline(lambda _: replicas.directory_failed())
         metadata.on_brokers_changed(partial(purgatory.notify, metadata))

@@ -597,6 +597,15 @@ _OWN_ROWS: Final[tuple[_Row, ...]] = (
     ("log.truncated.retention.bytes", LONG, 10_737_418_240, AT_LEAST_0, LOW, CLUSTER,
      "Limit on the total size of the records that a broker keeps after truncating them above the "
      "high watermark; 0 keeps none."),
+    ("log.scrub.interval.ms", LONG, 604_800_000, Range(-1), LOW, CLUSTER,
+     "Time between the passes that verify all records on disk; -1 turns them off."),
+    ("log.scrub.bytes.per.second", LONG, 8_388_608, Range(65_536), LOW, CLUSTER,
+     "Rate of those passes in each log directory. Each batch counts 2 KB extra, for its CPU time."),
+    ("log.verify.old.reads", BOOLEAN, True, None, LOW, CLUSTER,
+     "Verify all fetched records that are over a minute or two old. Otherwise only those that are "
+     "not in the page cache are verified, and a sample of the rest."),
+    ("replica.repair.bytes.per.second", LONG, 52_428_800, Range(65_536), LOW, CLUSTER,
+     "Rate at which the repair of a damaged replica copies records."),
     ("log.validate.all.batches", BOOLEAN, False, None, MEDIUM, CLUSTER,
      "Parse the records of every produced batch, as Kafka does. Otherwise the broker parses only "
      "a connection's first batches, batches with implausible headers, and batches from clients "

@@ -88,10 +88,12 @@ class Partition:
         "_lag_max",
         "_others",
         "audited_copy",
+        "complete_ms",
         "deleted",
         "elsewhere",
         "epoch_start_offset",
         "index",
+        "is_copying",
         "is_leader",
         "isr",
         "leader_epoch",
@@ -100,6 +102,7 @@ class Partition:
         "log",
         "node_id",
         "remotes",
+        "repair_failure",
         "replicas",
         "topic",
         "topic_id",
@@ -143,6 +146,9 @@ class Partition:
         """The followers, while this broker leads."""
         self.deleted = False  # the replica on this broker was stopped or deleted
         self.elsewhere = False  # if deleted: whether the partition still exists on other brokers
+        self.complete_ms: int | None = None  # these two are for ``fetching/absence.py``
+        self.is_copying = False
+        self.repair_failure = ""  # why the log's damage has not been repaired in good time
         self.traffic = PartitionTraffic()
         self.audited_copy: object = None  # identifies the last audited AppendCopy request
         self._clock = clock or SystemClock()
@@ -167,6 +173,11 @@ class Partition:
     @property
     def topic_partition(self) -> TopicPartition:
         return TopicPartition(self.topic, self.index)
+
+    @property
+    def awaits_repair(self) -> bool:
+        """Whether readers that meet damage should wait for another replica's copy."""
+        return len(self.replicas) > 1 and not self.repair_failure
 
     # -- leadership -------------------------------------------------------------------------
 
@@ -194,6 +205,7 @@ class Partition:
         log = self.log
         if not self.is_leader:
             self.led_since = leader_epoch
+            self.complete_ms, self.is_copying = None, False
         self._set_leader(self.node_id, leader_epoch)
         self.epoch_start_offset = log.log_end_offset
         log.leader_epochs.assign(leader_epoch, log.log_end_offset)

@@ -12,7 +12,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cache
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.config.topic import TopicConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -67,6 +67,14 @@ OnElected = Callable[[int, int], None]  # partition, leader epoch
 OnResigned = Callable[[int], None]  # partition
 
 
+class Repairer(Protocol):
+    """The part of ``repair/repairer.py`` that others use."""
+
+    repaired: int
+
+    def start(self, partition: Partition) -> None: ...
+
+
 class ReplicaManager:
     """This broker's partitions (Kafka's ``ReplicaManager``). Owned by the event loop."""
 
@@ -102,6 +110,7 @@ class ReplicaManager:
         """The throttle for data sent to followers outside the ISR; None on a standalone broker."""
         self.rack_aware = rack_aware
         """Whether consumers may fetch from a follower in their rack (KIP-392)."""
+        self.repairer: Repairer | None = None  # set in a cluster
         self._logs = logs
         self._metadata = metadata
         self._topic_config = topic_config
@@ -420,6 +429,8 @@ class ReplicaManager:
                 self._notify_resigned(partition)
             if self._fetchers is not None and leader >= 0:
                 self._fetchers.follow(partition)
+        if self.repairer and partition.log.is_damaged and partition.awaits_repair:
+            self.repairer.start(partition)
         self.purgatory.notify(partition)
         return partition
 
@@ -516,6 +527,20 @@ class ReplicaManager:
                 self._notify_resigned(partition)
             self.purgatory.notify(partition)
         return resigned
+
+    def log_damaged(self, damaged: Log) -> None:
+        """Repair a replica in which damage was found, or else let its coordinator skip that."""
+        if (partition := self.find(*damaged.topic_partition)) is not None:
+            if self.repairer and partition.awaits_repair:
+                self.repairer.start(partition)
+            else:
+                self.reload(partition)
+
+    def reload(self, partition: Partition) -> None:
+        """Let the coordinators load a partition again if they have failed to."""
+        if partition.is_leader and partition.log.offline is None:
+            for on_elected, _ in self._subscribers.get(partition.topic, ()):
+                on_elected(partition.index, partition.leader_epoch)
 
     def log_moved(self, old: Log, new: Log) -> None:
         """Switch a partition to its new log after a move to another log directory."""

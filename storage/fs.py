@@ -106,6 +106,8 @@ class File:
 class FileSystem:
     """The real file system. Subclass it to inject faults."""
 
+    is_persistent = True  # False if there is no disk that could damage a file
+
     # -- open files -----------------------------------------------------------------------
 
     def open(
@@ -225,6 +227,14 @@ class FileSystem:
             return self.pread(file, self.file_size(file), 0)
         finally:
             file.close()
+
+    def read_uncached(self, path: str, size: int, offset: int) -> bytes:
+        """Read a range from the device and not the page cache, where possible. *May block long.*"""
+        data = platform.read_direct(path, size, offset) if type(self) is FileSystem else None
+        if data is None:
+            with contextlib.closing(self.open(path)) as file:
+                return self.pread(file, size, offset)
+        return data
 
     def atomic_write(
         self, path: str, data: Buffer, *, sync: bool = True, sync_name: bool = True

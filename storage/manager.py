@@ -47,6 +47,7 @@ from kavka.storage.log.recovery import LoadedLog, RecoveryStats, load_log
 from kavka.storage.log.topic_id import ZERO_TOPIC_ID
 from kavka.storage.maintenance.removal import FileRemover
 from kavka.storage.maintenance.scheduler import LogMaintenance
+from kavka.storage.maintenance.scrubber import Scrubber
 from kavka.storage.maintenance.truncated import TruncatedRecords
 from kavka.storage.names import deletion_directory, stray_directory
 from kavka.storage.open_files import OpenFiles
@@ -112,6 +113,9 @@ class LogManager:
         self._removed = RemovedPartitions(self.directories)
         self.maintenance = LogMaintenance(self, config, clock, self.directories.checkpoint_all)
         self.truncated = TruncatedRecords(config, fs, clock)
+        self.scrubber = Scrubber(config, fs, clock)
+        self.on_damage: Callable[[Log], None] = lambda _: None
+        self._damaged_logs: dict[Log, None] = {}  # some may have been repaired since
         self.mover = LogDirMover(self, config, fs, clock, rng)
         self.cleaner: LogCleaner | None = None
         """The log cleaner, or None if ``log.cleaner.enable`` is false."""
@@ -189,6 +193,8 @@ class LogManager:
         self._started = True
         self.maintenance.begin(loop)
         self.directories.watch_disks()
+        for directory in self.directories.online() if self._fs.is_persistent else ():
+            self.scrubber.add(directory, disk_of(directory.path).reads.run)
         if self.cleaner is not None:
             self._roll_outgrown()
             self.cleaner.start()
@@ -243,6 +249,8 @@ class LogManager:
         )
         added.health.on_error = lambda error: self.directories.failed(directory, error)
         added.on_damage = lambda each: self.directories.loop.call_soon(self._damaged, each)
+        if added.is_damaged:
+            self._damaged_logs[added] = None
         added.on_config = self.maintenance.configured
         self.maintenance.configured(added)
         # The setting may have changed while the log was loaded or copied.
@@ -267,6 +275,7 @@ class LogManager:
         if self.cleaner is not None:
             await self.cleaner.stop()
         await self.maintenance.end()
+        await self.scrubber.stop()
         await self.truncated.stop()
         await self.mover.stop()
         self.remover.cancel()
@@ -442,6 +451,7 @@ class LogManager:
         gone.abandon()
         del self._logs[topic_partition], self._directory_of[topic_partition]
         self.maintenance.forget(gone)
+        self._damaged_logs.pop(gone, None)
         if self.cleaner is not None:
             self.cleaner.on_deleted(topic_partition)
         directory.remove(topic_partition)
@@ -529,6 +539,20 @@ class LogManager:
             if damaged.offline is None and (deletions := forget_missing_head(damaged)):
                 self.remove_segments(deletions)
                 note_lost_head(damaged)
+        if damaged.offline is None and damaged.is_damaged:
+            self._damaged_logs[damaged] = None
+            if self.cleaner is not None:
+                self.cleaner.on_deleted(damaged.topic_partition)  # it resumes after a repair
+            self.on_damage(damaged)
+
+    def damaged(self) -> list[Log]:
+        """Return the logs with known damage."""
+        return [each for each in self._damaged_logs if each.is_damaged]
+
+    def suspect(self, of: Log) -> None:
+        """Verify a log soon, because an operation on it has met invalid data."""
+        if scrub := self.scrubber.directories.get(os.path.dirname(of.directory)):
+            scrub.request(of)
 
     def remove_segments(self, deletions: list[SegmentDeletion]) -> None:
         """Delete the files of removed segments in a thread, after file.delete.delay.ms."""

@@ -61,6 +61,8 @@ class MemoryFile(File):
 class MemoryFileSystem(FileSystem):
     """An in-memory file system of at most ``capacity`` bytes. Paths must be absolute."""
 
+    is_persistent = False
+
     def __init__(self, capacity: int) -> None:
         self.capacity = capacity
         self._files: dict[str, _Node] = {}

@@ -21,6 +21,7 @@ INDEX_SUFFIXES: Final = (INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX)
 DELETED_SUFFIX: Final = ".deleted"  # deleted after file.delete.delay.ms
 CLEANED_SUFFIX: Final = ".cleaned"  # a compacted segment that is being written
 SWAP_SUFFIX: Final = ".swap"  # a complete compacted segment that is being swapped in
+REPLACED_SUFFIX: Final = f".{0:032}-stray"  # of a log directory while a rebuilt copy takes its name
 
 _MAX_NAME: Final = 255
 _UNIQUE: Final = r"(.+)\.[0-9a-f]{32}-(delete|future|stray)"

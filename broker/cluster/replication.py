@@ -5,8 +5,9 @@ from typing import TYPE_CHECKING
 
 from kavka.replication.fetching.manager import FetcherManager
 from kavka.replication.isr_writer import StoreIsrWriter
+from kavka.replication.repair.repairer import Repairer
 from kavka.replication.throttling import ReplicationThrottle
-from kavka.wire_client import BrokerAddress, BrokerClient
+from kavka.wire_client import BrokerAddress, BrokerClient, BrokerUnavailable
 
 if TYPE_CHECKING:
     import asyncio
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
     from kavka.replication.replica_manager import ReplicaManager
     from kavka.replication.store.base import MetadataStore
     from kavka.runtime.clock import Clock
+    from kavka.storage.manager import LogManager
 
 
 def create_replica_manager(
@@ -29,6 +31,7 @@ def create_replica_manager(
     node_id: int,
     metadata: "MetadataCache",
     store: "MetadataStore",
+    logs: "LogManager",
     peers: "Peers",
     teardown: "AsyncExitStack",
     on_isr_written: "Callable[[], None]",
@@ -49,6 +52,11 @@ def create_replica_manager(
             security=peers.security,
         )
 
+    async def connect_for_repair(broker_id: int) -> BrokerClient:
+        if (address := peers.address(metadata, broker_id)) is None:
+            raise BrokerUnavailable("it has no known address")
+        return await connect(address, f"broker-{node_id}-repair")
+
     fetchers = FetcherManager(
         node_id,
         config,
@@ -68,6 +76,8 @@ def create_replica_manager(
         leader_throttle=ReplicationThrottle("leader", config, node_id, clock),
         rack_aware=config.get_str("replica.selector.class").endswith(".RackAwareReplicaSelector"),
     )
+    replicas.repairer = Repairer(config, logs, metadata, store, connect_for_repair, replicas.reload)
+    teardown.push_async_callback(replicas.repairer.stop)
     replicas.start(loop)
     teardown.callback(replicas.stop)
     return replicas

@@ -181,7 +181,8 @@ class PartitionOwnership(Generic[P, R]):
         try:
             if isinstance(outcome, BaseException):
                 self._failed(load.owned, outcome)
-                if isinstance(outcome, OSError):
+                is_damage = self._log.finds_damage(load.owned.index, load.offset, STEP_BYTES)
+                if isinstance(outcome, OSError) and not is_damage:
                     self._log.unreadable(load.owned.index, outcome)
             elif self._is_current(load.owned):
                 load.offset = outcome

@@ -6,9 +6,12 @@ in-memory list.
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.storage.log.damage import damage_in
+from kavka.storage.log.verification import confirm, screen_slice
 
 if TYPE_CHECKING:
     from kavka.replication.replica_manager import ReplicaManager
@@ -76,6 +79,12 @@ class StateLog(Protocol):
         nothing at or after ``offset``. Raises KafkaError.
         """
 
+    def finds_damage(self, partition: int, offset: int, max_bytes: int) -> bool:
+        """Verify a read that could not be replayed, and return whether the log is damaged.
+
+        If so, the coordinator is elected again once the damage is repaired or has to be skipped.
+        """
+
     def unreadable(self, partition: int, error: OSError) -> None:
         """Report an I/O error that occurred while reading the batches returned by :meth:`read`.
 
@@ -114,9 +123,22 @@ class ReplicaStateLog:
         return log.log_start_offset, log.log_end_offset
 
     def read(self, partition: int, offset: int, max_bytes: int) -> "FetchSlice | None":
-        log = self._replicas.partition(self._topic, partition).log
+        replica = self._replicas.partition(self._topic, partition)
+        log = replica.log
+        if not replica.awaits_repair:  # losing one update is better than stopping all groups
+            for _, each in damage_in(log.segments, log.log_end_offset):
+                if offset <= each.last_offset and log.read(offset, 1, each.base_offset).empty:
+                    offset = each.last_offset + 1
         found = log.read(offset, max_bytes, log.log_end_offset, min_one=True)
         return None if found.empty else found
+
+    def finds_damage(self, partition: int, offset: int, max_bytes: int) -> bool:
+        if (replica := self._replicas.find(self._topic, partition)) is None:
+            return False
+        with suppress(KafkaError, OSError):
+            if part := self.read(partition, max(offset, replica.log.log_start_offset), max_bytes):
+                confirm(replica.log, screen_slice(replica.log, part).suspects)
+        return replica.log.is_damaged
 
     def unreadable(self, partition: int, error: OSError) -> None:
         found = self._replicas.find(self._topic, partition)

@@ -6,11 +6,12 @@ decrypted into memory: small amounts on the event loop, larger ones in a thread.
 """
 
 from collections.abc import Iterable
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from kavka.broker.fetch.model import FetchOptions, FetchServices, PartitionRead
-from kavka.broker.fetch.reader import read_partitions
+from kavka.broker.fetch.reader import error_for, read_partitions
 from kavka.broker.fetch.sessions import FetchPartition
 from kavka.config.limits import DECOMPRESSED_BATCH_BYTES_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -18,25 +19,54 @@ from kavka.protocol.records.batch import iter_batches, read_header
 from kavka.protocol.records.convert import down_convert
 from kavka.runtime.loggers import get_logger
 from kavka.storage.log.fetch_slice import EncryptedSlice, FetchSlice
+from kavka.storage.log.log import Log
+from kavka.storage.log.verification import Screened, confirm, screen_slice
 
 log = get_logger("kavka.fetch")
 
 INLINE_DECRYPTION_BYTES_MAX: Final = 1 << 14  # half a millisecond if the batches are tiny
 
 
-async def warm_up(broker: FetchServices, reads: Iterable[PartitionRead]) -> None:
-    """Load the records into the page cache, in their own disks' threads. Raises OSError.
+async def warm_up(
+    broker: FetchServices,
+    reads: Iterable[PartitionRead],
+    options: FetchOptions,
+    unverified: Iterable[PartitionRead],
+) -> None:
+    """Load and verify the records that are ``unverified`` or not cached, in their disks' threads.
 
-    All disks share the threads that convert and decrypt, so those must not wait for one that hangs.
+    A read then ends before any damage, or gets an error. All disks share the threads that convert
+    and decrypt, so those must not wait for one that hangs.
     """
+    due = set(unverified)
     for read in reads:
         records = read.records
-        if isinstance(records, FetchSlice) and not records.is_cached():
+        if isinstance(records, FetchSlice) and (read in due or not records.is_cached()):
+            assert read.partition is not None
             try:
-                await broker.logs.directories.disk_of(records.file.path).reads.run(records.warm_up)
-            except OSError:
-                if not isinstance(records, EncryptedSlice):  # decrypt_reads reports its error
-                    raise
+                await _verify(broker, read.partition.log, records)
+                read.size = records.size
+            except KafkaError as error:
+                read.records, read.size = b"", 0
+                read.error = error_for(error.code, read.partition, options)
+
+
+async def _verify(broker: FetchServices, source: Log, records: FetchSlice) -> None:
+    def load() -> Screened:
+        if not records.is_cached():
+            with suppress(OSError):  # the next read tells a bad sector from a failed disk
+                records.warm_up()
+        return screen_slice(source, records)
+
+    with source.health.during("read"):
+        found = await broker.logs.directories.disk_of(records.file.path).reads.run(load)
+    broker.logs.scrubber.charge(source, records, found.cost)
+    confirm(source, found.suspects)
+    if found.suspects and (source.is_damaged or source.offline is not None):
+        records.size = min(
+            records.size,
+            source.read(records.first_offset_hint, records.size, source.log_end_offset).size,
+        )
 
 
 async def convert_reads(
@@ -54,7 +84,9 @@ async def convert_reads(
         while current.size:
             assert isinstance(current.records, FetchSlice)
             offset = current.entry.fetch_offset
-            await warm_up(broker, [current])
+            await warm_up(broker, [current], options, [current])  # conversion computes new CRCs
+            if not current.size:
+                break
             try:
                 data, next_offset = await broker.conversions.run(
                     partial(_convert, current.records, options.magic, offset)

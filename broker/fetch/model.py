@@ -151,7 +151,7 @@ class PartitionRead:
 class FetchResult:
     """The result of one pass over the partitions of a Fetch."""
 
-    __slots__ = ("encrypted_size", "idle", "reads", "size", "slices")
+    __slots__ = ("encrypted_size", "idle", "reads", "size", "slices", "unverified")
 
     def __init__(self) -> None:
         self.reads: list[PartitionRead] = []
@@ -159,3 +159,4 @@ class FetchResult:
         self.size = 0  # bytes of records
         self.slices: list[FetchSlice] = []  # the records that have not been copied into memory
         self.encrypted_size = 0  # the part of ``size`` that must be decrypted
+        self.unverified: tuple[PartitionRead, ...] = ()  # to be verified before they are sent

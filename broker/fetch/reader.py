@@ -79,7 +79,9 @@ def read_partitions(
     # With a replica selector, a consumer may be redirected to a preferred replica even if the
     # partition is unchanged, so the partition cannot be skipped.
     skip_idle = options.incremental and (replica_id >= 0 or options.selector is None)
-    may_copy = options.selector is None and options.magic == 2
+    may_copy = (
+        options.selector is None and options.magic == 2 and replica_id != DEBUGGING_REPLICA_ID
+    )
     now = broker.clock.monotonic() if update_follower else None
     topic: TopicKey | None = None
     for entry in entries:
@@ -234,6 +236,11 @@ def _read(
                 )
             ):
                 _read_records(read, log, options, bound, result)
+                if isinstance(read.records, FetchSlice) and (
+                    replica_id == DEBUGGING_REPLICA_ID  # a repair
+                    or broker.logs.scrubber.must_verify(log, read.records)
+                ):
+                    result.unverified += (read,)
         read.high_watermark = log.high_watermark
         read.last_stable_offset = log.last_stable_offset
         read.log_start_offset = log.log_start_offset if replica_id < 0 else log.deleted_before
@@ -243,7 +250,7 @@ def _read(
             read.aborted = NO_ABORTED
     except KafkaError as error:
         failed = PartitionRead(entry, read.partition)
-        failed.error = _downgrade(error.code, options.version)
+        failed.error = error_for(error.code, read.partition, options)
         return failed
     return read
 
@@ -275,7 +282,9 @@ def _authorize(
     The check is repeated on every read, so a fetch that is already waiting also fails if the
     permission is revoked.
     """
-    if replica_id >= 0:
+    if replica_id >= 0 or (
+        replica_id == DEBUGGING_REPLICA_ID and would_allow(broker, request, *_CLUSTER_ACTION)
+    ):
         permission = _CLUSTER_ACTION
     else:
         topic = entry.topic or broker.metadata.topic_name(entry.topic_id)
@@ -403,8 +412,15 @@ def _divergence(partition: Partition, epoch: int, offset: int) -> tuple[int, int
     return None
 
 
-def _downgrade(code: ErrorCode, version: int) -> ErrorCode:
-    """Return an error code that clients of this request version know."""
-    if code == ErrorCode.KAFKA_STORAGE_ERROR and version <= 5:
+def error_for(code: ErrorCode, partition: Partition | None, options: FetchOptions) -> ErrorCode:
+    """Return an error code that the client knows, and that it retries during a repair."""
+    is_repairing = partition is not None and partition.awaits_repair
+    if (
+        code == ErrorCode.CORRUPT_MESSAGE
+        and is_repairing
+        and options.replica_id != DEBUGGING_REPLICA_ID
+    ):
+        code = ErrorCode.KAFKA_STORAGE_ERROR
+    if code == ErrorCode.KAFKA_STORAGE_ERROR and options.version <= 5:
         return ErrorCode.NOT_LEADER_OR_FOLLOWER
     return code

@@ -30,14 +30,18 @@ HINTED_ERRORS: Final = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADE
 def must_defer(result: FetchResult, options: FetchOptions) -> bool:
     """Return whether the response needs :func:`respond_later`.
 
-    It does if it must wait for memory, or if conversion, decryption or a disk read would stall the
-    event loop.
+    It does if it must wait for memory, or if verification, conversion, decryption or a disk read
+    would stall the event loop.
     """
     if not result.size:
         return False
     if options.request.connection.response_budget.is_exhausted and _lacks_memory(result, options):
         return True
-    if options.magic < 2 or (result.encrypted_size and is_slow_to_decrypt(result.reads)):
+    if (
+        result.unverified
+        or options.magic < 2
+        or (result.encrypted_size and is_slow_to_decrypt(result.reads))
+    ):
         return True
     return not all(map(FetchSlice.is_cached, result.slices)) if result.slices else False
 
@@ -85,7 +89,7 @@ def respond_later(
             if options.magic < 2:
                 result.reads = await convert_reads(broker, result.reads, options)
             else:
-                await warm_up(broker, result.reads)
+                await warm_up(broker, result.reads, options, result.unverified)
                 if result.encrypted_size:
                     await broker.loop.run_in_executor(None, decrypt_reads, result.reads)
         except Exception as error:

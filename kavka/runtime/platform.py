@@ -311,6 +311,27 @@ def load_into_cache(fd: int, offset: int, size: int) -> None:
         os.close(sink)
 
 
+def read_direct(path: str, size: int, offset: int) -> bytes | None:
+    """Read a range with O_DIRECT, or return None if the system or the volume lacks that."""
+    if not hasattr(os, "O_DIRECT") or not hasattr(os, "preadv"):
+        return None
+    import mmap
+
+    skipped = offset % mmap.PAGESIZE
+    try:
+        fd = os.open(path, os.O_RDONLY | os.O_DIRECT)
+        try:
+            with mmap.mmap(-1, (skipped + size + mmap.PAGESIZE - 1) & -mmap.PAGESIZE) as aligned:
+                count = os.preadv(fd, [aligned], offset - skipped)
+                return aligned[skipped : min(count, skipped + size)]
+        finally:
+            os.close(fd)
+    except OSError as error:
+        if error.errno == errno.EINVAL:
+            return None
+        raise
+
+
 def lock_file(fd: int, *, wait: bool = False) -> bool:
     """Take an exclusive ``flock``; return False if it is held elsewhere and ``wait`` is not set.
 

@@ -40,6 +40,7 @@ class PartitionFetchState:
         "not_before",
         "partition",
         "stage",
+        "starts_over",
         "topic_partition",
     )
 
@@ -49,6 +50,7 @@ class PartitionFetchState:
         self.leader_epoch = leader_epoch
         self.max_batch_epoch = leader_epoch  # batches of later leader epochs are not appended
         self.stage = FetchStage.COMPARE
+        self.starts_over = False  # the next reconciliation sets the whole log aside
         self.failures = 0  # consecutive
         self.first_fetch = 0  # responses to fetches with a lower number are ignored
         self.not_before = 0.0  # monotonic seconds

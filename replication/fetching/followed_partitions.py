@@ -18,6 +18,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError, error_name
 from kavka.protocol.messages.k01_fetch import FetchResponse, PartitionData
 from kavka.protocol.records.batch import HEADER_SIZE, BatchHeader, read_header
 from kavka.protocol.topics import TopicPartition
+from kavka.replication.fetching.absence import missed_deletions
 from kavka.replication.fetching.context import FetcherContext
 from kavka.replication.fetching.fetch_state import FetchStage, PartitionFetchState
 from kavka.replication.fetching.session import (
@@ -328,6 +329,11 @@ class FollowedPartitions:
                 )
             ):
                 view = records if records.__class__ is memoryview else memoryview(records)
+                if partition_log.config.compact and missed_deletions(
+                    partition, view, data.high_watermark
+                ):
+                    self._start_over(state)
+                    return
                 size = partition_log.append_as_follower(view, state.max_batch_epoch).size
                 if len(view) - size >= HEADER_SIZE:
                     self._confirm_epoch(state, read_header(view, size).leader_epoch)
@@ -357,6 +363,17 @@ class FollowedPartitions:
         if state.log_start_changed:  # a DeleteRecords request may be waiting for it at the leader
             self._changed[state.topic_partition] = None
             self.urgent = True
+
+    def _start_over(self, state: PartitionFetchState) -> None:
+        log.warning(
+            "Started to copy a compacted log again, because this replica was behind for longer "
+            "than delete.retention.ms partition=%s leader=%d",
+            state.topic_partition,
+            self._leader_id,
+        )
+        state.stage, state.starts_over = FetchStage.COMPARE, True
+        self._changed[state.topic_partition] = None
+        self.reconcile(state)
 
     def _confirm_epoch(self, state: PartitionFetchState, batch_epoch: int) -> None:
         """Repeat the fetch if a batch has a newer leader epoch than this follower expects.

@@ -132,6 +132,10 @@ class LogReconciler:
             if state.stage is FetchStage.LOCATE:
                 state.stage = FetchStage.LOCATING
                 locating.append(state)
+            elif state.starts_over:
+                state.starts_over = False
+                first = state.partition.log.segments.first.base_offset
+                self._truncate(state, first, is_superseded=True)
             elif state.partition.log.leader_epochs.latest_epoch < 0:
                 self._truncate(state, state.partition.high_watermark)
             else:

@@ -88,6 +88,9 @@ class CleanerLogManager(RetentionLogManager, Protocol):
     async def checkpoint_rolled(self, of: Log) -> None:
         """Flush a log's rolled segments, and wait until its recovery point is checkpointed."""
 
+    def suspect(self, of: Log) -> None:
+        """Verify a log soon, because an operation on it has met invalid data."""
+
     def cleaned_to(self, topic_partition: TopicPartition) -> int | None:
         """Return the checkpointed first dirty offset, or None."""
 
@@ -244,7 +247,7 @@ class LogCleaner:
             or candidate.offline is not None
             or topic_partition in self._running
             or topic_partition in self.uncleanable
-            or any(each.damage for each in candidate.segments)
+            or candidate.is_damaged
             or self._logs.get(topic_partition) is not candidate
         ):
             return None
@@ -365,6 +368,7 @@ class LogCleaner:
                     topic_partition,
                 )
                 return
+        self._logs.suspect(ended.log)
         unexpected = None if isinstance(error, CleaningFailed) else error
         self._mark_uncleanable(topic_partition, str(error), unexpected)
 

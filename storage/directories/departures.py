@@ -6,6 +6,7 @@ new partition with the same name.
 
 import asyncio
 import errno
+import os
 from functools import partial
 from typing import Final
 
@@ -14,6 +15,7 @@ from kavka.storage.directories.log_directories import LogDirectories
 from kavka.storage.directories.log_directory import CHECKPOINTS, LogDirectory
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.log import Log
+from kavka.storage.names import REPLACED_SUFFIX
 
 _WRITE_SECONDS: Final = 0.5
 
@@ -34,6 +36,24 @@ def rename_log(fs: FileSystem, leaving: Log, target: str) -> None:
             fs.rename(leaving.directory, target)
         except PermissionError as error:
             raise OSError(errno.EAGAIN, error.strerror, leaving.directory) from error
+
+
+def replace_log(fs: FileSystem, original: Log, retired: str, copy: Log) -> None:
+    """Rename ``original`` to ``retired`` and give ``copy`` its name. *Blocks.* Raises KafkaError.
+
+    If the broker crashes before the copy has that name, its next start restores the original.
+    """
+    aside, home = original.directory + REPLACED_SUFFIX, os.path.dirname(original.directory)
+    with original.health.during("replace"):
+        if (job := original.unsynced.running_job) is not None:
+            job.run()  # it would fail once the directory is gone
+        rename_log(fs, original, aside)
+    original.unsynced.detach_directory()
+    with original.health.during("replace", fatal=True):
+        fs.sync_dir(home)
+        fs.rename(copy.directory, original.directory)
+        fs.sync_dir(home)
+        fs.rename(aside, retired)
 
 
 class RemovedPartitions:

@@ -516,6 +516,9 @@ class DirectoryLogManager(Protocol):
     async def flush(self, of: Log) -> None:
         """Flush a log in a thread. If the flush fails, the log may be offline afterwards."""
 
+    def suspect(self, of: Log) -> None:
+        """Verify a log soon, because an operation on it has met invalid data."""
+
     def abort_cleaning(self, of: Log) -> None:
         """Abort any compaction of a log whose segments are about to be removed."""
 

@@ -19,7 +19,7 @@ from kavka.storage.checkpoints import (
 from kavka.storage.directories import meta
 from kavka.storage.fs import FileSystem, is_transient
 from kavka.storage.log.log import Log
-from kavka.storage.names import parse_directory
+from kavka.storage.names import REPLACED_SUFFIX, parse_directory
 
 log = get_logger("kavka.storage.directories.log_directory")
 
@@ -218,6 +218,14 @@ class LogDirectory:
                         "Ignored a directory that is not named like a partition path=%s",
                         path,
                     )
+            elif name.endswith(REPLACED_SUFFIX) and not self._fs.exists(
+                self.partition_path(found.topic_partition)
+            ):
+                self._fs.rename(path, self.partition_path(found.topic_partition))
+                self._fs.sync_dir(self.path)
+                live.append(found.topic_partition)
+            elif name.endswith(REPLACED_SUFFIX):
+                self._fs.remove_tree(path)  # now, because the next rebuild needs the name
             elif found.kind in ("delete", "future"):  # "future" is from an unfinished move
                 to_delete.append(path)
             elif found.kind == "stray":

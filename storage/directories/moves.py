@@ -13,7 +13,7 @@ valid batch, because the copy would lack the records behind the damage.
 import asyncio
 import os
 import random
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from typing import Final, NamedTuple
 
 from kavka.config.broker import BrokerConfig
@@ -23,6 +23,7 @@ from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_essential
+from kavka.storage.directories.departures import replace_log
 from kavka.storage.directories.handover import hand_over
 from kavka.storage.directories.log_directories import DirectoryLogManager
 from kavka.storage.directories.log_directory import LogDirectory
@@ -162,12 +163,40 @@ class LogDirMover:
             current.size,
         )
 
+    async def rebuild(self, current: Log, fill: Callable[[Log], Awaitable[None]]) -> None:
+        """Replace a log with a copy in the same directory. ``fill`` writes the copy's beginning.
+
+        Raises KafkaError, OSError and the errors of ``fill``.
+        """
+        current.health.require_online()
+        tp, home = current.topic_partition, self._logs.directory_of(current.topic_partition)
+        assert home is not None
+        self.cancel(tp)  # it would fail at the damage
+        path = os.path.join(home.path, future_directory(tp, self._random))
+        move = LogDirMove(
+            current, self._logs.load_copy(current, path, current.segments.first.base_offset), home
+        )
+        move.future.health.on_error = current.health.on_error
+        self._moves[tp] = move
+        try:
+            await fill(move.future)
+            await self._copy(move)
+            self._swap(move)
+        except BaseException as error:
+            if isinstance(error, KafkaError) and error.code is ErrorCode.CORRUPT_MESSAGE:
+                self._logs.suspect(current)
+            self._drop(move)
+            raise
+        finally:
+            if self._moves.get(tp) is move:
+                del self._moves[tp]
+
     def cancel(self, topic_partition: TopicPartition) -> None:
         """Cancel a partition's move, if there is one. The partition stays where it is."""
         move = self._moves.pop(topic_partition, None)
         if move is not None:
-            assert move.task is not None
-            move.task.cancel()
+            if move.task is not None:  # a rebuild fails at its next use of the copy
+                move.task.cancel()
             self._drop(move)
             log.info("Log directory move cancelled partition=%s", topic_partition)
 
@@ -203,6 +232,8 @@ class LogDirMover:
             self._swap(move)
         except (KafkaError, OSError) as error:
             log.error("Log directory move failed: %s partition=%s", error, move.topic_partition)
+            if isinstance(error, KafkaError) and error.code is ErrorCode.CORRUPT_MESSAGE:
+                self._logs.suspect(move.current)
             if self._moves.get(move.topic_partition) is move:
                 del self._moves[move.topic_partition]
                 self._drop(move)
@@ -265,14 +296,18 @@ class LogDirMover:
         logs.abort_cleaning(current)
         self._catch_up(move)
         future.restore_high_watermark(current.high_watermark)
-        future.leader_epochs.copy_from(current.leader_epochs)  # they confirm the start offset
+        future.leader_epochs.merge(current.leader_epochs)  # they confirm the start offset
+        future.leader_epochs.truncate_from_start(current.deleted_before)
         future.close()
-        if current.log_start_offset > future.log_start_offset:
+        if target is not home and current.log_start_offset > future.log_start_offset:
             future.start_at(current.log_start_offset)
             logs.checkpoint_copy(future, target)
         final = target.partition_path(topic_partition)
         gone = os.path.join(home.path, deletion_directory(topic_partition, self._random))
-        hand_over(fs, current, gone, future, final)
+        if target is home:
+            replace_log(fs, current, gone, future)
+        else:
+            hand_over(fs, current, gone, future, final)
         try:
             moved = logs.load_copy(current, final, current.log_start_offset)
         except OSError as error:

@@ -130,10 +130,12 @@ class LeaderEpochCache:
         self._starts[0] = start_offset
         self._changed()
 
-    def copy_from(self, other: "LeaderEpochCache") -> None:
-        """Replace all entries with those of ``other``."""
-        self._epochs, self._starts = [*other._epochs], [*other._starts]
-        self._changed()
+    def merge(self, other: "LeaderEpochCache") -> None:
+        """Add the epochs of another copy of the log. Each starts at the lower of its offsets."""
+        entries = sorted({*self.entries(), *other.entries()}, key=lambda each: each[::-1])
+        self.clear()
+        for entry in entries:
+            self.assign(*entry)
 
     def clear(self) -> None:
         """Remove all entries.

@@ -166,8 +166,12 @@ class LogFiles:
         Besides the usual size and age limits, a change of encryption key also forces a roll.
         """
         segment, limit = self.active, self._segment_ms
-        if (segment.size and segment.key_id != id_of(self.key)) or segment.should_roll(
-            size, timestamp, last_offset, now_ms, self._config.segment_bytes, limit
+        if (
+            segment.damage
+            or (segment.size and segment.key_id != id_of(self.key))
+            or segment.should_roll(
+                size, timestamp, last_offset, now_ms, self._config.segment_bytes, limit
+            )
         ):
             return True
         if self.rolls_early:

@@ -118,7 +118,7 @@ class FlushJob:
         The job also writes and syncs the segment's indexes. Trimming is left to the job's worker
         thread because it blocks until the kernel has finished its pending writes to the file.
         """
-        self._full.append((segment, segment.file() if segment.exists else None))
+        self._full.append((segment, segment.file() if segment.has_file else None))
 
     def add_epochs(self, path: str, data: bytes) -> None:
         """Make the job write ``data`` to the leader epoch checkpoint file ``path``.

@@ -76,6 +76,7 @@ class Log:
 
     __slots__ = (
         "__weakref__",
+        "aging_before",
         "clock",
         "config",
         "deleted_before",
@@ -89,6 +90,7 @@ class Log:
         "log_end_offset",
         "log_start_offset",
         "lost_tail",
+        "old_before",
         "on_config",
         "on_damage",
         "on_records_deleted",
@@ -144,6 +146,7 @@ class Log:
         """
         self.log_end_offset = log_end_offset
         self.lost_tail: LostTail | None = None  # set from loading until the replica has a leader
+        self.old_before = self.aging_before = log_end_offset  # see Scrubber.must_verify
         self.recovery_point = recovery_point
         self.high_watermark = log_start_offset
         self.last_flushed = clock.monotonic()  # seconds, for flush.ms
@@ -182,6 +185,11 @@ class Log:
     def offline(self) -> str | None:
         """The reason why the log is offline, or None."""
         return self.health.offline
+
+    @property
+    def is_damaged(self) -> bool:
+        """Whether any segment has known damage."""
+        return any(each.damage for each in self.segments)
 
     @property
     def size(self) -> int:
@@ -423,6 +431,12 @@ class Log:
             self.complete_segments()
         return self.files.active
 
+    def skip_to(self, offset: int) -> None:
+        """Continue in a new segment at ``offset``, if the log ends before. Raises KafkaError."""
+        if offset > self.log_end_offset:
+            self.roll(base_offset=offset)
+            self.log_end_offset = self.producers.end_offset = offset
+
     # -- reading ----------------------------------------------------------------------------
 
     def read(
@@ -492,7 +506,11 @@ class Log:
         together fit into ``max_bytes``. Otherwise, and after any error, it returns None, and the
         caller must use :meth:`read`.
         """
-        if offset < self.log_start_offset or self.health.offline is not None:
+        if (
+            offset < self.log_start_offset
+            or offset < self.old_before
+            or self.health.offline is not None
+        ):
             return None
         end_offset = upper_bound_offset if upper_bound_offset < self.log_end_offset else None
         try:

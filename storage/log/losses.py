@@ -180,8 +180,7 @@ def skip_lost_tail(log: Log) -> None:
         truncate_fully(log, lost.end_offset)
     elif lost.is_certain:
         before = log.segments.last
-        log.roll(base_offset=lost.end_offset)
-        log.log_end_offset = log.producers.end_offset = lost.end_offset
+        log.skip_to(lost.end_offset)
         before.mark(Damage(before.size, 0, first, last, "the end of the log was missing"))
     else:  # a wrong checkpoint alone must not stop consumers
         first = max(first, last - MAX_RELATIVE_OFFSET)

@@ -535,7 +535,7 @@ class Segment(SegmentReader):
         """
         self.seal()
         # A segment that has not been opened since loading has no preallocated space.
-        return self.complete(self.file() if self._reserved > self.size else None)
+        return self.complete(self.file() if self._reserved > self.size and self.has_file else None)
 
     def index_files(self) -> list[File]:
         """Open and return the index files that exist, for a flush."""

@@ -218,6 +218,11 @@ class SegmentFile:
         self._key_id = id_of(key)
         self.may_be_encrypted = key is not None
 
+    def as_stored(self, batches: bytes) -> bytes:
+        """Return batches in the form of the segment's own, encrypted with the same key or not."""
+        key = self._keys.get(self.key_id)
+        return batches if key is None else b"".join(encrypt((batches,), self._keys, key))
+
     def slice(self, position: int, size: int, offset: int) -> FetchSlice:
         """Return a slice of ``size`` bytes of the file, starting at ``position``.
 

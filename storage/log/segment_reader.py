@@ -46,6 +46,11 @@ class SegmentReader(SegmentFile):
             return self.base_offset + MAX_RELATIVE_OFFSET + 1
         return self.next_base
 
+    @property
+    def has_file(self) -> bool:
+        """Whether the ``.log`` file has been created, and is not known to have vanished."""
+        return self.exists and not (self.damage and self.damage[0].reason == MISSING_FILE)
+
     def mark(self, found: Damage) -> None:
         """Record damage, in place of the known ranges that it includes."""
         end = found.position + found.size

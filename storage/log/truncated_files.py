@@ -75,7 +75,7 @@ def ranges_from(log: Log, offset: int) -> list[FileRange]:
                     size = each.position - position
                     ranges.append(FileRange(segment.path, position, size, base, False))
                 if each.position >= position:
-                    if each.size:
+                    if each.size and segment.has_file:
                         ranges.append(FileRange(segment.path, *each[:3], False, True))
                     position, base = each.position + each.size, each.last_offset + 1
             if size := segment.size - position:

@@ -120,7 +120,7 @@ class UnsyncedState:
             bounds = (recovery_point, changed, rolled)
             first = min(bound for bound in bounds if bound is not None)
             for segment in segments.reaching(first):
-                if segment.exists:
+                if segment.has_file:
                     job.add_file(segment.file())
                 if segment in self._full:
                     job.add_full_segment(segment)
@@ -174,7 +174,7 @@ class UnsyncedState:
             if self._job is not None and self._job.full_segments:
                 self._job.run()  # otherwise the job would trim them later
             for segment in self._full:
-                segment.complete(segment.file() if segment.exists else None)
+                segment.complete(segment.file() if segment.has_file else None)
             self._retire(self._full)
 
     def _retire(self, segments: tuple[Segment, ...]) -> None:

@@ -185,6 +185,19 @@ class TruncatedRecords:
             elif failure is None:
                 await asyncio.to_thread(self._remove, [path])
 
+    async def keep(self, log: Log, ranges: list[FileRange], last_offset: int) -> None:
+        """Set aside what a repair is about to replace, as uncommitted. Raises OSError."""
+        if not ranges:
+            return
+        self._last_ms = max(self._clock.wall_ms(), self._last_ms + 1)
+        size = sum(each.size for each in ranges)
+        tail = Tail(self._last_ms, False, ranges[0].base_offset, max(last_offset, 0), size)
+        is_retry = any(each.tail[1:] == tail[1:] for each in self._kept.get(log.directory, ()))
+        if not is_retry and self._keeps(log, tail):
+            if failure := await self._write(os.path.join(log.directory, tail.name), ranges):
+                raise failure
+            self._add(log.topic_partition, log.directory, tail, 0.0)
+
     def _tail_of(self, log: Log, offset: int, ranges: list[FileRange], is_superseded: bool) -> Tail:
         self._last_ms = max(self._clock.wall_ms(), self._last_ms + 1)  # makes the name unique
         first = max(min(offset, ranges[0].base_offset), log.deleted_before)  # a batch goes whole

@@ -33,6 +33,9 @@ class OneLog:
     def get(self, topic_partition: TopicPartition) -> Log | None:
         return self.log if topic_partition == TP else None
 
+    def suspect(self, of: Log) -> None:
+        pass
+
     def cleaned_to(self, topic_partition: TopicPartition) -> int | None:
         return self.checkpoint
 

@@ -33,7 +33,6 @@ from kavka.storage.encryption.keys import Key, Keyring
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.losses import skip_lost_tail
 from kavka.storage.log.queries import aborted_transactions
-from kavka.storage.log.survey import Damage
 from kavka.storage.reencryption import ReencryptionError, reencrypt
 from tests.support.logs import DAY_MS, TP, new_manager, offset_for_timestamp, records, topic_config
 from tests.unit.storage.cleaner_support import end_transaction, put
@@ -76,7 +75,13 @@ class Cell(logging.Handler):
         self.root, self.rng, self.said = Path(root), random.Random(seed), []
         self.fs, self.clock, self.boot = QuickFileSystem(), ManualClock(), b"first"
         self.paths = [str(self.root / name) for name in "ab"]
-        self.config = BrokerConfig({"log.dirs": ",".join(self.paths), "log.cleaner.threads": "0"})
+        self.config = BrokerConfig(
+            {
+                "log.dirs": ",".join(self.paths),
+                "log.cleaner.threads": "0",
+                "log.scrub.bytes.per.second": str(1 << 40),
+            }
+        )
         self.policy = "delete"
         self.aborted, self.latest, self.spans = set(), {}, []
 
@@ -225,12 +230,11 @@ class Cell(logging.Handler):
                         got.add(number)
         return got
 
-    def verify(self):
-        for segment in self.log.segments:
-            with suppress(KafkaError):
-                for each in segment.reader().survey(0, segment.base_offset):
-                    if isinstance(each, Damage):
-                        segment.mark(each)
+    async def verify(self):
+        scrub = self.manager.scrubber.directories[self.paths[0]]
+        scrub.request()
+        while scrub.is_running:
+            await asyncio.sleep(0.001)
 
     async def prepare(self):
         await self.start()
@@ -275,7 +279,7 @@ class Cell(logging.Handler):
         if moment != "power-loss" and not has_wrong_offset:
             assert self.log.log_end_offset >= end
         if self.rng.random() < 0.5:  # otherwise the next steps must find the damage themselves
-            self.verify()
+            await self.verify()
             is_hidden = moment == "power-loss" or (was_compacted and kind == "cut")
             if readable - got - {*range(START)} and not (is_hidden or has_wrong_offset):
                 assert any("file=" in line and "offset=" in line for line in self.said), self.said

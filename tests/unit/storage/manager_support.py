@@ -60,6 +60,7 @@ class Disks:
 async def crash(manager: LogManager) -> None:
     """Release all resources without a clean shutdown."""
     await manager.maintenance.end()
+    await manager.scrubber.stop()
     await disk_done(manager)
     for log in manager:
         log.abandon()

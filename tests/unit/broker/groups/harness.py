@@ -117,6 +117,9 @@ class MemoryLog:
         found = [b for b in self.batches.get(partition, []) if read_header(b).next_offset > offset]
         return View(b"".join(found[: self.batches_a_read])) if found else None
 
+    def finds_damage(self, partition: int, offset: int, max_bytes: int) -> bool:
+        return False
+
     def unreadable(self, partition: int, error: OSError) -> None:
         self.read_error = ErrorCode.KAFKA_STORAGE_ERROR
 

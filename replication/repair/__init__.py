@@ -1,0 +1,1 @@
+"""Repair of damaged replicas from the other replicas."""

@@ -1,0 +1,216 @@
+"""The scheduling of repairs: one task for each damaged replica, which tries until it succeeds.
+
+Only the broker's own verification marks damage, so no client or peer can start a repair. A leader
+whose repair is not done within seconds hands over to a replica that has the records.
+"""
+
+import asyncio
+from contextlib import ExitStack, closing, suppress
+from functools import partial
+from itertools import count
+from typing import TYPE_CHECKING, Final
+
+from kavka.config.broker import BrokerConfig
+from kavka.protocol.errors import KafkaError
+from kavka.replication.isr_writer import notify_controller
+from kavka.replication.partition import Partition
+from kavka.replication.repair.peer_reader import ConnectToBroker, NoIntactCopy, PeerReader
+from kavka.replication.repair.restore import Restore
+from kavka.replication.store.base import MetadataStore, StoreError
+from kavka.replication.store.retrying import SessionRetryingStore
+from kavka.replication.unclean_start import state_after_loss, update_state
+from kavka.replication.znodes import StateNode
+from kavka.runtime.backoff import backoff
+from kavka.runtime.loggers import get_logger
+from kavka.runtime.supervision import start_restarting
+from kavka.storage.directories.log_directories import DataLoss
+from kavka.storage.manager import LogManager
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from kavka.replication.metadata import MetadataCache
+
+log = get_logger("kavka.replication.repair")
+
+_PATCHES_AT_ONCE: Final = 4
+_RETRY_SECONDS: Final = (0.25, 10.0)  # the first and the longest backoff
+_REBUILD_RETRY_SECONDS: Final = (1.0, 3600.0)
+_CHECK_SECONDS: Final = 1.0
+_HANDOVER_CHECKS: Final = 3  # checks for which a leader has to stay damaged
+_HANDOVER_SECONDS: Final = (120.0, 86_400.0)  # the backoff that keeps leadership from flapping
+_GIVE_UP_SECONDS: Final = 15.0  # without a source; clients then get an error that they report
+_FORGET_SECONDS: Final = 3600.0  # damage that returns sooner continues the backoffs
+
+
+class _Repair:
+    """The history of one replica's damage."""
+
+    def __init__(self, partition: Partition) -> None:
+        self.partition = partition
+        self.wake = asyncio.Event()
+        self.has_source = False
+        self.rebuilds = self.handovers = 0
+        self.next_rebuild = self.next_handover = float("-inf")  # event loop time
+
+    def is_needed(self) -> bool:
+        partition = self.partition
+        return not partition.deleted and partition.log.offline is None and partition.log.is_damaged
+
+
+class Repairer:
+    """The repairs of one broker's replicas. Owned by the event loop.
+
+    ``on_readable`` gets a partition when it is repaired, or when readers should stop waiting.
+    """
+
+    def __init__(
+        self,
+        config: BrokerConfig,
+        logs: LogManager,
+        metadata: "MetadataCache",
+        store: MetadataStore,
+        connect: ConnectToBroker,
+        on_readable: "Callable[[Partition], None]",
+    ) -> None:
+        self._config = config
+        self._logs = logs
+        self._metadata = metadata
+        self._store = SessionRetryingStore(store)
+        self._connect = connect
+        self._on_readable = on_readable
+        self._now = asyncio.get_running_loop().time
+        self._repairs: dict[Partition, tuple[_Repair, asyncio.Task[None]]] = {}
+        self._patching = asyncio.Semaphore(_PATCHES_AT_ONCE)
+        self._rebuilding = asyncio.Lock()
+        self.repaired = 0  # since the broker started
+
+    def start(self, partition: Partition) -> None:
+        """Repair a damaged replica, unless that is under way."""
+        if partition not in self._repairs:
+            repair = _Repair(partition)
+            self._repairs[partition] = repair, start_restarting(partial(self._run, repair))
+        self._repairs[partition][0].wake.set()
+
+    async def stop(self) -> None:
+        """Abandon all repairs. The next start finds their damage again."""
+        tasks = [task for _, task in self._repairs.values()]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _run(self, repair: _Repair) -> None:
+        while repair.is_needed():
+            watching = start_restarting(partial(self._watch_leadership, repair))
+            try:
+                await self._repair(repair)
+            finally:
+                watching.cancel()
+            repair.partition.repair_failure = ""
+            self._on_readable(repair.partition)
+            if not repair.is_needed():
+                repair.wake.clear()
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_FORGET_SECONDS):
+                        await repair.wake.wait()
+        del self._repairs[repair.partition]
+
+    async def _repair(self, repair: _Repair) -> None:
+        partition, began = repair.partition, self._now()
+        for attempt in count(1):
+            try:
+                await self._attempt(repair)
+            except (NoIntactCopy, KafkaError, OSError) as error:
+                if self._now() - began >= _GIVE_UP_SECONDS and repair.is_needed():
+                    self._give_up(partition, str(error))
+            else:
+                if not partition.log.is_damaged:
+                    self.repaired += 1
+                    log.warning(
+                        "Repaired a damaged replica partition=%s", partition.topic_partition
+                    )
+            if repair.is_needed():
+                await asyncio.sleep(backoff(attempt, *_RETRY_SECONDS))
+            if not repair.is_needed():
+                return
+
+    def _give_up(self, partition: Partition, reason: str) -> None:
+        is_first, partition.repair_failure = not partition.repair_failure, reason
+        if is_first:
+            log.error(
+                "Failed to repair a damaged replica, and will keep trying: %s partition=%s",
+                reason,
+                partition.topic_partition,
+            )
+            self._on_readable(partition)
+
+    async def _attempt(self, repair: _Repair) -> None:
+        partition = repair.partition
+        with ExitStack() as stack:
+            peers = [stack.enter_context(closing(each)) for each in self._peers(repair)]
+            restore = Restore(partition.log, peers, self._logs, self._config)
+            try:
+                async with self._patching:
+                    await restore.patch()
+            finally:
+                repair.has_source = restore.has_source
+            if repair.is_needed() and self._now() >= repair.next_rebuild:
+                repair.rebuilds += 1
+                try:
+                    async with self._rebuilding:
+                        await restore.rebuild()
+                finally:
+                    repair.next_rebuild = self._now() + backoff(
+                        repair.rebuilds, *_REBUILD_RETRY_SECONDS
+                    )
+
+    def _peers(self, repair: _Repair) -> list[PeerReader]:
+        """Return the other live replicas: the ISR first, and another first for each rebuild."""
+        partition = repair.partition
+        state = self._metadata.partition(partition.topic, partition.index)
+        isr = state.isr if state and state.leader_epoch == partition.leader_epoch else ()
+        others = [each for each in partition.replicas if each != partition.node_id]
+        turn = repair.rebuilds % max(len(others), 1)
+        return [
+            PeerReader(partition, each, self._connect, in_sync=each in isr)
+            for each in sorted(others[turn:] + others[:turn], key=lambda each: each not in isr)
+            if self._metadata.is_alive(each)
+        ]
+
+    # -- leadership ---------------------------------------------------------------------------
+
+    async def _watch_leadership(self, repair: _Repair) -> None:
+        partition, checks = repair.partition, 0
+        while True:
+            await asyncio.sleep(_CHECK_SECONDS)
+            # Followers cannot pass damage that they have not copied yet, so writes would stall.
+            stalls = any(
+                found.base_offset <= remote.log_end_offset <= found.last_offset
+                for segment in partition.log.segments.reaching(partition.high_watermark)
+                for found in segment.damage
+                for remote in partition.remotes.values()
+                if remote.broker_id in partition.isr.members
+            )
+            checks = checks + 1 if partition.is_leader and (repair.has_source or stalls) else 0
+            if checks >= _HANDOVER_CHECKS and self._now() >= repair.next_handover:
+                with suppress(StoreError):
+                    await asyncio.shield(self._hand_over(repair))
+
+    async def _hand_over(self, repair: _Repair) -> None:
+        """Give up leadership, and leave the ISR until the first fetch from the new leader."""
+        partition, tp = repair.partition, repair.partition.topic_partition
+        own, has_elr = partition.node_id, not self._config.has_fixed_protocol
+
+        def without_leader(state: StateNode) -> StateNode | None:
+            others = [each for each in state.isr if each != own and self._metadata.is_alive(each)]
+            if state.leader != own or len(others) < partition.min_isr:
+                return None
+            return state_after_loss(
+                state, own, DataLoss.UNACKNOWLEDGED if has_elr else DataLoss.TAIL
+            )
+
+        if await update_state(self._store, tp, without_leader):
+            repair.handovers += 1
+            repair.next_handover = self._now() + backoff(repair.handovers, *_HANDOVER_SECONDS)
+            log.warning("Gave up the leadership of a damaged replica partition=%s", tp)
+            await notify_controller(self._store, [tp])

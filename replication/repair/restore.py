@@ -1,0 +1,216 @@
+"""The two ways to restore a damaged log. With either, the replica keeps serving and stays in sync.
+
+* A *patch* overwrites a damaged range with another replica's batches of exactly its size.
+* A *rebuild* copies the log beside itself, with another replica's batches in place of the damage,
+  and so derives its indexes and producer state again. If a compacted log cannot be matched byte for
+  byte, all of it comes from one replica: two states of compaction together could revive a deleted
+  key.
+
+What is replaced is first set aside like truncated records. Both raise NoIntactCopy, KafkaError and
+OSError, and leave the log no worse than it was.
+"""
+
+import asyncio
+import errno
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from kavka.config.broker import BrokerConfig
+from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.replication.repair.peer_reader import CHUNK, Batches, NoIntactCopy, PeerReader
+from kavka.storage.encryption.batches import OVERHEAD
+from kavka.storage.log.damage import damage_in, save_damage
+from kavka.storage.log.log import Log
+from kavka.storage.log.segment import Segment
+from kavka.storage.log.survey import Damage
+from kavka.storage.log.truncated_files import FileRange, ranges_from
+from kavka.storage.log.verification import confirm, screen_slice
+from kavka.storage.manager import LogManager
+
+RATE: Final = "replica.repair.bytes.per.second"
+_PATCH_BYTES_MAX: Final = 4 << 20  # a patch is written on the event loop
+
+
+class Restore:
+    """One attempt to restore a log from ``peers``, which are in order of preference."""
+
+    def __init__(
+        self, log: Log, peers: Sequence[PeerReader], logs: LogManager, config: BrokerConfig
+    ) -> None:
+        self._log = log
+        self._peers = peers
+        self._logs = logs
+        self._config = config
+        self._disk = logs.directories.disk_of(log.directory)
+        self._exact: dict[int, PeerReader] = {}  # by the base offset of the damage
+        self.has_source = False
+        """Whether another replica can serve batches that this one still cannot."""
+
+    def _damage(self) -> list[tuple[Segment, Damage]]:
+        return [*damage_in(self._log.segments, self._log.log_end_offset)]
+
+    async def _read(self, peer: PeerReader, offset: int, end: int) -> Batches:
+        batches = await peer.read(offset, end)
+        await self._throttle(sum(len(data) for _, data in batches))
+        return batches
+
+    async def _throttle(self, size: int) -> None:
+        await asyncio.sleep(size / self._config.get_int(RATE))
+        self._log.health.require_online()
+
+    # -- patches ------------------------------------------------------------------------------
+
+    async def patch(self) -> None:
+        """Patch each range that allows it. Raises NoIntactCopy if no replica has one of them."""
+        failure = None
+        for segment, found in self._damage():
+            try:
+                data = await self._exact_copy(segment, found)
+            except NoIntactCopy as error:
+                failure = error
+                continue
+            had_source, self.has_source = self.has_source, True
+            if data and found.unreplayed_from < 0 and await self._overwrite(segment, found, data):
+                self.has_source = had_source
+        if failure is not None:
+            raise failure
+
+    async def _exact_copy(self, segment: Segment, found: Damage) -> bytes:
+        """Return a replica's batches that fill the range exactly, or nothing if all differ."""
+        first, end = max(found.base_offset, self._log.log_start_offset), found.last_offset + 1
+        overhead = OVERHEAD if segment.has_file and segment.key_id else 0
+        reasons = []
+        for peer in self._peers:
+            offset, size, parts = first, 0, []
+            try:
+                while offset < end and size <= min(found.size, _PATCH_BYTES_MAX):
+                    batches = await self._read(peer, offset, end)
+                    offset = batches[-1][0].next_offset if batches else end
+                    parts += [data for _, data in batches]
+                    size += sum(len(data) + overhead for _, data in batches)
+            except NoIntactCopy as error:
+                reasons.append(str(error))
+                continue
+            if offset >= end and size == found.size > 0:
+                self._exact[found.base_offset] = peer
+                return b"".join(parts) if segment.has_file else b""
+        if len(reasons) == len(self._peers):
+            raise NoIntactCopy("; ".join(reasons) or "no other replica is online")
+        return b""
+
+    async def _overwrite(self, segment: Segment, found: Damage, data: bytes) -> bool:
+        """Write the batches over the damage; return whether the disk now holds them."""
+        log, position = self._log, found.position
+        old = FileRange(segment.path, *found[:3], may_link=False, is_damaged=True)
+        await self._logs.truncated.keep(log, [old], found.last_offset)
+        log.health.require_online()
+        if (segment, found) not in self._damage():  # truncated or deleted meanwhile
+            return False
+        data, file, path = segment.as_stored(data), segment.file(), segment.path
+        try:
+            log.fs.pwrite(file, data, position)
+        except OSError:
+            return False  # a rebuild writes to other sectors
+        with log.health.during("flush", fatal=True):
+            await self._disk.flushes.run(partial(log.fs.fdatasync, file))
+        try:
+            stored = await self._disk.reads.run(
+                partial(log.fs.read_uncached, path, len(data), position)
+            )
+        except OSError:
+            return False
+        log.health.require_online()
+        if stored != data or (segment, found) not in self._damage():
+            return False
+        segment.damage = tuple(each for each in segment.damage if each.position != position)
+        save_damage(log.fs, log.directory, log.segments)
+        return True
+
+    # -- rebuilds -----------------------------------------------------------------------------
+
+    async def rebuild(self) -> None:
+        """Replace the log with a verified copy. Call :meth:`patch` first."""
+        log = self._log
+        self._require_room(log.size)
+        if log.segments.last.damage:
+            log.roll()
+        await self._logs.mover.rebuild(log, self._fill)
+
+    def _require_room(self, size: int) -> None:
+        total, free = self._log.fs.disk_space(self._log.directory)
+        kept_free = total * (101 - self._config.get_int("capacity.threshold.percent")) // 100
+        if free - size < kept_free:
+            raise OSError(errno.ENOSPC, f"a rebuild needs {size + kept_free} free bytes")
+
+    async def _fill(self, copy: Log) -> None:
+        """Write the batches of all rolled segments to ``copy``."""
+        log, damage = self._log, [found for _, found in self._damage()]
+        end, offset = log.segments.last.base_offset, log.log_start_offset
+        cleaned_to = self._logs.cleaned_to(log.topic_partition) or 0
+        is_whole = log.config.compact and any(
+            each.base_offset not in self._exact for each in damage
+        )
+        if is_whole:
+            # The other replica may be less compacted.
+            self._logs.checkpoint_cleaned(log.topic_partition, 0)
+            await self._copy_remote(copy, self._peers[:1], offset, end, allows_gaps=True)
+            offset = end
+        for found in damage:
+            await self._copy_local(copy, offset, found.base_offset)
+            exact = self._exact.get(found.base_offset)
+            await self._copy_remote(
+                copy,
+                self._peers if exact is None else [exact],
+                max(offset, found.base_offset),
+                found.last_offset + 1,
+                allows_gaps=exact is not None or found.base_offset < cleaned_to,
+            )
+            offset = max(offset, found.last_offset + 1)
+        await self._copy_local(copy, offset, end)
+        copy.skip_to(end)
+        # Records that an unconfirmed start offset hides are not copied either.
+        replaced_to = (
+            end if is_whole else log.log_start_offset * (log.deleted_before < log.log_start_offset)
+        )
+        ranges = ranges_from(log, -1)
+        old = [each for each in ranges if each.is_damaged or each.base_offset < replaced_to]
+        await self._logs.truncated.keep(log, old, end - 1)
+
+    async def _copy_local(self, copy: Log, offset: int, end: int) -> None:
+        log = self._log
+        while (offset := max(offset, log.log_start_offset)) < end:
+            part = log.read(offset, CHUNK, end)
+            if part.empty:
+                return
+            known = self._damage()
+            confirm(log, (await self._disk.reads.run(partial(screen_slice, log, part))).suspects)
+            if len(self._damage()) > len(known) or not self._append(copy, part.view()):
+                raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"more damage follows offset {offset}")
+            offset = copy.log_end_offset
+            await self._throttle(part.size)
+
+    async def _copy_remote(
+        self, copy: Log, peers: Sequence[PeerReader], offset: int, end: int, *, allows_gaps: bool
+    ) -> None:
+        while (offset := max(offset, self._log.log_start_offset)) < end:
+            reasons = []
+            for peer in peers:
+                try:
+                    batches = await self._read(peer, offset, end)
+                except NoIntactCopy as error:
+                    reasons.append(str(error))
+                    continue
+                covered = sum(header.last_offset_delta + 1 for header, _ in batches)
+                after = batches[-1][0].next_offset if batches else end
+                if allows_gaps or covered >= after - offset:
+                    break
+                reasons.append(f"broker {peer.broker_id} lacks records after {offset} too")
+            else:
+                raise NoIntactCopy("; ".join(reasons))
+            self._append(copy, memoryview(b"".join(data for _, data in batches)))
+            offset = after
+
+    def _append(self, copy: Log, data: memoryview) -> int:
+        self._require_room(len(data))
+        return copy.append_as_follower(data).size

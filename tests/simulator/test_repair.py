@@ -1,0 +1,150 @@
+"""Repair of damaged replicas, and scrubbing."""
+
+import pytest
+
+from kavka.protocol.errors import ErrorCode
+from kavka.storage.log.survey import Damage
+from tests.simulator.clients import values_of
+from tests.simulator.cluster import Cluster
+from tests.simulator.steps import kill, pass_time, start, state
+
+pytestmark = pytest.mark.simulator
+
+VALUES = [b"%01000d" % number for number in range(90)]
+BATCH = 1070  # bytes
+
+
+def filled(**settings):
+    """Return a cluster whose logs have three segments."""
+    cluster = Cluster(
+        log_retention_ms="-1", log_segment_bytes="1048576", min_insync_replicas="2", **settings
+    )
+    for number, value in enumerate(VALUES):
+        if number and number % 30 == 0:
+            for each, node in cluster.nodes.items():
+                node.process.loop.call_soon(cluster.log(each).roll)
+        assert cluster.produce(value) is ErrorCode.NONE
+    pass_time(cluster, 6)
+    return cluster
+
+
+def flip(cluster, number, offset, byte=500):
+    fs = cluster.nodes[number].fs
+    file = fs.open(f"/data/t-0/{offset // 30 * 30:020}.log", write=True)
+    at = offset % 30 * BATCH + byte
+    fs.pwrite(file, bytes([fs.pread(file, 1, at)[0] ^ 1]), at)
+
+
+def consume_all(cluster):
+    """Return the values that a consumer gets, which retries what clients retry."""
+    values, deadline = [], cluster.world.now + 10
+    while len(values) < len(VALUES):
+        assert cluster.world.now < deadline
+        data = cluster.consume(max(state(cluster).leader, 1), len(values))
+        assert data.error_code != ErrorCode.CORRUPT_MESSAGE
+        for offset, value in values_of(data.records or b""):
+            assert offset == len(values)
+            values.append(value)
+        pass_time(cluster, 0.1)
+    return values
+
+
+def is_intact(cluster, number):
+    segments = cluster.log(number).segments
+    found = [
+        each for one in segments if one.size for each in one.reader().survey(0, one.base_offset)
+    ]
+    return (
+        not cluster.log(number).is_damaged
+        and len(found) >= len(VALUES)
+        and Damage not in map(type, found)
+    )
+
+
+def scrub(cluster, number):
+    process = cluster.nodes[number].process
+    found = process.broker.logs.scrubber.directories["/data"]
+    process.loop.call_soon(found.request)
+    return found
+
+
+@pytest.mark.parametrize("byte", [5, 7, 9, 11, 15, 16, 26, 500])
+def test_a_leader_patches_a_batch_before_a_consumer_gets_it(byte):
+    cluster = filled()
+    before = state(cluster)
+    flip(cluster, 1, 40, byte)
+    assert consume_all(cluster) == VALUES
+    assert is_intact(cluster, 1) and state(cluster) == before
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_three_damaged_replicas_repair_each_other(is_killed):
+    cluster = filled()
+    for number, node in cluster.nodes.items():
+        flip(cluster, number, 25 * number)
+        if is_killed:
+            node.kill(power=False)
+    if is_killed:
+        start(cluster, 1, 2, 3)
+    for number in cluster.nodes:
+        scrub(cluster, number)
+    pass_time(cluster, 15)
+    assert all(is_intact(cluster, number) for number in cluster.nodes)
+    assert consume_all(cluster) == VALUES
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_a_missing_segment_is_rebuilt_even_after_a_kill_during_the_repair(is_compacted):
+    cluster = filled(replica_repair_bytes_per_second="65536", log_cleaner_enable="false")
+    kill(cluster, 2)
+    node = cluster.nodes[2]
+    node.fs.unlink(f"/data/t-0/{30:020}.log")
+    node.settings["log.cleanup.policy"] = "compact" if is_compacted else "delete"
+    node.start()
+    cluster.wait(
+        lambda: node.is_ready and any(each.future.size for each in node.process.broker.logs.mover)
+    )
+    kill(cluster, 2)
+    start(cluster, 2)
+    pass_time(cluster, 6)
+    assert is_intact(cluster, 2)
+    assert cluster.produce(b"next") is ErrorCode.NONE and cluster.isr() == {1, 2, 3}
+
+
+@pytest.mark.parametrize("has_spare", [True, False])
+def test_a_leader_without_room_for_a_repair_hands_over_above_min_isr(has_spare):
+    cluster = filled()
+    if not has_spare:
+        kill(cluster, 3)
+    flip(cluster, 1, 40)
+    cluster.nodes[1].fill_disk()
+    cluster.consume(1, 40)
+    pass_time(cluster, 6)
+    assert cluster.leads(1) is not has_spare and 1 in cluster.isr()
+    cluster.nodes[1].free_disk()
+    assert consume_all(cluster) == VALUES
+
+
+def test_the_last_copy_serves_the_rest_and_reports_an_error_at_the_damage():
+    cluster = filled()
+    before = state(cluster)
+    for number in cluster.nodes:
+        flip(cluster, number, 40)
+    assert [offset for offset, _ in values_of(cluster.consume(1, 30).records)] == [*range(30, 40)]
+    pass_time(cluster, 30)
+    assert cluster.consume(1, 40).error_code == ErrorCode.CORRUPT_MESSAGE
+    assert cluster.consume(1, 41).records and cluster.produce(b"next") is ErrorCode.NONE
+    assert state(cluster) == before
+
+
+def test_a_pass_resumes_after_a_restart_and_repairs_nothing_without_damage():
+    cluster = filled(log_scrub_bytes_per_second="65536")
+    first, node = scrub(cluster, 2), cluster.nodes[2]
+    cluster.wait(lambda: first.place == ("t-0", 60))
+    node.process.loop.start(node.process.stop())
+    cluster.wait(lambda: not node.is_up)
+    start(cluster, 2)
+    second = node.process.broker.logs.scrubber.directories["/data"]
+    cluster.wait(lambda: second.ended_ms > 0)
+    assert second.verified_bytes == 30 * BATCH
+    assert node.process.broker.replicas.repairer.repaired == 0
