@@ -486,14 +486,17 @@ class LogManager:
     def checkpoint_start(self, of: Log, done: Callable[[], None] = lambda: None) -> None:
         """Checkpoint a log's start offset in a thread, then call ``done``, even after a failure.
 
-        The calls of one event loop iteration share a write. The log is flushed too, because its
+        The calls of one event loop iteration share a write. The log is flushed first, because its
         leader epochs must confirm the offset.
         """
         home = self._directory_of[of.topic_partition]
         home.record_offsets((LOG_START_OFFSETS,), of)
+        self.flusher.request(of, self._await_start_offsets, home, done)
+
+    def _await_start_offsets(self, home: LogDirectory, done: Callable[[], None]) -> None:
         if home not in self._start_waiters:
             self.directories.loop.call_soon(self._write_start_offsets, home)
-        self._start_waiters.setdefault(home, []).append(partial(self.flusher.request, of, done))
+        self._start_waiters.setdefault(home, []).append(done)
 
     def _write_start_offsets(self, home: LogDirectory) -> None:
         waiters = self._start_waiters.pop(home)

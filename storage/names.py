@@ -16,6 +16,7 @@ TXN_INDEX_SUFFIX: Final = ".txnindex"
 TXN_CHECKSUM_SUFFIX: Final = ".txncrc"  # shows that the transaction index exists and is whole
 SNAPSHOT_SUFFIX: Final = ".snapshot"
 GAP_SUFFIX: Final = ".gap"  # holds the first offset of a valid gap before this segment
+ABSENT_SUFFIX: Final = ".absent"  # holds the first undeleted offset, if this first segment lacks it
 INDEX_SUFFIXES: Final = (INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX)
 
 DELETED_SUFFIX: Final = ".deleted"  # deleted after file.delete.delay.ms
@@ -27,7 +28,7 @@ _MAX_NAME: Final = 255
 _UNIQUE: Final = r"(.+)\.[0-9a-f]{32}-(delete|future|stray)"
 _OFFSET_DIGITS: Final = 20
 _SEGMENT_SUFFIXES: Final = frozenset(
-    {LOG_SUFFIX, SNAPSHOT_SUFFIX, GAP_SUFFIX, TXN_CHECKSUM_SUFFIX, *INDEX_SUFFIXES}
+    {LOG_SUFFIX, SNAPSHOT_SUFFIX, GAP_SUFFIX, ABSENT_SUFFIX, TXN_CHECKSUM_SUFFIX, *INDEX_SUFFIXES}
 )
 
 

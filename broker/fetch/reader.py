@@ -251,6 +251,10 @@ def _read(
     except KafkaError as error:
         failed = PartitionRead(entry, read.partition)
         failed.error = error_for(error.code, read.partition, options)
+        if replica_id >= 0 and read.partition and error.code is ErrorCode.OFFSET_OUT_OF_RANGE:
+            log = read.partition.log
+            if log.deleted_before < log.log_start_offset:
+                failed.log_start_offset = log.deleted_before
         return failed
     return read
 

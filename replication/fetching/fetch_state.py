@@ -34,6 +34,7 @@ class PartitionFetchState:
         "failures",
         "first_fetch",
         "last_params",
+        "leader_deleted_before",
         "leader_end_offset",
         "leader_epoch",
         "max_batch_epoch",
@@ -55,6 +56,7 @@ class PartitionFetchState:
         self.first_fetch = 0  # responses to fetches with a lower number are ignored
         self.not_before = 0.0  # monotonic seconds
         self.leader_end_offset = -1  # the leader's high watermark in its last response
+        self.leader_deleted_before = -1  # from its last error, if its log starts later than that
         self.last_params: PartitionFetchParams | None = None
 
     @property

@@ -311,6 +311,7 @@ class FollowedPartitions:
 
     def _take(self, state: PartitionFetchState, data: PartitionData) -> None:
         if data.error_code:
+            state.leader_deleted_before = data.log_start_offset
             self.on_error(state, data.error_code)
             return
         partition = state.partition

@@ -36,6 +36,7 @@ from kavka.replication.fetching.leader_queries import (
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.time_slicing import SlicedWork
 from kavka.storage.log.epochs import EpochEndOffset
+from kavka.storage.log.losses import restart_after_lost_head
 from kavka.storage.log.truncation import prepare_truncation, truncate_fully
 from kavka.storage.maintenance.truncated import TruncatedRecords
 
@@ -290,6 +291,11 @@ class LogReconciler:
             # After an unclean election, the leader lacks records that this replica has.
             self._truncate(state, end)
             return
+        deleted_before = state.leader_deleted_before
+        kept_from = max(deleted_before, partition_log.log_start_offset)
+        if deleted_before >= 0 and kept_from < end_offset < start:  # the leader has lost these
+            self._truncate(state, kept_from, is_superseded=True)
+            return
         try:
             if start > end_offset:
                 log.warning(
@@ -300,9 +306,10 @@ class LogReconciler:
                     end_offset,
                     start,
                 )
-                deleted_before = partition_log.deleted_before
-                truncate_fully(partition_log, start)
-                partition_log.deleted_before = deleted_before  # only a Fetch response confirms it
+                if 0 <= deleted_before < start:
+                    restart_after_lost_head(partition_log, start, deleted_before)
+                else:
+                    truncate_fully(partition_log, start)
         except KafkaError as error:
             self._partitions.on_local_error(state, error)
             return

@@ -65,15 +65,17 @@ def report_damage(partition: TopicPartition, path: str, found: Damage, end_offse
     )
 
 
-def save_damage(fs: FileSystem, directory: str, segments: Segments) -> None:
-    """Write or remove the file, without a sync. If it is lost, the damage is found again."""
+def save_damage(fs: FileSystem, directory: str, segments: Segments, *, sync: bool = False) -> bool:
+    """Write or remove the file, and return whether that worked. Unsaved damage is found again."""
     path = os.path.join(directory, DAMAGE_FILE)
     ranges = (each for segment in segments for each in segment.damage)
     with suppress(OSError):
         if text := "".join(f"{each.base_offset} {each.unreplayed_from}\n" for each in ranges):
-            fs.atomic_write(path, text.encode(), sync=False)
+            fs.atomic_write(path, text.encode(), sync=sync)
         else:
             fs.unlink(path, missing_ok=True)
+        return True
+    return False
 
 
 def read_damage(fs: FileSystem, directory: str) -> dict[int, int]:

@@ -8,19 +8,21 @@
 
 import os
 from collections.abc import Collection
+from contextlib import suppress
 from typing import NamedTuple
 
 from kavka.runtime.loggers import get_logger
 from kavka.storage.checkpoints import LOG_START_OFFSETS
 from kavka.storage.fs import is_transient
-from kavka.storage.log.damage import LostTail, damage_in, placeholder
+from kavka.storage.log.damage import DAMAGE_FILE, LostTail, damage_in, placeholder
 from kavka.storage.log.log import Log
+from kavka.storage.log.replay import skip_in_replay
 from kavka.storage.log.segment import MAX_RELATIVE_OFFSET, Segment
 from kavka.storage.log.segment_file import MAPPED_APPEND_LIMIT
 from kavka.storage.log.survey import Damage
 from kavka.storage.log.truncated_files import Tail, ranges_from, write_tail
 from kavka.storage.log.truncation import truncate, truncate_fully
-from kavka.storage.names import parse_segment_file
+from kavka.storage.names import ABSENT_SUFFIX, parse_segment_file, segment_file
 
 logger = get_logger("kavka.storage.log.recovery")
 
@@ -86,7 +88,7 @@ def _set_aside(log: Log, offset: int, evidence: Evidence) -> int | None:
         tail = tail._replace(time_ms=tail.time_ms + 1)
     try:
         if ranges:
-            write_tail(log.fs, path, ranges, lambda: False)
+            write_tail(log.fs, path, ranges, lambda: False, kept_free=0)  # the cut frees as much
     except OSError as error:
         if not is_transient(error):
             raise
@@ -127,6 +129,26 @@ def apply_start_offset(log: Log, checkpointed: int, confirmed: int, evidence: Ev
     return is_emptied
 
 
+def restart_after_lost_head(log: Log, offset: int, deleted_before: int) -> None:
+    """Empty a follower's log, and start it at an offset that its leader has merely inferred.
+
+    The leader epochs would confirm that offset, so a marker denies it. Raises KafkaError.
+    """
+    with log.health.during("truncate"):
+        path = os.path.join(log.directory, segment_file(offset, ABSENT_SUFFIX))
+        log.fs.atomic_write(path, b"%d" % deleted_before)
+    truncate_fully(log, offset)
+    log.deleted_before = deleted_before
+
+
+def read_lost_head(log: Log, names: Collection[str]) -> None:
+    """Apply the marker of :func:`restart_after_lost_head`, if it still holds. Raises OSError."""
+    if (name := segment_file(log.deleted_before, ABSENT_SUFFIX)) in names:
+        with suppress(ValueError):
+            stored = int(log.fs.read_bytes(os.path.join(log.directory, name)))
+            log.deleted_before = min(stored, log.deleted_before)
+
+
 def note_lost_head(log: Log) -> None:
     """Warn if the oldest segments are gone, although no request or policy deleted them."""
     if log.deleted_before < log.segments.first.base_offset:
@@ -154,8 +176,9 @@ def note_lost_tail(
         log.lost_tail = LostTail(log.log_end_offset, False, False)
     if known_end > log.log_end_offset:
         named = max((found[0] for found in map(parse_segment_file, names) if found), default=0)
+        is_torn = was_cut and DAMAGE_FILE not in names  # as far as anyone can tell
         log.lost_tail = LostTail(
-            known_end, min(named, recovery_point) > log.log_end_offset, not names
+            known_end, min(named, recovery_point) > log.log_end_offset and not is_torn, not names
         )
         logger.error(
             "The log ended before its checkpoint, so its newest records are missing partition=%s "
@@ -178,11 +201,12 @@ def skip_lost_tail(log: Log) -> None:
     last = lost.end_offset - 1
     if not log.size:  # all segments were deleted by hand
         truncate_fully(log, lost.end_offset)
-    elif lost.is_certain:
+    elif lost.is_certain or any(each.txn_first_offset >= 0 for each in log.producers.entries()):
         before = log.segments.last
         log.skip_to(lost.end_offset)
-        before.mark(Damage(before.size, 0, first, last, "the end of the log was missing"))
-    else:  # a wrong checkpoint alone must not stop consumers
+        found = Damage(before.size, 0, first, last, "the end of the log was missing")
+        skip_in_replay(log.producers, before, found)
+    else:  # a wrong checkpoint or a torn batch alone must not stop consumers
         first = max(first, last - MAX_RELATIVE_OFFSET)
         batch = placeholder(first, last, log.leader_epochs.latest_epoch, log.clock.wall_ms())
         log.append_as_follower(memoryview(batch))

@@ -29,6 +29,7 @@ from kavka.storage.log.losses import (
     cut_tear,
     note_lost_head,
     note_lost_tail,
+    read_lost_head,
 )
 from kavka.storage.log.repair import MAX_OFFSET, LogRepair
 from kavka.storage.log.replay import rebuild_producers
@@ -181,12 +182,14 @@ def load_log(
         raise (cause if isinstance(cause, OSError) else OSError(errno.EIO, str(error))) from None
     if clean or repair.orphans:  # after a crash, the leader epochs may not know of retention yet
         note_lost_head(result)
+    read_lost_head(result, repair.names)
     note_lost_tail(result, recovery_point, evidence, repair.names, was_cut=cut_bytes > 0)
     segments.watch(result.found_damage)
     for segment, found in damage_in(segments, result.log_end_offset):
         result.found_damage(segment.path, found)
     if DAMAGE_FILE in repair.names:
         save_damage(fs, directory, segments)
+    repair.remove_witnesses(segments)
     recovered = repair.recovery.recovered
     if not clean or restarted or recovered:
         # The recovered data may exist only in the page cache, so flush it before advancing the

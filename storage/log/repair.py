@@ -17,7 +17,7 @@ from kavka.runtime.loggers import get_logger
 from kavka.storage.checkpoints import LEADER_EPOCHS, CorruptCheckpoint
 from kavka.storage.encryption.keys import Keyring
 from kavka.storage.fs import TEMPORARY_SUFFIX, FileSystem
-from kavka.storage.log.damage import DAMAGE_FILE, read_damage
+from kavka.storage.log.damage import DAMAGE_FILE, read_damage, save_damage
 from kavka.storage.log.epochs import UNDEFINED_EPOCH, LeaderEpochCache
 from kavka.storage.log.index import CorruptIndex
 from kavka.storage.log.losses import Evidence
@@ -86,6 +86,7 @@ class LogRepair:
         self._evidence = evidence
         self._known = read_damage(fs, directory) if DAMAGE_FILE in self.names else {}
         self._lost_aborts: list[AbortedTxn] = []  # from the indexes of vanished segments
+        self._witnesses: list[str] = []  # the files of vanished inner segments
         self.orphans: set[int] = set()
         """The base offsets of the indexes whose ``.log`` file has vanished."""
 
@@ -200,10 +201,19 @@ class LogRepair:
                         self._lost_aborts += TransactionIndex(
                             self.fs, self.path(name), base
                         ).entries()
-                self.remove(name)
+                if bases and min(bases) < base < max(bases):
+                    self._witnesses.append(name)
+                else:
+                    self.remove(name)
                 if suffix in INDEX_SUFFIXES:
                     self.orphans.add(base)
         return Segments(map(self.segment, sorted(bases)))
+
+    def remove_witnesses(self, segments: Segments) -> None:
+        """Remove the files of vanished inner segments, once the damage that they show is stored."""
+        if self._witnesses and save_damage(self.fs, self.directory, segments, sync=True):
+            for name in self._witnesses:
+                self.remove(name)
 
     def check_flushed(self, segments: Segments, below: int) -> None:
         """Check the end and the indexes of each segment that starts before ``below``.

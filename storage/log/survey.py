@@ -131,7 +131,7 @@ class BatchReader:
             lowest_last = expected + batch.last_offset - batch.base_offset
             if lowest_last < after.base_offset <= batch.last_offset:
                 return f"offset {batch.base_offset} is out of order"
-            if 0 <= epoch == after.leader_epoch != batch.leader_epoch:
+            if batch.header is not None and 0 <= epoch == after.leader_epoch != batch.leader_epoch:
                 return f"leader epoch {batch.leader_epoch} is out of order"
         return ""
 
@@ -147,7 +147,7 @@ class BatchReader:
         """Return the first intact batch after the damaged one at ``position``.
 
         A record's value can hold a valid batch. One that lies within the damaged batch's stated
-        length therefore counts only if it continues that batch's offsets and CRC.
+        length therefore counts only if that batch's CRC, or its offsets and epoch, lead up to it.
         """
         damaged = self._header_at(position)
         if damaged is not None and not expected <= damaged.base_offset < self._limit:
@@ -159,6 +159,8 @@ class BatchReader:
             if (
                 damaged is None
                 or at >= position + damaged.size
+                or (batch.base_offset - 1, batch.leader_epoch)
+                == (damaged.last_offset, damaged.leader_epoch)
                 or self._checksum_ok(damaged._replace(size=at - position))
             ):
                 return batch

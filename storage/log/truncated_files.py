@@ -119,7 +119,11 @@ def load_tails(fs: FileSystem, directory: str) -> list[Tail]:
 
 
 def write_tail(
-    fs: FileSystem, directory: str, ranges: Sequence[FileRange], is_cancelled: Callable[[], bool]
+    fs: FileSystem,
+    directory: str,
+    ranges: Sequence[FileRange],
+    is_cancelled: Callable[[], bool],
+    kept_free: int = KEPT_FREE,
 ) -> None:
     """Create ``directory`` with the given ranges, durably, or else not at all.
 
@@ -132,7 +136,7 @@ def write_tail(
         fs.mkdir(partial)
         copied = [each for each in ranges if not (each.may_link and _link(fs, each, partial))]
         # Filling the disk in vain would make the appends of other partitions fail.
-        if fs.disk_space(parent).free < sum(each.size for each in copied) + KEPT_FREE:
+        if fs.disk_space(parent).free < sum(each.size for each in copied) + kept_free:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         for each in copied:
             path = os.path.join(partial, each.name)

@@ -44,3 +44,21 @@ def test_followers_keep_the_segments_that_were_deleted_by_hand_on_their_leader(c
     cluster.wait(lambda: cluster.leads(1))
     produce(cluster, 1)
     assert [cluster.log(number).log_start_offset for number in (1, 3)] == [30, 0]
+
+
+def test_a_follower_that_copies_a_trimmed_leader_does_not_confirm_its_start(cluster):
+    kill(cluster, 2)
+    produce(cluster, 5)
+    cluster.nodes[1].process.loop.call_soon(cluster.log(1).roll)
+    produce(cluster, 1)
+    kill(cluster, 3, 1)
+    cluster.nodes[1].fs.unlink(FIRST)
+    start(cluster, 1, 2, 3)
+    cluster.wait(lambda: cluster.isr() == {1, 2, 3})
+    assert cluster.nodes[2].process.broker.logs.truncated.size
+    kill(cluster, 2)
+    start(cluster, 2)
+    kill(cluster, 1)
+    cluster.wait(lambda: cluster.leads(2))
+    produce(cluster, 1)
+    assert [cluster.log(number).log_start_offset for number in (2, 3)] == [35, 0]

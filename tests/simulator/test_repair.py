@@ -42,7 +42,7 @@ def consume_all(cluster):
         assert cluster.world.now < deadline
         data = cluster.consume(max(state(cluster).leader, 1), len(values))
         assert data.error_code != ErrorCode.CORRUPT_MESSAGE
-        for offset, value in values_of(data.records or b""):
+        for offset, value in values_of(bytes(data.records or b"")):
             assert offset == len(values)
             values.append(value)
         pass_time(cluster, 0.1)
@@ -130,7 +130,9 @@ def test_the_last_copy_serves_the_rest_and_reports_an_error_at_the_damage():
     before = state(cluster)
     for number in cluster.nodes:
         flip(cluster, number, 40)
-    assert [offset for offset, _ in values_of(cluster.consume(1, 30).records)] == [*range(30, 40)]
+    assert [offset for offset, _ in values_of(bytes(cluster.consume(1, 30).records))] == [
+        *range(30, 40)
+    ]
     pass_time(cluster, 30)
     assert cluster.consume(1, 40).error_code == ErrorCode.CORRUPT_MESSAGE
     assert cluster.consume(1, 41).records and cluster.produce(b"next") is ErrorCode.NONE

@@ -23,7 +23,7 @@ SEEDS = int(os.environ.get("KAVKA_SIMULATOR_SEEDS", "6"))
 def test_invariants_hold_under_random_faults(seed: int) -> None:
     result = simulate(seed, Plan.of(seed)._replace(schedules=scaled(SCHEDULES, default=2)))
     assert result.problem is None, "\n".join(result.trace[-80:])
-    assert result.acknowledged > 20
+    assert result.acknowledged > 5 * result.schedules  # a schedule can be over within a second
 
 
 @pytest.mark.parametrize("plan", SCRIPTED, ids=["one", "three"])

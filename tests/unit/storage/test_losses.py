@@ -11,7 +11,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.fs import DiskSpace
 from kavka.storage.log.log import Log
 from tests.support.logs import batch
-from tests.unit.storage.cleaner_support import put
+from tests.unit.storage.cleaner_support import end_transaction, put
 from tests.unit.storage.damage_matrix import START, Cell
 from tests.unit.storage.manager_support import crash, disk_done
 
@@ -224,3 +224,19 @@ async def test_a_file_that_is_closed_with_unflushed_records_is_flushed(cell):
     assert cell.log.unflushed and not cell.log.files.active.is_open
     await cell.manager.maintenance.flush_closed()
     assert not cell.log.unflushed
+
+
+@pytest.mark.parametrize("is_marker", [False, True])
+@filled
+async def test_a_cut_last_batch_stops_consumers_only_if_it_may_be_a_marker(cell, is_marker):
+    if is_marker:
+        cell.write(
+            aborts=True, producer_id=8, producer_epoch=0, base_sequence=0, transactional=True
+        )
+        end_transaction(cell.log, 8, commit=False)
+    await cell.manager.stop()
+    os.truncate(cell.log.segments.last.path, cell.log.segments.last.size - 10)
+    await cell.start()
+    end_transaction(cell.log, 8, commit=True)
+    assert cell.consume() <= cell.written
+    assert is_damaged(cell.log) is is_marker
