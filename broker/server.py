@@ -255,7 +255,7 @@ async def _serve(
     except Exception:
         await console.stop()
         raise
-    _record_fatal_signals(server.broker)
+    _record_fatal_signals(server.broker, World().disk)
     console.start(server.broker)
     # The objects that exist now are long-lived, so the collector can skip them.
     gc.freeze()
@@ -286,14 +286,15 @@ async def _serve(
     return 1 if server.failed.is_set() else 0
 
 
-def _record_fatal_signals(broker: "Broker") -> None:
+def _record_fatal_signals(broker: "Broker", disk: "FileSystem") -> None:
     """Let the next start tell a death by SIGBUS, which means lost writes, from a harmless kill."""
     import faulthandler
 
     for directory in broker.logs.directories.online():  # all are emptied, and the last is used
         with contextlib.suppress(OSError):
-            path = os.path.join(directory.path, FATAL_SIGNAL)
-            faulthandler.enable(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o644))
+            file = disk.open(os.path.join(directory.path, FATAL_SIGNAL), write=True, create=True)
+            disk.truncate(file, 0)
+            faulthandler.enable(file)
 
 
 def _on_signal(
