@@ -1,7 +1,9 @@
 """``/metrics``: the Prometheus endpoint. See :mod:`kavka.management.metrics.exposition`."""
 
 import time
-from typing import Literal
+from fnmatch import fnmatchcase
+from functools import cache, partial
+from typing import Final, Literal
 
 import msgspec
 from starlette.responses import Response
@@ -9,14 +11,20 @@ from starlette.responses import Response
 from kavka.management.http.permissions import visibility
 from kavka.management.http.routes import Call, get
 from kavka.management.metrics.exposition import CONTENT_TYPE, exposition
+from kavka.management.metrics.names import DIMENSIONS, METRICS
+from kavka.management.metrics.values import Values
 from kavka.management.problems import Problem
 from kavka.runtime.texts import tr
 
+_PATTERNS_MAX: Final = 20
+
 
 class SchemeQuery(msgspec.Struct, forbid_unknown_fields=True):
-    """Naming schemes to include, by default all."""
+    """Naming schemes and consumer groups to include, by default all. Groups may contain ``*``."""
 
     names: list[Literal["dms", "exporter", "jmx"]] | None = None
+    groups: list[str] | None = None
+    exclude_groups: list[str] | None = None
 
 
 @get("/metrics", needs_login=False)
@@ -35,5 +43,25 @@ async def metrics(call: Call, query: SchemeQuery) -> Response:
             reading=allowed.filter_reading(sample.reading),
             values=allowed.filter_values(sample.values),
         )
+    if query.groups is not None or query.exclude_groups:
+        sample = sample._replace(values=_with_groups(sample.values, query))
     text = exposition(sample, app.cluster_id, app.broker_id, time.time(), query.names)
     return Response(text, media_type=None, headers={"content-type": CONTENT_TYPE})
+
+
+def _with_groups(values: Values, query: SchemeQuery) -> Values:
+    """Return the values without the series of the groups that ``query`` leaves out."""
+    if len(query.groups or ()) + len(query.exclude_groups or ()) > _PATTERNS_MAX:
+        raise Problem(400, "INVALID_REQUEST", f"At most {_PATTERNS_MAX} group patterns", "groups")
+
+    @cache
+    def is_wanted(group: str) -> bool:
+        matches = partial(fnmatchcase, group)
+        is_included = query.groups is None or any(map(matches, query.groups))
+        return is_included and not any(map(matches, query.exclude_groups or ()))
+
+    return values | {
+        name: {key: value for key, value in series.items() if is_wanted(key[0])}
+        for name, series in values.items()
+        if "group" in DIMENSIONS[METRICS[name].dimension]
+    }

@@ -3,7 +3,7 @@
 The database file holds nothing but the history, so losing it does no other harm. Each series keeps
 1-minute points for two days, 5-minute means for two weeks and hourly means for 180 days. A row
 holds 60 points, with NaN for a gap. At most :data:`SERIES_MAX` series are recorded. If there are
-more, recently viewed series have priority, followed by instance, broker, group and topic series.
+more, recently viewed series have priority, and ``ranking.py`` orders the rest.
 """
 
 import math
@@ -13,6 +13,7 @@ import threading
 import time
 from array import array
 from collections.abc import Iterable, Iterator
+from itertools import islice
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote
@@ -20,15 +21,11 @@ from urllib.parse import quote
 import msgspec
 
 from kavka.management.metrics.names import (
-    BROKER,
-    GROUP,
     GROUP_PARTITION,
     GROUP_TOPIC,
-    INSTANCE,
-    METRICS,
     PARTITION,
-    TOPIC,
 )
+from kavka.management.metrics.ranking import Ranking, Series
 from kavka.management.metrics.values import Key, Values
 from kavka.runtime.clock_jumps import GuardedClock
 from kavka.runtime.loggers import get_logger
@@ -41,7 +38,7 @@ STEPS: Final = {60: 2 * _DAY, 300: 14 * _DAY, 3_600: 180 * _DAY}
 """Retention in seconds, by resolution (seconds between points)."""
 _PER_ROW: Final = 60
 _GAPS: Final = array("d", [math.nan] * _PER_ROW)
-_ORDER: Final = (INSTANCE, BROKER, GROUP, TOPIC, GROUP_TOPIC, PARTITION, GROUP_PARTITION)
+_DETAILS: Final = (GROUP_TOPIC, PARTITION, GROUP_PARTITION)
 _VIEWED_SECONDS: Final = 14 * _DAY  # how long a viewed series keeps its priority
 _TABLES: Final = """
     CREATE TABLE IF NOT EXISTS series (
@@ -52,7 +49,6 @@ _TABLES: Final = """
         PRIMARY KEY (series, step, start)) WITHOUT ROWID;
 """
 
-Series = tuple[str, Key]
 Point = tuple[int, float | None]
 
 
@@ -72,12 +68,17 @@ class History:
         self._clock = GuardedClock()
         self._lock = threading.Lock()
         self._open(path)
+        self._ranking = Ranking()
+        self.is_full = False  # some series were left out of the last minute
         self._ids: dict[Series, int] = {}
         self._viewed_at: dict[Series, int] = {}
-        for series_id, metric, key, viewed in self._db.execute("SELECT * FROM series"):
+        for series_id, metric, key, viewed in self._db.execute(
+            "SELECT * FROM series ORDER BY looked"
+        ):
             series = metric, tuple(msgspec.json.decode(key, type=list[str]))
             self._ids[series] = series_id
-            self._viewed_at[series] = viewed
+            if viewed:
+                self._viewed_at[series] = viewed
 
     def _open(self, path: str) -> None:
         # SMB rejects SQLite's usual locks. unix-excl works there, but admits only one process.
@@ -132,7 +133,7 @@ class History:
             self._db.execute("COMMIT")
 
     def _add(self, minute: int, values: Values) -> None:
-        chosen = self._choose(values)
+        chosen = self._choose(minute, values)
         for series in chosen:
             metric, key = series
             value = values.get(metric, {}).get(key)
@@ -147,22 +148,21 @@ class History:
         if (minute + 60) % 3_600 == 0:
             self._delete_expired(minute)
 
-    def _choose(self, values: Values) -> list[Series]:
+    def _choose(self, minute: int, values: Values) -> list[Series]:
         """Choose which of the series in ``values`` to record, and return them in priority order.
 
         At most SERIES_MAX series are chosen. Any chosen series that is new is added to the
         database.
         """
         since = int(time.time()) - _VIEWED_SECONDS
-        present = [
-            (metric, key)
-            for dimension in _ORDER
-            for metric in METRICS
-            if METRICS[metric].dimension == dimension
-            for key in values.get(metric, ())
+        viewed = [
+            each
+            for each, at in self._viewed_at.items()
+            if at > since and each[1] in values.get(each[0], ())
         ]
-        viewed = [each for each in present if self._viewed_at.get(each, 0) > since]
-        chosen = list(dict.fromkeys([*viewed, *present]))[:SERIES_MAX]
+        ranked = islice(self._ranking.ranked(minute, values, _DETAILS), SERIES_MAX + 1)
+        wanted = list(dict.fromkeys([*viewed, *ranked]))
+        chosen, self.is_full = wanted[:SERIES_MAX], len(wanted) > SERIES_MAX
         for series in chosen:
             if series not in self._ids:
                 self._ids[series] = self._new(series)
@@ -229,15 +229,17 @@ class History:
         since, until = max(since, now - STEPS[step]), min(until, now + step)
         series = metric, key
         with self._lock:
+            # Even without room in the table, so that the next minute records the series.
+            self._viewed_at.pop(series, None)
+            self._viewed_at[series] = now
+            if len(self._viewed_at) > SERIES_MAX:
+                del self._viewed_at[next(iter(self._viewed_at))]
             series_id = self._ids.get(series)
             if series_id is None:
                 if len(self._ids) >= 2 * SERIES_MAX:
                     return step, [(at, None) for at in range(since - since % step, until, step)]
                 series_id = self._ids[series] = self._new(series)
-            self._viewed_at[series] = now
-            self._db.execute(
-                "UPDATE series SET looked = ? WHERE id = ?", (self._viewed_at[series], series_id)
-            )
+            self._db.execute("UPDATE series SET looked = ? WHERE id = ?", (now, series_id))
             return step, list(self._points(series_id, step, since - since % step, until))
 
     def _points(self, series: int, step: int, since: int, until: int) -> Iterator[Point]:

@@ -1,8 +1,8 @@
 """In-memory history of the metrics for the last 15 minutes, at a resolution of 10 seconds.
 
 Samples arrive every 10 seconds while a user views a chart, and otherwise once a minute. At most
-:data:`SERIES_MAX` series are kept. Recently viewed series have priority, followed by instance,
-broker, group and topic series. Partition series are never kept.
+:data:`SERIES_MAX` series are kept. Recently viewed series have priority, and ``ranking.py``
+orders the rest. Partition series are never kept.
 """
 
 import math
@@ -10,8 +10,9 @@ from array import array
 from itertools import islice
 from typing import Final
 
-from kavka.management.metrics.history import Point, Series
-from kavka.management.metrics.names import BROKER, GROUP, GROUP_TOPIC, INSTANCE, METRICS, TOPIC
+from kavka.management.metrics.history import Point
+from kavka.management.metrics.names import GROUP_TOPIC
+from kavka.management.metrics.ranking import Ranking, Series
 from kavka.management.metrics.values import Key, Values
 
 STEP: Final = 10
@@ -20,7 +21,6 @@ SERIES_MAX: Final = 5_000
 _SLOTS: Final = SECONDS // STEP + 1
 # A sample is due at least once a minute, so more seconds than this between samples count as a gap.
 _SILENCE_MAX: Final = 80
-_DIMENSIONS: Final = (INSTANCE, BROKER, GROUP, TOPIC, GROUP_TOPIC)
 _UNKNOWN: Final = array("d", [math.nan] * _SLOTS)
 
 
@@ -32,6 +32,7 @@ class RecentHistory:
 
     def __init__(self) -> None:
         self._times = [0] * _SLOTS  # the time of the sample in each slot
+        self._ranking = Ranking()
         self._rings: dict[Series, array[float]] = {}
         self._viewed_at: dict[Series, int] = {}  # least recently viewed first
 
@@ -57,13 +58,7 @@ class RecentHistory:
         """
         self._viewed_at = {s: at for s, at in self._viewed_at.items() if now - at <= SECONDS}
         viewed = [each for each in self._viewed_at if each[1] in values.get(each[0], ())]
-        present = (
-            (metric.name, key)
-            for dimension in _DIMENSIONS
-            for metric in METRICS.values()
-            if metric.dimension == dimension
-            for key in values.get(metric.name, ())
-        )
+        present = self._ranking.ranked(now, values, [GROUP_TOPIC])
         chosen = dict.fromkeys([*viewed, *islice(present, SERIES_MAX)])
         chosen = dict.fromkeys(islice(chosen, SERIES_MAX))
         new = [series for series in chosen if series not in self._rings]

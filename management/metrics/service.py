@@ -37,6 +37,11 @@ class MetricsService:
         await brokers.try_refresh()  # its broker may hang before the first sample
         return service
 
+    @property
+    def is_full(self) -> bool:
+        """Whether there are more series than the history records."""
+        return self._history.is_full
+
     async def points(
         self, metric: str, key: "Key", since: int, until: int, step: int | None = None
     ) -> tuple[int, list[Point]]:

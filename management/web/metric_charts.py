@@ -43,6 +43,11 @@ class RecentCharts:
         self._app = app
         self._now = int(time.time())
 
+    @property
+    def is_full(self) -> bool:
+        """Whether a chart may be empty because there are more series than the history records."""
+        return self._app.metrics.is_full
+
     def chart(self, names: str | Sequence[str], labels: Mapping[str, object], total: bool) -> Chart:
         """Return a chart of one metric, or of several that have the same unit and dimension.
 

@@ -52,6 +52,10 @@ def test_counts_are_exact_and_similar_topic_names_stay_distinct(
     assert of(found, "dms_consumer_messages_remained", group="_x.y") == 70
     assert of(found, "kafka_consumergroup_lag", consumergroup="_x.y", topic="a.b") == 70
     assert of(found, "dms_broker_alive") == 1
+    for query, lags in (("groups=a,_x*", [70]), ("groups=a", []), ("exclude_groups=*.y", [])):
+        filtered = scrape(browser, f"/metrics?{query}")
+        assert values(filtered, "kafka_consumergroup_lag", consumergroup="_x.y") == lags
+        assert of(filtered, "dms_broker_alive") == 1
 
 
 DASHBOARDS = {

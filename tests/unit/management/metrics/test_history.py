@@ -79,3 +79,14 @@ def test_a_corrupt_file_is_recreated(path: str) -> None:
     made.add(last_hour(), {"group_msgs": {(): 1.0}})
     assert made.points("group_msgs", (), last_hour(), last_hour() + 60)[1] == [(last_hour(), 1.0)]
     made.close()
+
+
+def test_abandoned_groups_crowd_out_neither_topics_nor_a_group_in_use(tmp_path) -> None:
+    history, start = History(str(tmp_path / "figures.db")), last_hour()
+    for minute in (start, start + 60):
+        offsets = {(f"job-{number}",): 1.0 for number in range(3_500)} | {("busy",): minute}
+        history.add(minute, {"consumer_messages_consumed": offsets, "topic_messages": {("t",): 5}})
+    assert history.is_full
+    assert history.points("topic_messages", ("t",), minute, minute + 60)[1] == [(minute, 5)]
+    _, points = history.points("consumer_messages_consumed", ("busy",), minute, minute + 60)
+    assert points == [(minute, minute)]
