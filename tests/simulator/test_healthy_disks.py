@@ -1,0 +1,45 @@
+"""A kill at any file operation loses no record, revives none, and does not block the next start."""
+
+import itertools
+
+import pytest
+
+from tests.simulator.cleaning import cleaning_in_steps
+from tests.simulator.healthy_disks import Run
+from tests.support.scale import scaled
+
+pytestmark = pytest.mark.simulator
+
+
+@pytest.mark.parametrize("seed", range(scaled(300, default=3)))
+def test_random_operations(seed):
+    with cleaning_in_steps():
+        Run(seed).play(30)
+
+
+def after_delete_records():
+    run = Run(1)
+    run.produce()
+    run.delete_records(1)
+    assert 0 < run.start < run.end
+    return run
+
+
+def test_a_kill_after_delete_records():
+    after_delete_records().attempt(Run.kill)
+
+
+def test_a_kill_at_each_rename_of_a_move():
+    for number in itertools.count(1):
+        run = after_delete_records()
+        run.attempt(Run.stop)
+        run.kill_at(number, "rename")
+        if run.attempt(Run.move):
+            break
+    assert number > 2
+
+
+def test_records_can_be_deleted_on_a_full_disk():
+    run = after_delete_records()
+    run.node.fill_disk()
+    run.delete_records(1)
