@@ -99,11 +99,12 @@ class Interceptor:
             self.chaos = None
             self.expelled = expelled.ExpelledMembers()
             release_all(self.delayed.copy().values())
-            self.delayed.clear()
             while self.original_log_levels:
                 logger, level = self.original_log_levels.popitem()
                 logger.setLevel(level)
             yield
+            release_all(self.delayed.copy().values())  # also those that became ready meanwhile
+            self.delayed.clear()
             self.requests.clear()
         finally:
             with self._lock:
