@@ -584,6 +584,10 @@ class ReplicaManager:
         """The keeper of truncated records, through which followers truncate their logs."""
         return self._logs.truncated
 
+    def save_start(self, partition: Partition, callback: Callable[[], None]) -> None:
+        """Make the log start offset durable, then call ``callback``, even after a failure."""
+        self._logs.checkpoint_start(partition.log, callback)
+
     def sync(self, partition: Partition, callback: Callable[[], None]) -> None:
         """Flush a partition's log, then call ``callback`` whether or not the flush succeeded."""
         self._logs.flusher.request(partition.log, callback)

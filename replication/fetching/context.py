@@ -48,6 +48,9 @@ class FetchListener(Protocol):
         ``size`` is 0 if only the high watermark or the log start offset has moved.
         """
 
+    def save_start(self, partition: Partition, callback: Callable[[], None]) -> None:
+        """Make the log start offset durable, then call ``callback``, even after a failure."""
+
     def sync(self, partition: Partition, callback: Callable[[], None]) -> None:
         """Flush the log, then call ``callback`` whether or not the flush succeeded."""
 

@@ -43,6 +43,7 @@ class PartitionFetchState:
         "stage",
         "starts_over",
         "topic_partition",
+        "unsaved_starts",
     )
 
     def __init__(self, partition: Partition, leader_epoch: int) -> None:
@@ -57,6 +58,7 @@ class PartitionFetchState:
         self.not_before = 0.0  # monotonic seconds
         self.leader_end_offset = -1  # the leader's high watermark in its last response
         self.leader_deleted_before = -1  # from its last error, if its log starts later than that
+        self.unsaved_starts = 0  # new log start offsets that a crash would still undo
         self.last_params: PartitionFetchParams | None = None
 
     @property
@@ -73,12 +75,19 @@ class PartitionFetchState:
     def log_start_changed(self) -> bool:
         """Whether the log start offset has changed since the last fetch request."""
         sent = self.last_params
-        return sent is not None and sent.log_start_offset != self.partition.log.log_start_offset
+        return (
+            sent is not None
+            and not self.unsaved_starts
+            and sent.log_start_offset != self.partition.log.log_start_offset
+        )
 
     def next_params(self) -> PartitionFetchParams:
         """Return the parameters for a fetch from the log end offset, and remember them."""
         log = self.partition.log
-        fields = (log.log_end_offset, log.log_start_offset, self.leader_epoch)
+        start = log.log_start_offset
+        if self.unsaved_starts and self.last_params:  # the leader would acknowledge the deletion
+            start = self.last_params.log_start_offset
+        fields = (log.log_end_offset, start, self.leader_epoch)
         params = self.last_params = tuple.__new__(PartitionFetchParams, fields)  # twice as fast
         return params
 

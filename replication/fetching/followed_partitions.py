@@ -341,6 +341,8 @@ class FollowedPartitions:
             moved = partition.follow_high_watermark(data.high_watermark)
             if data.log_start_offset > partition_log.deleted_before:
                 moved = partition_log.increment_log_start_offset(data.log_start_offset)
+                state.unsaved_starts += 1
+                self._context.replicas.save_start(partition, partial(self._start_saved, state))
         except KafkaError as error:
             self.on_local_error(state, error)
             return
@@ -364,6 +366,13 @@ class FollowedPartitions:
         if state.log_start_changed:  # a DeleteRecords request may be waiting for it at the leader
             self._changed[state.topic_partition] = None
             self.urgent = True
+
+    def _start_saved(self, state: PartitionFetchState) -> None:
+        state.unsaved_starts -= 1
+        if self.is_at(state, _FETCH) and state.log_start_changed:
+            self._changed[state.topic_partition] = None
+            self.urgent = True
+            self._wake()
 
     def _start_over(self, state: PartitionFetchState) -> None:
         log.warning(

@@ -62,3 +62,16 @@ def test_a_follower_that_copies_a_trimmed_leader_does_not_confirm_its_start(clus
     cluster.wait(lambda: cluster.leads(2))
     produce(cluster, 1)
     assert [cluster.log(number).log_start_offset for number in (2, 3)] == [35, 0]
+
+
+def test_a_follower_reports_a_new_start_offset_only_once_it_is_durable(cluster):
+    leader, process = cluster.nodes[1].partition(cluster.tps[0]), cluster.nodes[1].process
+    checkpoints = cluster.nodes[2].process.broker.logs.directories.disk_of("/data").ordered
+    held = []
+    checkpoints.submit = held.append
+    process.loop.call_soon(leader.delete_records_before, 10)
+    pass_time(cluster, 2)
+    assert [leader.remotes[number].log_start_offset for number in (2, 3)] == [0, 10]
+    for job in held:
+        cluster.nodes[2].process.loop.call_soon(job)
+    cluster.wait(lambda: leader.low_watermark({1, 2, 3}) == 10)
