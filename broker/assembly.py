@@ -108,6 +108,7 @@ class Assembly:
         )
         # clients must not see a certificate that a dynamic config replaced
         await tls.settled()
+        tls.is_serving = True
         fence = FencingChannel(LocalChannel(replicas, metadata), replicas, metadata)
         inbox = _controller_inbox(fence, rollback, store, metadata, override_store, logs)
         controller = self._controller(node_id, store, metadata, override_store, logs, peers, inbox)

@@ -149,11 +149,16 @@ class Rebinding(Protocol):
 class Listeners(Protocol):
     """Listeners that can be reconfigured while the broker runs."""
 
-    async def prepare(self, changed: "BrokerConfig", *, validate_only: bool) -> Rebinding | None:
+    async def prepare(
+        self, changed: "BrokerConfig", *, validate_only: bool, named: Collection[str]
+    ) -> Rebinding | None:
         """Bind the listener addresses of the proposed config ``changed`` before it takes effect.
 
         Raises ConfigError or StoreError.
         """
+
+    def reload_stores(self, named: Collection[str]) -> None:
+        """Reload the key and trust stores among the settings that a request has ``named``."""
 
     async def settled(self) -> None:
         """Wait until the current addresses are registered with the cluster."""
@@ -406,10 +411,12 @@ class ConfigAdmin:
             return
         assert kind is ConfigResourceType.BROKER
         async with self._altering:
-            await self._replace_broker(name, overrides, validate_only)
+            # This API repeats every setting, so only a request without a change asks for a reload.
+            named = overrides if overrides == self._config.dynamic_broker else ()
+            await self._replace_broker(name, overrides, named, validate_only)
 
     async def _replace_broker(
-        self, name: str, overrides: Mapping[str, str], validate_only: bool
+        self, name: str, overrides: Mapping[str, str], named: Collection[str], validate_only: bool
     ) -> None:
         per_broker = self._is_this_broker(name, "")
         rebinding = None
@@ -422,7 +429,9 @@ class ConfigAdmin:
                 await self._require_keys(ErrorCode.INVALID_REQUEST)
             if self._listeners is not None:
                 # Bind first, so that an unusable address is rejected before it is stored.
-                rebinding = await self._listeners.prepare(changed, validate_only=validate_only)
+                rebinding = await self._listeners.prepare(
+                    changed, validate_only=validate_only, named=named
+                )
         except ConfigError as error:
             # Kafka returns INVALID_REQUEST here, although it uses INVALID_CONFIG for topics.
             raise KafkaError(ErrorCode.INVALID_REQUEST, error.message) from None
@@ -436,6 +445,8 @@ class ConfigAdmin:
             if rebinding is not None:
                 rebinding.abandon()
         if self._listeners is not None:
+            if not validate_only:
+                self._listeners.reload_stores(named)
             await self._listeners.settled()
 
     async def _require_keys(self, code: ErrorCode) -> None:
@@ -484,7 +495,7 @@ class ConfigAdmin:
             )
             for change in changes:
                 apply(change, overrides, kind)
-            await self._replace_broker(name, overrides, validate_only)
+            await self._replace_broker(name, overrides, counts.keys() & overrides, validate_only)
 
     async def _alter_group(
         self, group_id: str, changes: Sequence[ConfigChange], *, replace: bool, validate_only: bool

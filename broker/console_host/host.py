@@ -169,6 +169,7 @@ class ManagementHost:
         if self._bind_timer is not None:
             self._bind_timer.cancel()
         self._config.on_change(_RESTART_SETTINGS, self._settings_changed)
+        broker.tls.on_overridden = partial(self._settings_changed, frozenset(_RESTART_SETTINGS))
         if self._address is not None and not self._sockets:
             try:
                 self._sockets = _bound(self._address)

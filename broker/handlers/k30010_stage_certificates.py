@@ -40,9 +40,11 @@ async def _stage(broker: "Broker", body: StageCertificatesRequest) -> StageCerti
 def _staged(
     broker: "Broker", body: StageCertificatesRequest, used: set[str], for_brokers: bool
 ) -> StageCertificatesResponse:
+    from kavka.security.tls.renewal import brokers_use_mutual_tls
     from kavka.security.tls.seal import DecryptionError
     from kavka.security.tls.staging import decode
 
+    mutual = brokers_use_mutual_tls(broker.config)
     staging = broker.tls.staging()
     try:
         upload = decode(staging.seal.open(bytes(body.sealed)))
@@ -50,7 +52,7 @@ def _staged(
         raise ConfigError("", "The broker restarted during the upload. Try again") from None
     try:
         result = staging.stage(
-            upload, used, validate_only=body.validate_only, for_brokers=for_brokers
+            upload, used, validate_only=body.validate_only, for_brokers=for_brokers, mutual=mutual
         )
     except OSError as error:
         raise ConfigError("", f"Cannot store the uploaded files: {error.strerror}") from None

@@ -39,8 +39,13 @@ _RETRY_SECONDS: Final = 1.0
 class TlsFiles(Protocol):
     """The source of keys and certificates for TLS listeners."""
 
-    async def prepare(self, config: "BrokerConfig", opened: Collection[str] = ()) -> None:
+    async def prepare(
+        self, config: "BrokerConfig", opened: Collection[str], named: Collection[str]
+    ) -> None:
         """Load the files that ``config`` needs. Raises ConfigError."""
+
+    def reload(self, named: Collection[str]) -> None:
+        """Start reloading the stores among the ``named`` settings."""
 
 
 class ListenerRegistration:
@@ -97,19 +102,21 @@ class ListenerRegistration:
         peers = PeerAddresses(metadata, self._node_id, self._loop)
         admission.is_broker = peers.__contains__
 
-    async def prepare(self, changed: "BrokerConfig", *, validate_only: bool) -> "Rebinding | None":
+    async def prepare(
+        self, changed: "BrokerConfig", *, validate_only: bool, named: Collection[str] = ()
+    ) -> "Rebinding | None":
         """Bind the listener addresses of a new config (``changed``) before it is stored.
 
         Return None if the addresses are the same as the current ones. Otherwise return the prepared
         change. The caller must always call ``abandon`` on it in the end, which releases the new
-        addresses unless the config has taken effect.
+        addresses unless the config has taken effect. ``named`` lists the settings being set.
 
         Raises ConfigError if the settings are invalid or another broker advertises one of the
         addresses, and StoreError if the metadata store fails. The listeners are then unchanged.
         """
         config = self._config
         opened = {endpoint.name for endpoint in self.bound}
-        await self._tls.prepare(changed, opened)
+        await self._tls.prepare(changed, opened, named)
         if (
             changed.listeners == config.listeners
             and changed.advertised_listeners == config.advertised_listeners
@@ -133,6 +140,10 @@ class ListenerRegistration:
             rebinding.abandon()
             raise
         return rebinding
+
+    def reload_stores(self, named: Collection[str]) -> None:
+        """Reload the key and trust stores among the settings that a request has ``named``."""
+        self._tls.reload(named)
 
     async def settled(self) -> None:
         """Wait until the metadata store has the current registration."""

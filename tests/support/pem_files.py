@@ -5,6 +5,8 @@ import ssl
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
+from cryptography import x509
+from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from kavka.security.tls.generate import CertificateGenerator, CertificateSubject
@@ -38,10 +40,34 @@ class Ca:
         self._authority = _ending_in(seconds).authority(name, elliptic=True)
         self.text = self._authority.certificate.public_bytes(Encoding.PEM).decode()
 
-    def issue(self, seconds: float = 400 * DAY) -> Pair:
-        """Return a pair for 127.0.0.1 that expires in ``seconds``."""
-        subject = CertificateSubject("broker", ("127.0.0.1",))
+    def intermediate(self) -> "Ca":
+        """Return a CA whose certificate this one has signed."""
+        made = Ca("Intermediate")
+        signed = self._signed(made._authority.certificate, x509.BasicConstraints(True, None))
+        made.text = signed.public_bytes(Encoding.PEM).decode()
+        return made
+
+    def _signed(self, model: x509.Certificate, changed: x509.ExtensionType) -> x509.Certificate:
+        builder = x509.CertificateBuilder(
+            self._authority.certificate.subject, model.subject, model.public_key(),
+            model.serial_number, model.not_valid_before_utc, model.not_valid_after_utc,
+            [each for each in model.extensions if each.oid != changed.oid],
+        )  # fmt: skip
+        return builder.add_extension(changed, False).sign(self._authority.key, SHA256())
+
+    def issue(
+        self,
+        seconds: float = 400 * DAY,
+        *,
+        host: str = "127.0.0.1",
+        name: str = "broker",
+        only: x509.ObjectIdentifier | None = None,
+    ) -> Pair:
+        """Return a pair that expires in ``seconds``, optionally with ``only`` one usage."""
+        subject = CertificateSubject(name, (host,))
         key, _, certificate = _ending_in(seconds).issue(self._authority, subject, elliptic=True)
+        if only is not None:
+            certificate = self._signed(certificate, x509.ExtendedKeyUsage([only]))
         return Pair(
             key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode(),
             certificate.public_bytes(Encoding.PEM).decode(),

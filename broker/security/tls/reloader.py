@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Collection
 from contextlib import suppress
+from functools import partial
 from threading import Lock
 from typing import TYPE_CHECKING, Final
 
@@ -26,14 +27,19 @@ if TYPE_CHECKING:
 log = get_logger("kavka.tls")
 
 _ZOOKEEPER_TLS: Final = "zookeeper.ssl.client.enable"
+_STORES: Final = (
+    "ssl.keystore.location", "ssl.keystore.key", "ssl.keystore.certificate.chain",
+    "ssl.truststore.location", "ssl.truststore.certificates",
+)  # fmt: skip
 _CONSOLE: Final = Endpoint(MANAGEMENT, "SASL_SSL", "", 0)  # it asks for no client certificate
 
 
 class TlsReloader:
     """The TLS contexts of all listeners and inter-broker connections.
 
-    The store files are polled for renewals. As in Kafka, setting a store's location again
-    reloads them at once. If loading fails, the previous context stays in use.
+    The store files are polled for renewals. If they are unfit or cannot be loaded, the previous
+    context stays in use. Setting a store explicitly, even to the same location, loads it at once,
+    with only a warning if it is unfit.
 
     The ``ssl`` module and the store readers are imported only when a listener needs them.
     """
@@ -56,18 +62,27 @@ class TlsReloader:
         self._failures: dict[LiveContext, str] = {}  # why the configured stores are not in use
         self._stopped = False
         self.on_reloaded: Callable[[], None] = lambda: None
+        self.on_overridden: Callable[[], None] = lambda: None
+        self.is_serving = False  # until then, stored settings replace nothing that clients rely on
+        self._explicit: set[str] = set()  # the stores that were set since the last reload
+        config.on_change(_STORES, self._explicit.update)
         config.on_replaced(self.reload)
 
-    async def prepare(self, config: "BrokerConfig", opened: Collection[str] = ()) -> None:
+    async def prepare(
+        self, config: "BrokerConfig", opened: Collection[str] = (), named: Collection[str] = ()
+    ) -> None:
         """Load the TLS contexts of the new listeners in ``config``, in a thread.
 
         ``opened`` names the listeners that are already running. Their new settings are only
         validated here, and :meth:`reload` applies the settings later. A running listener whose
         settings are not being changed is skipped, so that a broken key store of that listener
-        cannot make an unrelated config change fail. Raises ConfigError.
+        cannot make an unrelated config change fail. ``named`` lists the settings that the request
+        sets, even to the same value. Raises ConfigError.
         """
         if config.get_bool(_ZOOKEEPER_TLS):
             self._start_polling()
+        differing = config.dynamic_broker.items() ^ self._config.dynamic_broker.items()
+        named = {*named, *dict(differing)}
         endpoints = {e.name: e for e in config.listeners if e.protocol.endswith("SSL")}
         for name, endpoint in endpoints.items():
             settings = self._settings.get(name)
@@ -75,11 +90,13 @@ class TlsReloader:
                 self._register(await self._loop.run_in_executor(None, _load, config, endpoint))
                 continue
             options = settings.options(config)
-            if not _overrides(config, name) and options == settings.options(self._config):
+            is_explicit = _sets_store(named, name)
+            if not is_explicit and options == settings.options(self._config):
                 continue
             options = _without_fallback_for_new(options, settings.options(self._config))
             if await self._loop.run_in_executor(None, settings.changed, options):
-                await self._loop.run_in_executor(None, settings.load, options)
+                load = settings.load if is_explicit else settings.load_renewal
+                await self._loop.run_in_executor(None, load, options)
         for name in [*self._settings]:
             if name not in endpoints and name not in opened:
                 self._failures.pop(self._settings.pop(name), None)
@@ -148,10 +165,15 @@ class TlsReloader:
         found = (self._failures.get(each) or self._fallback_notice(each) for each in contexts)
         return list(dict.fromkeys(filter(None, found)))
 
-    def reload(self) -> None:
-        """Start a background reload of the contexts whose settings or files changed."""
+    def reload(self, named: Collection[str] = ()) -> None:
+        """Start a background reload of the contexts whose settings or files changed.
+
+        ``named`` lists the settings that a request has just set, even to the same value.
+        """
         if self._stopped or not (self._settings or self._clients):
+            self._explicit.clear()
             return
+        self._explicit.update(named)
         if self._reloading is not None:
             self._reload_again = True
             return
@@ -173,16 +195,27 @@ class TlsReloader:
     async def _reload(self) -> None:
         try:
             for live in (*self._settings.values(), *self._clients.values()):
-                # An unrelated change must not load a renewal that polling would reject.
-                if _overrides(self._config, live.listener) or not live.uses(
-                    live.options(self._config)
-                ):
-                    await self._refresh(live, live.load)
+                is_current = live.uses(live.options(self._config))
+                if _sets_store(self._explicit, live.listener):
+                    await self._refresh(live, partial(self._load_anyway, live))
+                elif not is_current or _overrides(self._config, live.listener):
+                    await self._refresh(live, live.load_renewal)
         finally:
             self._reloading = None
             if self._reload_again:
                 self._reload_again = False
                 self.reload()
+            else:
+                self._explicit.clear()
+
+    def _load_anyway(self, live: "LiveContext", options: "Options") -> "Snapshot":
+        """Load stores that were set explicitly, with a warning if they are unfit. *Blocks*."""
+        snapshot = live.load(options)
+        if self.is_serving and (reason := live.why_unfit(snapshot)):
+            log.warning("Loading the stores as set, although %s listener=%s", reason, live.listener)
+            if live.uses(options):  # the console sees no new setting, and would reject the files
+                self._loop.call_soon_threadsafe(self.on_overridden)
+        return snapshot
 
     async def poll(self) -> None:
         """Check the store files once, and load those that were renewed."""
@@ -231,6 +264,7 @@ class TlsReloader:
         self.on_reloaded()
 
     def _register(self, settings: "TlsSettings") -> None:
+        settings.config = self._config  # it may have been loaded from a proposed one
         self._settings[settings.endpoint.name] = settings
         self._warn(settings)
         self._start_polling()
@@ -273,6 +307,10 @@ def _overrides(config: "BrokerConfig", listener: str) -> list[str]:
     """Return the names of a listener's dynamic TLS settings."""
     prefix = f"listener.name.{listener.lower()}.ssl."
     return sorted(name for name in config.dynamic_broker if name.startswith(prefix))
+
+
+def _sets_store(names: Collection[str], listener: str) -> bool:
+    return any(each.removeprefix(f"listener.name.{listener.lower()}.") in _STORES for each in names)
 
 
 def _load_mirrors(config: "BrokerConfig") -> "list[LiveContext]":

@@ -12,10 +12,9 @@ from kavka.security.tls.context import (
     Options,
     options_of,
     server_context,
-    trusts,
 )
 from kavka.security.tls.host_names import dns_names, matches
-from kavka.security.tls.live_context import LiveContext, Snapshot
+from kavka.security.tls.live_context import LiveContext
 from kavka.security.tls.principal import (
     PrincipalMappingError,
     PrincipalRules,
@@ -50,25 +49,11 @@ class TlsSettings(LiveContext):
     def _build(self, options: Options) -> LoadedContext:
         return server_context(options)
 
-    def _why_unfit(self, snapshot: Snapshot) -> str | None:
-        if reason := super()._why_unfit(snapshot):
-            return reason
-        old, new = self.loaded, snapshot.loaded
-        if self.of_brokers and trusts(old, old):
-            # Other brokers may still present a certificate like the previous one.
-            for name, server in (("new", new), ("previous", old)):
-                if not trusts(new, server):
-                    return (
-                        f"the trust store rejects the {name} certificate, so brokers could not "
-                        "connect. While the CA changes, the trust store must have both CAs"
-                    )
-        return None
-
     def choose_host(self, preferred: str, fallback: str) -> str:
         """Return ``preferred``, unless a certificate in use is valid only for ``fallback``."""
-        for certificate in self.loaded.leaves:
+        for key in self.loaded.keys:
             try:
-                names = dns_names(certificate)
+                names = dns_names(key.chain[0])
             except Exception:  # OpenSSL accepts certificates that stricter parsers reject
                 return fallback
             valid = {host for host in (preferred, fallback) for e in names if matches(e, host)}

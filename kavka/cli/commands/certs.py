@@ -88,7 +88,10 @@ def certs() -> None:
     "password is used, or the existing one with --keep-ca.",
 )
 @click.option(
-    "--keep-ca", is_flag=True, help="Sign the new certificates with the existing CA in DIR."
+    "--keep-ca",
+    is_flag=True,
+    help="Sign the new certificates with the existing CA in DIR, and keep the host names of "
+    "DIR/server.cert-signed.",
 )
 @click.option("--overwrite", is_flag=True, help="Overwrite existing files.")
 def generate(
@@ -121,7 +124,7 @@ def generate(
     password, client_password = _passwords(
         None if password_file is None else Path(password_file), location if keep_ca else None
     )
-    names = _names(hosts)
+    names = _names([*hosts, *(_earlier_names(location) if keep_ca else ())])
     maker = generation.CertificateGenerator(datetime.now(UTC), days, os.urandom)
     files: list[GeneratedFile] = []
     if keep_ca:
@@ -255,6 +258,14 @@ def _names(hosts: Sequence[str]) -> list[str]:
     if any(not name or "/" in name or " " in name for name in names):
         raise ConfigError("", "Each --host must be a single host name or IP address")
     return list(dict.fromkeys((*names, *own, "localhost", "127.0.0.1", "::1")))
+
+
+def _earlier_names(directory: "Path") -> list[str]:
+    from kavka.client.admin.certificates import describe
+
+    path = directory / "server.cert-signed"
+    certificates = _read_certificates(path, None) if path.exists() else []
+    return [name for each in certificates[:1] for name in describe(each).names]
 
 
 def _read_authority(directory: "Path") -> "Authority":

@@ -2,7 +2,7 @@
 
 import os
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import datetime
 from functools import partial
@@ -98,7 +98,10 @@ class LoadedContext(NamedTuple):
     chains: tuple[bytes, ...]  # the concatenated chains of those keys
     trusted: tuple[bytes, ...]
     required: tuple[expiry.Validity, ...]  # the certificates that handshakes depend on
-    leaves: tuple[bytes, ...]  # the first certificate of each chain
+    keys: tuple[KeyEntry, ...]
+
+    def __repr__(self) -> str:
+        return f"<LoadedContext names={self.names}>"  # without the private keys
 
     @property
     def expires(self) -> datetime | None:
@@ -210,26 +213,49 @@ def _loaded(
         tuple(each for chain in chains for each in chain),
         tuple(trusted),
         expiry.required(chains, trusted, verifies_clients=verifies_clients) if keys else (),
-        tuple(each for chain in chains for each in chain[:1]),
+        tuple(keys),
     )
 
 
-def trusts(verifier: LoadedContext, server: LoadedContext) -> bool:
-    """Return whether the trust store of ``verifier`` accepts the certificate of ``server``."""
-    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    client.check_hostname = False
-    client.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    with suppress(ssl.SSLError, ValueError):  # the client then trusts nothing
-        client.load_verify_locations(cadata=b"".join(verifier.trusted))
-    return _handshake_error(client, server.context) is None
+def verifies(
+    presented: LoadedContext,
+    trusted: Sequence[bytes],
+    *,
+    host: str | None = None,
+    as_client: bool = False,
+) -> bool:
+    """Return whether a peer that trusts ``trusted`` accepts every key of ``presented``.
+
+    The peer is a client, which verifies ``host`` if given, or with ``as_client`` a server.
+    """
+    for entry in presented.keys:
+        client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        client.check_hostname = False
+        client.verify_mode = ssl.CERT_NONE
+        peer = server if as_client else client
+        peer.verify_mode = ssl.CERT_REQUIRED
+        peer.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        peer.check_hostname = host is not None
+        try:
+            peer.load_verify_locations(cadata=b"".join(trusted))
+            for each in (client, server):
+                _load_key(each, entry)
+            if _handshake_error(client, server, host or "localhost"):
+                return False
+        except (ssl.SSLError, ValueError):  # no usable CA, or a malformed host name
+            return False
+    return bool(presented.keys)
 
 
-def _handshake_error(client: ssl.SSLContext, server: ssl.SSLContext) -> ssl.SSLError | None:
-    """Run a handshake in memory until the client has verified the server. Return any error."""
+def _handshake_error(
+    client: ssl.SSLContext, server: ssl.SSLContext, host: str = "localhost"
+) -> ssl.SSLError | None:
+    """Run a handshake in memory until each side has verified the other. Return any error."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    connecting = client.wrap_bio(to_client, to_server, server_hostname="localhost")
+    connecting = client.wrap_bio(to_client, to_server, server_hostname=host)
     accepting = server.wrap_bio(to_server, to_client, server_side=True)
-    for session in (connecting, accepting, connecting):
+    for session in (connecting, accepting) * 2:
         try:
             session.do_handshake()
         except ssl.SSLWantReadError:

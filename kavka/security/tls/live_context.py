@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kavka.config.limits import KEY_STORE_BYTES_MAX
 from kavka.config.option import ConfigError
-from kavka.security.tls import der, pem
+from kavka.security.tls import der, pem, renewal
 from kavka.security.tls.context import (
     LoadedContext,
     Options,
@@ -41,6 +41,7 @@ class LiveContext:
     def __init__(self, config: "BrokerConfig", listener: str) -> None:
         """Load the stores. *Blocks*. Raises ConfigError."""
         self.listener = listener
+        self.config = config
         self.files: tuple[str, ...] = ()
         """The locations of the stores in use."""
         self._polled: tuple[Options, _FileVersions] | None = None
@@ -101,7 +102,9 @@ class LiveContext:
         source = self._source(options)
         self._equal_polls = self._equal_polls + 1 if source == self._polled else 0
         self._polled = source
-        if source == self._current[:2] or self._equal_polls % _RETRY_POLLS != 1:
+        expires = self.loaded.expires
+        is_urgent = expires is not None and expires <= datetime.now(UTC) and self._equal_polls
+        if source == self._current[:2] or not (is_urgent or self._equal_polls % _RETRY_POLLS == 1):
             return None
         snapshot = self.load_renewal(options)
         return snapshot if self._source(options) == source else None
@@ -109,7 +112,7 @@ class LiveContext:
     def load_renewal(self, options: Options) -> Snapshot:
         """Load as :meth:`load` does, but reject files that are unfit to replace those in use."""
         snapshot = self.load(options)
-        if reason := self._why_unfit(snapshot):
+        if reason := self.why_unfit(snapshot):
             raise ConfigError("", f"Listener {self.listener}: {reason}")
         return snapshot
 
@@ -121,18 +124,15 @@ class LiveContext:
     def _build(self, options: Options) -> LoadedContext:
         raise NotImplementedError
 
-    def _why_unfit(self, snapshot: Snapshot) -> str | None:
-        """Return why renewed files must not replace those in use, or None."""
+    def why_unfit(self, snapshot: Snapshot) -> str | None:
+        """Return why renewed files must not replace those in use, or None. *Blocks*."""
+        if snapshot.versions == self.versions and snapshot.loaded.keys == self.loaded.keys:
+            return None  # only other settings differ
         for path in store_files(*snapshot.options.files):
             data = _content(path)
             if data.rfind(b"-----BEGIN ") > data.rfind(b"-----END "):
                 return f"{path} ends within a PEM block"
-        now, new = datetime.now(UTC), snapshot.loaded
-        for each in new.required:
-            is_new = each.certificate in new.chains and each.certificate not in self.loaded.chains
-            if is_new and not each.since <= now < each.until:
-                return f"{each.subject!r} is valid only from {each.since} to {each.until}"
-        return None
+        return renewal.why_unfit(self.config, self.listener, self.loaded, snapshot.loaded)
 
     def _source(self, options: Options) -> tuple[Options, _FileVersions]:
         """Return the options to load, and the versions of their files.
@@ -163,7 +163,7 @@ class ZooKeeperContext(ClientContext):
     """The TLS context with which this broker connects to ZooKeeper."""
 
     def __init__(self, config: "BrokerConfig") -> None:
-        super().__init__(config, "ZOOKEEPER")
+        super().__init__(config, renewal.ZOOKEEPER)
 
     def options(self, config: "BrokerConfig") -> Options:
         get = config.get_optional_str

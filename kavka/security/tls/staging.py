@@ -24,10 +24,11 @@ from kavka.security.tls.context import (
     LoadedContext,
     Options,
     server_context,
-    trusts,
+    verifies,
 )
 from kavka.security.tls.entries import KeyStoreError
 from kavka.security.tls.generate import PUBLIC_TRUST_PASSWORD
+from kavka.security.tls.renewal import NOT_FOR_CLIENTS, is_accepted
 from kavka.security.tls.seal import Seal
 from kavka.security.tls.stores import read_store, read_trusted
 
@@ -85,13 +86,15 @@ class Staging:
         *,
         validate_only: bool = False,
         for_brokers: bool = False,
+        mutual: bool = False,
     ) -> Staged:
         """Validate and save an uploaded key store and trust store, and return their paths.
 
         Files of older uploads are deleted, unless the broker still uses them. For that check,
         ``used`` holds the current values of the broker's settings, which include the paths in use.
         With ``validate_only``, the directory is left as it was, so the returned paths do not exist.
-        ``for_brokers`` says that the brokers will verify each other with these stores.
+        ``for_brokers`` says that the brokers will verify each other with these stores, and
+        ``mutual`` that they do so in both directions.
         Raises ConfigError with the name of the upload form's invalid field.
         """
         with _blame("key_store"):
@@ -132,12 +135,14 @@ class Staging:
             loaded = _check_with_openssl(staged)
             for entry in entries:
                 _check_validity(entry.chain[0])
-            if for_brokers and trust and not trusts(loaded, loaded):
+            if for_brokers and trust and not verifies(loaded, loaded.trusted):
                 raise ConfigError(
                     "trust_store",
                     "The brokers would reject each other's certificate. Check that the trust store "
                     "has its CA, and that its chain is complete and valid",
                 )
+            if mutual and is_accepted(loaded) and not is_accepted(loaded, as_client=True):
+                raise ConfigError("key_store", f"Replication would stop: {NOT_FOR_CLIENTS}")
             keep = not validate_only
         finally:
             if not keep:

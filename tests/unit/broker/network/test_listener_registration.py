@@ -57,7 +57,10 @@ class FakeNetwork:
 
 
 class FakeTls:
-    async def prepare(self, changed: object, opened: object) -> None:
+    async def prepare(self, changed: object, opened: object, named: object) -> None:
+        pass
+
+    def reload(self, named: object) -> None:
         pass
 
 

@@ -5,17 +5,21 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+from cryptography.x509 import ExtendedKeyUsageOID as Usage
 
 from kavka.broker.cluster import zookeeper
 from kavka.broker.embed import EmbeddedBroker
 from kavka.broker.security.tls.reloader import TlsReloader
+from kavka.client.admin.certificate_rotation import fetch_certificates
 from kavka.config.broker import BrokerConfig
 from kavka.config.dynamic import with_undo_advice
 from kavka.config.option import ConfigError
 from kavka.runtime.clock import SystemClock
-from tests.support.broker_process import free_port
-from tests.support.cli import run
-from tests.support.pem_files import DAY, Ca, Pair
+from kavka.security.tls.staging import Staging, Upload
+from tests.support.admin import run_admin
+from tests.support.broker_process import free_port, running_broker, wait_for
+from tests.support.cli import kavka, run
+from tests.support.pem_files import DAY, Ca, Pair, served
 
 LOCATION = "listener.name.ssl.ssl.keystore.location"
 CA = Ca()
@@ -85,6 +89,98 @@ def test_an_unfit_renewal_keeps_the_old_pair(
     assert reason in problem
     KEYS.write_text((renewed := CA.issue()).text + CA.text)
     assert subject.settles_on(renewed) and not subject.tls.problems()
+
+
+MUTUAL = {"ssl.client.auth": "required"}
+ACLS = {
+    "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer",
+    "super.users": "User:CN=broker",
+}
+FOR_CLIENTS = {
+    "listeners": "SSL://127.0.0.1:9093,PLAINTEXT://127.0.0.1:9092",
+    "inter.broker.listener.name": "PLAINTEXT",
+}
+
+
+@pytest.mark.parametrize(
+    ("settings", "change", "reason"),
+    [
+        (MUTUAL, {"only": Usage.SERVER_AUTH}, "clientAuth"),
+        ({}, {"only": Usage.SERVER_AUTH}, None),
+        (MUTUAL | FOR_CLIENTS, {"only": Usage.SERVER_AUTH}, None),
+        (FOR_CLIENTS, {"only": Usage.CLIENT_AUTH}, "serverAuth"),
+        ({}, {"host": "kafka.test"}, "advertised host 127.0.0.1"),
+        ({"advertised.listeners": "SSL://never.test:9093"}, {"host": "kafka.test"}, None),
+        (MUTUAL | ACLS, {"name": "other"}, "super.users"),
+        (MUTUAL, {"name": "other"}, None),
+        (MUTUAL | ACLS, {}, None),
+    ],
+)
+def test_a_renewal_must_work_where_the_present_pair_does(
+    start: Start, settings: dict[str, str], change: dict, reason: str | None
+) -> None:
+    subject = start(settings)
+    subject.override({LOCATION: str(KEYS)})
+    KEYS.write_text((renewed := CA.issue(**change)).text)
+    subject.override({LOCATION: str(KEYS), "log.retention.ms": "1000000"})
+    assert subject.settles_on(FIRST if reason else renewed)
+    assert [reason in each for each in subject.tls.problems()] == [True] * bool(reason)
+
+
+def test_a_renewal_keeps_its_intermediate_ca(start: Start) -> None:
+    issuer = CA.intermediate()
+    KEYS.write_text((first := issuer.issue()).text + issuer.text)
+    subject = start(FOR_CLIENTS)
+    KEYS.write_text(issuer.issue().text)
+    assert subject.settles_on(first) and "intermediate" in subject.tls.problems()[0]
+    KEYS.write_text((renewed := Ca("Public").issue()).text)
+    assert subject.settles_on(renewed)
+
+
+def test_an_expired_pair_is_never_preferred(start: Start) -> None:
+    KEYS.write_text(CA.issue(-1).text)
+    subject = start(MUTUAL)
+    KEYS.write_text((renewed := CA.issue(host="kafka.test", only=Usage.SERVER_AUTH)).text)
+    assert subject.settles_on(renewed)
+
+
+def test_an_upload_for_mutual_tls_needs_client_auth() -> None:
+    upload = Upload(CA.issue(only=Usage.SERVER_AUTH).text.encode(), "", "", b"", "")
+    Staging(".").stage(upload, (), for_brokers=True)
+    with pytest.raises(ConfigError, match="clientAuth"):
+        Staging(".").stage(upload, (), for_brokers=True, mutual=True)
+
+
+def test_only_the_location_overrides_a_rejection(tmp_path: Path) -> None:
+    port, location = free_port(), f"{LOCATION}={KEYS.absolute()}"
+    settings = {
+        "broker.id": "1",
+        "listeners": f"PLAINTEXT://127.0.0.1:{free_port()},SSL://127.0.0.1:{port}",
+        "ssl.keystore.location": str(KEYS.absolute()),
+    }
+    with running_broker(tmp_path / "data", settings) as broker:
+
+        def alter(setting: str) -> str:
+            return kavka(broker, "configs --alter --broker 1", "--add-config", setting).stderr
+
+        assert not alter(location)
+        run_admin(broker, lambda cluster: fetch_certificates(cluster, [1]))  # waits for the reload
+        KEYS.write_text((renewed := CA.issue(host="kafka.test")).text)
+        assert not alter("log.retention.ms=1000000")
+        assert "advertised host" in alter("listener.name.ssl.ssl.enabled.protocols=TLSv1.3")
+        wait_for("the report", lambda: "advertised host" in kavka(broker, "doctor").stdout)
+        assert served(port) == FIRST.der
+        assert not alter(location)
+        wait_for("the override", lambda: served(port) == renewed.der)
+        wait_for("the warning", lambda: "Loading the stores as set, although" in broker.log())
+
+
+def test_generating_with_the_same_ca_keeps_the_names() -> None:
+    run("certs", "generate", "--host", "old.test", "--host", "127.0.0.2")
+    run("certs", "generate", "--host", "new.test", "--keep-ca", "--overwrite")
+    assert (
+        "new.test, old.test, 127.0.0.2" in run("certs", "show", "certs/server.cert-signed").stdout
+    )
 
 
 def test_a_broker_does_not_leave_the_others_for_a_new_ca(start: Start) -> None:
