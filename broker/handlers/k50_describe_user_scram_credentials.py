@@ -1,12 +1,19 @@
 """DescribeUserScramCredentials (50): list users' SCRAM mechanisms and iteration counts (KIP-554).
 
-v0 only. Any broker serves this request. Keys and salts are never returned.
+v0 only. Any broker serves this request. Keys are never returned, and salts only on request to those
+who may alter credentials.
 """
 
 from typing import TYPE_CHECKING
 
 from kavka.broker.security import user_admin
-from kavka.broker.security.authorization import Operation, require_cluster
+from kavka.broker.security.authorization import (
+    CLUSTER_NAME,
+    Operation,
+    Resource,
+    require_cluster,
+    would_allow,
+)
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k50_describe_user_scram_credentials import (
     CredentialInfo,
@@ -23,16 +30,20 @@ if TYPE_CHECKING:
 async def handle(
     broker: "Broker", request: "Request", body: DescribeUserScramCredentialsRequest
 ) -> DescribeUserScramCredentialsResponse:
-    require_cluster(broker, request, Operation.DESCRIBE)
+    with_salts = body.with_salts and would_allow(
+        broker, request, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME
+    )
+    if not with_salts:
+        require_cluster(broker, request, Operation.DESCRIBE)
     names = [user.name for user in body.users or ()]
-    outcomes = await user_admin.describe(broker.override_store, names)
+    outcomes = await user_admin.read(broker.override_store, names)
     return DescribeUserScramCredentialsResponse(
-        results=[_result(name, outcome) for name, outcome in outcomes.items()]
+        results=[_result(name, outcome, with_salts) for name, outcome in outcomes.items()]
     )
 
 
 def _result(
-    name: str, outcome: "user_admin.Iterations | KafkaError"
+    name: str, outcome: "user_admin.Credentials | KafkaError", with_salts: bool
 ) -> DescribeUserScramCredentialsResult:
     if isinstance(outcome, KafkaError):
         return DescribeUserScramCredentialsResult(
@@ -41,8 +52,12 @@ def _result(
     return DescribeUserScramCredentialsResult(
         user=name,
         credential_infos=[
-            CredentialInfo(mechanism=mechanism.code, iterations=iterations)
-            for mechanism, iterations in outcome.items()
+            CredentialInfo(
+                mechanism=mechanism.code,
+                iterations=each.iterations,
+                salt=each.salt if with_salts else b"",
+            )
+            for mechanism, each in outcome.items()
         ],
     )
 

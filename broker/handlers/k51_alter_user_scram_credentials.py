@@ -54,7 +54,9 @@ def _changes(body: AlterUserScramCredentialsRequest) -> list[user_admin.Credenti
             user_admin.CredentialChange(
                 each.name,
                 each.mechanism,
-                user_admin.Upsertion(each.iterations, each.salt, each.salted_password),
+                user_admin.Upsertion(
+                    each.iterations, each.salt, each.salted_password, each.with_stored_salt
+                ),
             )
             for each in body.upsertions
         ),

@@ -3,6 +3,7 @@
 Each user gets one result. If one of a user's changes is invalid, none of them is applied.
 """
 
+import hmac
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -21,6 +22,7 @@ _BY_CODE: Final = {mechanism.code: mechanism for mechanism in ScramMechanism}
 _NO_NAME: Final = "Username must not be empty"
 
 Iterations = dict[ScramMechanism, int]
+Credentials = dict[ScramMechanism, ScramCredential]
 
 
 class CredentialChange(NamedTuple):
@@ -40,6 +42,7 @@ class Upsertion(NamedTuple):
     iterations: int
     salt: bytes
     salted_password: bytes
+    with_stored_salt: bytes = b""  # shows that the password is the same as before
 
     def __repr__(self) -> str:
         return f"<Upsertion iterations={self.iterations}>"
@@ -51,9 +54,19 @@ class Upsertion(NamedTuple):
 async def describe(
     store: "OverrideStore", users: Sequence[str]
 ) -> dict[str, Iterations | KafkaError]:
-    """Describe the SCRAM credentials of ``users``, or of all users if ``users`` is empty.
+    """Return the result of :func:`read` with only the iteration counts."""
+    return {
+        name: found
+        if isinstance(found, KafkaError)
+        else {m: c.iterations for m, c in found.items()}
+        for name, found in (await read(store, users)).items()
+    }
 
-    The result maps each user name to an error, or to the iteration count of each of the user's
+
+async def read(store: "OverrideStore", users: Sequence[str]) -> dict[str, Credentials | KafkaError]:
+    """Read the SCRAM credentials of ``users``, or of all users if ``users`` is empty.
+
+    The result maps each user name to an error, or to the credential of each of the user's
     mechanisms. Raises KafkaError if the metadata store fails.
     """
     try:
@@ -66,7 +79,7 @@ async def describe(
                 if "/" not in node and (name := desanitize(node)) is not None
             ]
             return {name: found for name, overrides in named if (found := _described(overrides))}
-        results: dict[str, Iterations | KafkaError] = {}
+        results: dict[str, Credentials | KafkaError] = {}
         for name, times in Counter(users).items():
             results[name] = await _describe_one(store, name, times)
         return results
@@ -74,7 +87,7 @@ async def describe(
         raise store_failure(error) from None
 
 
-async def _describe_one(store: "OverrideStore", name: str, times: int) -> Iterations | KafkaError:
+async def _describe_one(store: "OverrideStore", name: str, times: int) -> Credentials | KafkaError:
     if not name:
         return KafkaError(ErrorCode.UNACCEPTABLE_CREDENTIAL, _NO_NAME)
     if times > 1:
@@ -91,13 +104,13 @@ async def _describe_one(store: "OverrideStore", name: str, times: int) -> Iterat
     )
 
 
-def _described(overrides: Mapping[str, str]) -> Iterations:
-    found: Iterations = {}
+def _described(overrides: Mapping[str, str]) -> Credentials:
+    found: Credentials = {}
     for mechanism in ScramMechanism:
         text = overrides.get(mechanism.sasl_name)
         if text is not None:
             try:
-                found[mechanism] = scram.parse_credential(mechanism, text).iterations
+                found[mechanism] = scram.parse_credential(mechanism, text)
             except ScramError:
                 continue  # an unusable credential counts as missing
     return found
@@ -141,6 +154,8 @@ async def _alter_one(
         for change in changes:
             mechanism = _BY_CODE[change.mechanism_code]
             if change.upsertion is not None:
+                if _is_stored(mechanism, change.upsertion, overrides):
+                    continue  # a new salt would end the user's sessions and API tokens
                 credential = _credential(mechanism, change.upsertion)
                 overrides[mechanism.sasl_name] = scram.render_credential(credential)
             elif overrides.pop(mechanism.sasl_name, None) is None:
@@ -163,6 +178,16 @@ def _check(change: CredentialChange) -> None:
             raise KafkaError(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Too few iterations")
         if iterations > scram.ITERATIONS_MAX:
             raise KafkaError(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Too many iterations")
+
+
+def _is_stored(
+    mechanism: ScramMechanism, upsertion: Upsertion, overrides: Mapping[str, str]
+) -> bool:
+    stored = _described(overrides).get(mechanism) if upsertion.with_stored_salt else None
+    if stored is None or stored.iterations != upsertion.iterations:
+        return False
+    keys = scram.derive_keys(mechanism, upsertion.with_stored_salt)
+    return hmac.compare_digest(keys.stored_key, stored.stored_key)
 
 
 def _credential(mechanism: ScramMechanism, upsertion: Upsertion) -> ScramCredential:

@@ -3,7 +3,17 @@
 All versions use the flexible encoding, with compact lengths and tagged fields.
 """
 
-from kavka.protocol.schema import Message, Struct, array, int8, int16, int32, string
+from kavka.protocol.schema import (
+    Message,
+    Struct,
+    array,
+    binary,
+    boolean,
+    int8,
+    int16,
+    int32,
+    string,
+)
 
 
 class UserName(Struct):
@@ -12,11 +22,13 @@ class UserName(Struct):
 
 class DescribeUserScramCredentialsRequest(Message, key=50, versions=(0, 0), flexible=0):
     users: list[UserName] | None = array(UserName, nullable=True)
+    with_salts: bool = boolean(tag=554)  # Kavka's own; Kafka skips unknown tags
 
 
 class CredentialInfo(Struct):
     mechanism: int = int8()
     iterations: int = int32()
+    salt: bytes = binary(tag=554)
 
 
 class DescribeUserScramCredentialsResult(Struct):

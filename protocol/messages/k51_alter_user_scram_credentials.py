@@ -17,6 +17,8 @@ class ScramCredentialUpsertion(Struct):
     iterations: int = int32()
     salt: bytes = binary()
     salted_password: bytes = binary()
+    # Kavka's own: the password, salted like the stored credential, which stays if it matches.
+    with_stored_salt: bytes = binary(tag=554)
 
 
 class AlterUserScramCredentialsRequest(Message, key=51, versions=(0, 0), flexible=0):

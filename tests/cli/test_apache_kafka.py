@@ -6,6 +6,7 @@ import pytest
 
 from tests.cli.comparison import MAIN, words
 from tests.java import run_tool
+from tests.support.broker_process import wait_for
 from tests.support.cli import kavka
 from tests.support.kafka_node import RELEASE, KafkaNode
 
@@ -44,3 +45,14 @@ def test_topics_groups_produce_and_consume(apache: KafkaNode) -> None:
         assert words(ours.stdout + ours.stderr) == words(theirs.stdout + theirs.stderr)
     assert kavka(apache, "groups", "--delete", "--group", "g").returncode == 0
     assert kavka(apache, "topics", "--delete", *named).returncode == 0
+
+
+def test_passwords_are_set_with_a_warning_of_the_other_mechanism(apache: KafkaNode) -> None:
+    def alter(*bits: int) -> str:
+        credentials = ",".join(f"SCRAM-SHA-{each}=[password=secret]" for each in bits)
+        done = kavka(apache, "configs --alter --user u", "--add-config", credentials)
+        assert done.returncode == 0, done.stderr
+        return done.stderr
+
+    assert not alter(256, 512)
+    wait_for("the warning", lambda: "SCRAM-SHA-256" in alter(512))

@@ -2,6 +2,7 @@
 
 import asyncio
 import http.client
+import re
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -17,13 +18,16 @@ from kavka.management.problems import Problem
 from kavka.management.tasks import broker_settings, engine
 from kavka.management.tasks.setting import NewSetting
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages import k50_describe_user_scram_credentials as k50
 from kavka.protocol.messages.k30013_check_access import CheckAccessRequest
 from kavka.wire_client import BrokerUnavailable
 from tests.support import secured
 from tests.support.admin import run_admin
 from tests.support.broker_process import BrokerProcess, free_port, running_broker, wait_for
 from tests.support.browser import Browser
+from tests.support.cli import kavka
 from tests.support.memory_store import MemoryCredentials, MemoryStore
+from tests.support.wire import WireClient
 
 API = "/api/v1"
 PASSWORD = "Nests-in-9-chimneys"
@@ -32,7 +36,7 @@ JAAS = "listener.name.sasl_plaintext.plain.sasl.jaas.config"
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
-    settings = secured.settings(["jaas", "alice"]) | {
+    settings = secured.settings(["jaas", "alice", "auditor"]) | {
         "management.listener": "127.0.0.1:0",
         "schema.registry.listener": f"127.0.0.1:{free_port()}",
         "password.encoder.secret": "for dynamic passwords",
@@ -102,6 +106,49 @@ def test_every_entrance_closes_with_the_credential(broker: BrokerProcess) -> Non
     assert extended.statuses() == admin.statuses() == {200}
     again = User(broker, "changed", PASSWORD + "!")
     assert len(again.browser.get(f"{API}/tokens").json["tokens"]) == 1
+
+
+def configure(broker: BrokerProcess, name: str, *credentials: str) -> str:
+    done = kavka(broker, f"configs --alter --user {name}", "--add-config", ",".join(credentials))
+    assert done.returncode == 0, done.stderr
+    return done.stderr
+
+
+def test_the_manuals_command_ends_the_old_password(broker: BrokerProcess) -> None:
+    old = {"name": "carol", "password": "Old-pass-9-word"}
+    run_admin(broker, lambda cluster: set_password(cluster, **old))
+    assert "SCRAM-SHA-256" in configure(broker, "carol", f"SCRAM-SHA-512=[password={PASSWORD}]")
+    User(broker, **old)
+    manual = (Path(__file__).parents[2] / "docs/security.md").read_text()
+    assert not configure(broker, "carol", *re.findall(r"--add-config '(SCRAM.*?)'", manual))
+    assert Browser(broker.console).send("POST", f"{API}/session", old).status == 401
+
+
+def test_a_script_may_set_the_same_password_again(broker: BrokerProcess) -> None:
+    credential, users = f"SCRAM-SHA-512=[password={PASSWORD}]", {}
+    for name in ("same", "restored", "stronger", "standard"):
+        configure(broker, name, credential)
+        users[name] = User(broker, name, PASSWORD)
+    configure(broker, "same", credential)
+    configure(broker, "restored", "SCRAM-SHA-512=[password=another]")
+    configure(broker, "restored", credential)
+    configure(broker, "stronger", credential.replace("[", "[iterations=8192,"))
+    run_admin(broker, lambda cluster: set_password(cluster, "standard", PASSWORD))  # as Kafka's do
+    same = users.pop("same")
+    wait_for("the revocations", lambda: all(each.statuses() == {401} for each in users.values()))
+    assert same.statuses() == {200}
+
+
+def test_only_those_who_may_alter_credentials_get_salts(broker: BrokerProcess) -> None:
+    configure(broker, "salted", f"SCRAM-SHA-512=[password={PASSWORD}]")
+    kavka(broker, "acls --add --allow-principal User:auditor --operation Describe --cluster")
+    request = k50.DescribeUserScramCredentialsRequest(users=None, with_salts=True)
+    for user in ("auditor", secured.ADMIN):
+        with WireClient(int(secured.sasl_address(broker).rpartition(":")[2])) as wire:
+            response = secured.log_in(wire, user).call(
+                request, k50.DescribeUserScramCredentialsResponse, 0
+            )
+        assert bool(response.results[0].credential_infos[0].salt) == (user == secured.ADMIN)
 
 
 def test_only_an_admin_lists_and_revokes_the_tokens_of_others(broker: BrokerProcess) -> None:

@@ -207,20 +207,15 @@ def parse_credentials(target: ConfigEntity, changes: ConfigChanges) -> dict[str,
 async def _alter_user(
     cluster: "ClusterClient", target: ConfigEntity, changes: ConfigChanges
 ) -> None:
-    from kavka.client.admin.users import delete_user, set_password
+    from kavka.cli.commands.users import warn_of_other_mechanisms
+    from kavka.client.admin.users import delete_user, ensure_passwords
 
     credentials = parse_credentials(target, changes)
     if changes.deleted:
         await delete_user(cluster, target.names[0], mechanisms=changes.deleted)
-    for mechanism, (iterations, password) in credentials.items():
-        await set_password(
-            cluster,
-            target.names[0],
-            password,
-            mechanisms=[mechanism],
-            iterations=iterations,
-            any_password=True,
-        )
+    if credentials:
+        others = await ensure_passwords(cluster, target.names[0], credentials)
+        warn_of_other_mechanisms(each for each in others if each not in changes.deleted)
 
 
 async def _alter_quotas(

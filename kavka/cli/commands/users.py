@@ -8,7 +8,7 @@ because command-line arguments are visible to every user of the machine.
 
 import os
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Final, TypeVar
 
@@ -228,7 +228,19 @@ async def write_passwords(
                 continue
         changes.append(password_change(name, mechanism, password, iterations))
     await write_changes(store, changes)
+    others = (each.sasl_name for each in scram.ScramMechanism if each not in passwords)
+    warn_of_other_mechanisms(each for each in others if each in stored)
     return replaced
+
+
+def warn_of_other_mechanisms(names: Iterable[str]) -> None:
+    """Warn of each credential that a change of the user's password left as it was."""
+    for name in names:
+        click.echo(
+            f"Warning: the user's {name} credential is unchanged. Its password still works, also "
+            "for PLAIN and the console. To end that password, set or delete this credential too",
+            err=True,
+        )
 
 
 async def write_changes(store: "OverrideStore", changes: "list[CredentialChange]") -> None:

@@ -5,7 +5,7 @@ The plaintext password is never sent. Brokers receive only a salted hash of the 
 
 import asyncio
 import secrets
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -85,6 +85,34 @@ async def set_password(
         for mechanism in mechanisms
     ]
     await _alter(cluster, AlterUserScramCredentialsRequest(upsertions=changes))
+
+
+async def ensure_passwords(
+    cluster: ClusterClient, name: str, passwords: Mapping[str, tuple[int, str]]
+) -> list[str]:
+    """Set the iterations and password of each given mechanism, and return the user's other ones.
+
+    A Kavka broker keeps a credential that already matches. Raises KafkaError.
+    """
+    request = DescribeUserScramCredentialsRequest(users=[UserName(name=name)], with_salts=True)
+
+    async def read_salts() -> dict[int, bytes]:
+        response = await cluster.send(request, DescribeUserScramCredentialsResponse)
+        if response.error_code != ErrorCode.CLUSTER_AUTHORIZATION_FAILED:  # Alter must suffice
+            raise_on_error(response.error_code, response.error_message)
+        return {c.mechanism: bytes(c.salt) for u in response.results for c in u.credential_infos}
+
+    salts = await cluster.with_retries(read_salts)
+    for sasl_name, (iterations, password) in passwords.items():  # Kafka takes one per request
+        check_password(name, password, any_password=True)
+        mechanism = MECHANISMS[sasl_name]
+        change = await _credential(name, mechanism, password, iterations)
+        if salt := salts.pop(mechanism.code, None):
+            change.with_stored_salt = await asyncio.to_thread(
+                salted_password, mechanism, password, salt, iterations
+            )
+        await _alter(cluster, AlterUserScramCredentialsRequest(upsertions=[change]))
+    return [each.sasl_name for each in ScramMechanism if each.code in salts]
 
 
 def check_password(name: str, password: str, *, any_password: bool = False) -> None:

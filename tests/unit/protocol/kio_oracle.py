@@ -72,10 +72,15 @@ def kio_entity(cls: type[Message], folder: str, module: str, version: int) -> An
     return getattr(import_module(f"{path}.{module}"), cls.__name__)
 
 
+def _standard_fields(cls: type[Struct]) -> list[Field]:
+    """Return the fields without Kavka's own SCRAM tag, which is not sent unless it is set."""
+    return [field for field in cls.FIELDS if field.tag != 554]
+
+
 @cache
 def paired_fields(cls: type[Struct], entity: Any, version: int) -> list[tuple[Field, Any, KioType]]:
     """Pair Kavka's fields of one version with kio's, asserting that the names match."""
-    ours = [field for field in cls.FIELDS if field.present(version)]
+    ours = [field for field in _standard_fields(cls) if field.present(version)]
     theirs = dataclasses.fields(entity)
     names = [(field.name, other.name) for field, other in zip(ours, theirs, strict=True)]
     # kio drops the unit suffix from durations and timestamps, and splits "2pc" differently.
@@ -104,7 +109,7 @@ def structs(cls: type[Struct], narrow: Narrowings) -> st.SearchStrategy[Any]:
         cls,
         **{
             field.name: _values(field, narrow.get((cls, field.name)), narrow)
-            for field in cls.FIELDS
+            for field in _standard_fields(cls)
         },
     )
 
