@@ -67,15 +67,21 @@ async def current_flavour(call: Call) -> Flavour | None:
 
     The broker is queried each time, because scaling can change the flavour while the console runs.
     """
+    settings = await current_settings(call, "instance.flavour")
+    return FLAVOURS.get(settings.get("instance.flavour", ""))
+
+
+async def current_settings(call: Call, *names: str) -> dict[str, str]:
+    """Return those of the named settings that have a value on this console's broker now."""
     resource = DescribeConfigsResource(
         resource_type=ConfigResource.BROKER,
         resource_name=str(call.app.broker_id),
-        configuration_keys=["instance.flavour"],
+        configuration_keys=list(names),
     )
     request = DescribeConfigsRequest(resources=[resource])
     (result,) = (await call.app.brokers.send(request, DescribeConfigsResponse)).results
     raise_on_error(result.error_code, result.error_message)
-    return FLAVOURS.get(result.configs[0].value or "")
+    return {each.name: each.value for each in result.configs if each.value is not None}
 
 
 class ExportQuery(msgspec.Struct, forbid_unknown_fields=True):

@@ -3,7 +3,7 @@
 import asyncio
 import secrets
 from collections.abc import Collection, Mapping
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from starlette.responses import Response
 
@@ -12,7 +12,7 @@ from kavka.client.admin.offsets import EARLIEST, LATEST, Offset, list_offsets
 from kavka.client.admin.topics import Partition, Topic, describe_topics
 from kavka.client.errors import unwrap
 from kavka.management.api.models import Results
-from kavka.management.api.topic_lists import limits
+from kavka.management.api.topic_lists import current_settings, limits
 from kavka.management.api.topics import (
     PurgeQuery,
     PurgeResult,
@@ -38,6 +38,14 @@ from kavka.management.web.settings import CLEANUP_POLICIES
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr
 
+_MANAGED_FORM: Final = {"partitions": "3", "retention_hours": "72"}  # as in the managed service
+# The seconds per unit of each setting, in order of precedence.
+_RETENTION: Final = {
+    "log.retention.ms": 0.001,
+    "log.retention.minutes": 60,
+    "log.retention.hours": 3600,
+}
+
 
 @get("/topics")
 async def topics(call: Call, query: TopicQuery) -> Response:
@@ -60,6 +68,12 @@ async def _render_list(
     ``selected`` names any topics, the dialog for editing them is open.
     """
     query = query or TopicQuery()
+    # Blank fields inherit these values, so a topic also follows later changes of the retention.
+    defaults = await current_settings(
+        call, "num.partitions", "default.replication.factor", *_RETENTION
+    )
+    retention = next(int(defaults[n]) * unit for n, unit in _RETENTION.items() if n in defaults)
+    is_managed = call.app.config.get_str("profile") != "default"
     return page(
         call,
         "topics",
@@ -69,7 +83,9 @@ async def _render_list(
         results=results,
         error=error,
         creating=creation is not None,
-        given=creation or {},
+        given=creation or (_MANAGED_FORM if is_managed else {}),
+        defaults=defaults,
+        retention=retention,
         selected=selected,
         policies=CLEANUP_POLICIES,
         limits=await limits(call),

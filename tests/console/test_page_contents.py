@@ -1,12 +1,13 @@
 """The values on the topic, group, broker and token pages."""
 
 import re
+from pathlib import Path
 
 import pytest
 
 from kavka.management.web.traffic import mean_of_last
 from tests.console.brokers import commit, fill, log_in
-from tests.support.broker_process import wait_for
+from tests.support.broker_process import running_broker, wait_for
 from tests.support.browser import Browser
 from tests.support.cli import kavka
 from tests.support.console_api import API
@@ -22,6 +23,26 @@ def test_the_creation_dialog_offers_a_free_name_and_the_limits(browser: Browser)
     assert "Created." in shown and "A topic can have 1 to 100 partitions." in shown
     assert re.search(r"Synchronous flush</dt>\s*<dd>yes", shown)
     assert offered() != name
+
+
+@pytest.mark.parametrize(
+    ("profile", "partitions", "days"), [("default", 12, 30), ("managed", 3, 3)]
+)
+def test_the_untouched_creation_dialog_has_the_clusters_values(
+    tmp_path: Path, profile: str, partitions: int, days: int
+) -> None:
+    settings = {"profile": profile, "num.partitions": "12", "log.retention.hours": "720"}
+    settings |= {"management.listener": "127.0.0.1:0"}
+    with running_broker(tmp_path / "data", settings) as broker:
+        browser = Browser(broker.console)
+        page = browser.get("/topics:create").text
+        assert "default: 30 d" in page and "default: 12" in page
+        fields = dict(re.findall(r'name="(partitions|retention_hours)" value="(\d*)"', page))
+        submit(browser, "/topics:create", name="t", **fields)
+        [topic] = browser.get(f"{API}/topics").json["items"]
+        assert (topic["partitions"], topic["retention_ms"]) == (partitions, days * 86_400_000)
+        kavka(broker, "configs --alter --broker-defaults", "--add-config", "log.retention.ms=-1")
+        assert "default: unlimited" in browser.get("/topics:create").text
 
 
 @pytest.mark.parametrize("field", ["partitions", "replicas", "retention_hours"])
