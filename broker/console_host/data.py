@@ -7,7 +7,8 @@ requesting it from the broker that holds the file.
 
 In a cluster, each broker with a console keeps a copy of the entries in memory, so that they can be
 read during a ZooKeeper outage. The management process cannot keep that copy itself, because it
-starts on demand, possibly after the outage has begun.
+starts on demand, possibly after the outage has begun. A standalone broker keeps one from the first
+read on, so that it can raise an alarm while its disk is stalled.
 """
 
 import json
@@ -77,11 +78,8 @@ async def read(store: MetadataStore, kind: str, names: list[str] | None) -> list
 
 
 def keep_copy(broker: "Broker") -> None:
-    """Start keeping an in-memory copy of the management entries, for use in a ZooKeeper outage.
-
-    Does nothing if the broker is standalone or already keeps a copy.
-    """
-    if broker.store_monitor is not None and broker.management_mirror is None:
+    """Start keeping an in-memory copy of the management entries, unless there is one."""
+    if broker.management_mirror is None:
         from kavka.replication.store_mirror import StoreMirror
 
         broker.management_mirror = StoreMirror(broker.store, _ROOT)
@@ -92,7 +90,7 @@ async def read_or_recall(
 ) -> tuple[list[ManagementEntry], bool]:
     """Return management entries, and whether they came from the broker's in-memory copy.
 
-    This works like :func:`read`, but uses the copy if ZooKeeper is not responding.
+    This works like :func:`read`, but uses the copy if the store is not responding.
     """
     keep_copy(broker)
     monitor, mirror = broker.store_monitor, broker.management_mirror
@@ -100,7 +98,7 @@ async def read_or_recall(
     async def fresh() -> tuple[list[ManagementEntry], bool]:
         return await read(broker.store, kind, names), False
 
-    if monitor is None or mirror is None or (mirror.folders is None and monitor.is_connected):
+    if mirror is None or (mirror.folders is None and (monitor is None or monitor.is_connected)):
         return await fresh()
 
     def cached() -> tuple[list[ManagementEntry], bool]:
@@ -112,6 +110,10 @@ async def read_or_recall(
         )
         return [each for each in entries if names is None or each.name in names], True
 
+    if monitor is None:
+        directories = broker.logs.directories
+        is_stalled = any(directories.disk_of(each.path).is_stalled for each in directories.online())
+        return cached() if is_stalled else await fresh()
     return await monitor.read(fresh, cached)
 
 

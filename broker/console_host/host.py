@@ -235,7 +235,8 @@ class ManagementHost:
         )
 
         assert self._broker is not None
-        keep_copy(self._broker)
+        if not self._config.embedded:
+            keep_copy(self._broker)
         store, is_first = self._broker.store, True
         while self._watched:
             try:

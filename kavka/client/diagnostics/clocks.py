@@ -5,10 +5,9 @@ from datetime import timedelta
 from typing import Final
 
 from kavka.client.diagnostics.findings import Finding, Identity
+from kavka.client.diagnostics.health_checks import CLOCK_ADVICE, SKEW_MS
 
-_SKEW_MS: Final = 30_000  # well above the time that a report may take to arrive
 _CLIENT_SKEW_MS: Final = 3_600_000  # the default of message.timestamp.after.max.ms
-_SYNCHRONIZE: Final = "Synchronize the clocks with NTP. A fast broker deletes records too early"
 
 
 def check_clocks(identities: Iterable[Identity]) -> Iterator[Finding]:
@@ -23,7 +22,7 @@ def check_clocks(identities: Iterable[Identity]) -> Iterator[Finding]:
             jumps[node] = report.clock_jump_ms
     spread_ms = max(ahead.values(), default=0) - min(ahead.values(), default=0)
     furthest_ms = max(map(abs, ahead.values()), default=0)
-    agree = max(spread_ms, furthest_ms) <= _SKEW_MS
+    agree = max(spread_ms, furthest_ms) <= SKEW_MS
     for node, jump_ms in jumps.items():
         detail = (
             f"The clock of broker {node} jumped ahead by {_duration(jump_ms)}. "
@@ -38,8 +37,8 @@ def check_clocks(identities: Iterable[Identity]) -> Iterator[Finding]:
             f"broker {node} {_position(ms)}" for node, ms in sorted(ahead.items())
         )
         # If the brokers agree, this machine's clock is probably the wrong one.
-        fails = spread_ms > _SKEW_MS or furthest_ms > _CLIENT_SKEW_MS
-        yield Finding("health", "Clocks", not fails, detail, _SYNCHRONIZE, conclusive=fails)
+        fails = spread_ms > SKEW_MS or furthest_ms > _CLIENT_SKEW_MS
+        yield Finding("health", "Clocks", not fails, detail, CLOCK_ADVICE, conclusive=fails)
 
 
 def _position(ahead_ms: int) -> str:
