@@ -70,13 +70,17 @@ class _BrokerSettingsTask:
             }
             await job.save({"before": before})
         steps = [each for step in parameters.steps for each in step.items()]
-        for done, (broker, changes) in enumerate(steps):
+        assert job.checkpoint is not None
+        # A step may restart this console, so a task that resumed from the start might never end.
+        for done in range(job.checkpoint.get("done", 0), len(steps)):
+            broker, changes = steps[done]
             job.advance(done, len(steps))
             try:
                 await change(job.cluster, broker, changes)
             except KafkaError as error:
                 if error.code in RETRIABLE_ERRORS:
                     raise
+                await job.save({**job.checkpoint, "done": 0})  # the rollback may be interrupted
                 await self.undo(job)
                 raise TaskFailure(
                     tr(
@@ -86,9 +90,9 @@ class _BrokerSettingsTask:
                         error=error,
                     )
                 ) from None
+            await job.save({**job.checkpoint, "done": done + 1})
         job.advance(len(steps), len(steps))
         result: dict[str, Any] = {"brokers": sorted(parameters.names())}
-        assert job.checkpoint is not None
         if parameters.restart and not job.checkpoint.get("restarts"):
             # The restart includes this console, and the resumed task must not restart again.
             await job.save({**job.checkpoint, "restarts": True})

@@ -175,6 +175,23 @@ def test_broker_settings_change_atomically_after_a_crash_at_any_point(
             assert values() == before
 
 
+def test_resumed_broker_settings_do_not_return_to_an_earlier_step(
+    broker: BrokerProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    name, applied = "log.cleaner.backoff.ms", []
+
+    async def change(cluster, node: int, values: dict[str, str]) -> None:
+        applied.append(values[name])
+
+    monkeypatch.setattr("kavka.management.tasks.broker_settings.change", change)
+    plan = NewSettings("test", [{1: {name: value}} for value in "123"])
+    for tasks in crash_at_each_write(
+        broker, tmp_path, lambda t: t.begin(ALICE, "broker_settings", plan)
+    ):
+        assert applied == sorted(applied) and (not tasks or set(applied) == set("123"))
+        applied.clear()
+
+
 def test_a_reassignment_removes_its_throttle_after_a_crash_at_any_point(
     broker: BrokerProcess, topic: str, tmp_path: Path
 ) -> None:
