@@ -438,6 +438,7 @@ def test_a_high_watermark_delayed_by_a_disk_read_is_sent_again(cold: bool, monke
     assert cluster.produce(b"on the disk") is ErrorCode.NONE
     cluster.nodes[3].process.loop.pause()
     monkeypatch.setattr(FetchSlice, "is_cached", lambda self: not cold)
+    monkeypatch.setattr("kavka.storage.maintenance.scrubber.Scrubber.must_verify", lambda *_: False)
     monkeypatch.setattr("kavka.storage.log.log.Log.read_recent", lambda *_: None)
 
     async def fetch_twice() -> list[int]:
