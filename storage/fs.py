@@ -189,6 +189,10 @@ class FileSystem:
         """Return the size of an open file in bytes."""
         return os.fstat(file.fileno()).st_size
 
+    def written_end(self, file: File, start: int, end: int) -> int:
+        """Return a position from which ``[start, end)`` is known to be zeros, or else ``end``."""
+        return platform.written_end(file.fileno(), start, end) if type(self) is FileSystem else end
+
     def map(self, file: File, length: int, *, offset: int = 0, write: bool = False) -> memoryview:
         """Memory-map ``length`` bytes from ``offset``, which must be a multiple of PAGE_SIZE.
 

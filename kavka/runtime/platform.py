@@ -311,6 +311,17 @@ def load_into_cache(fd: int, offset: int, size: int) -> None:
         os.close(sink)
 
 
+def written_end(fd: int, start: int, end: int) -> int:
+    """Return where the holes and preallocated space before ``end`` begin, or else ``end``."""
+    try:
+        while start < end and hasattr(os, "SEEK_DATA"):
+            start = max(os.lseek(fd, os.lseek(fd, start, os.SEEK_DATA), os.SEEK_HOLE), start + 1)
+    except OSError as error:
+        if error.errno == errno.ENXIO:
+            return start
+    return end
+
+
 def read_direct(path: str, size: int, offset: int) -> bytes | None:
     """Read a range with O_DIRECT, or return None if the system or the volume lacks that."""
     if not hasattr(os, "O_DIRECT") or not hasattr(os, "preadv"):

@@ -47,6 +47,19 @@ async def iterate_in_slices(items: Iterable[T], at_once: int = 20) -> AsyncItera
         yield item
 
 
+async def iterate_timed(items: Iterable[T], now: Callable[[], float]) -> AsyncIterator[T]:
+    """Iterate over ``items``, yielding to the event loop every ``SLICE_SECONDS`` of ``now``.
+
+    Use this if the work per item varies. Pass a copy of a collection that may change meanwhile.
+    """
+    end = now() + SLICE_SECONDS
+    for item in items:
+        yield item
+        if now() >= end:
+            await asyncio.sleep(0)
+            end = now() + SLICE_SECONDS
+
+
 async def gather_in_batches(
     call: Callable[[T], Awaitable[R]], items: Sequence[T], at_once: int = 100
 ) -> list[R | BaseException]:

@@ -43,7 +43,7 @@ from kavka.runtime.clock_jumps import expiry_time_ms
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import restart_on_failure, start_logged
 from kavka.runtime.thread_pool import ThreadPool, ThreadPoolFactory
-from kavka.runtime.time_slicing import iterate_in_slices
+from kavka.runtime.time_slicing import iterate_timed
 from kavka.storage.compaction import cleanable
 from kavka.storage.compaction.cleanable import CleanerOffsets, CompactionRules, DirtyRange
 from kavka.storage.encryption.keys import NO_KEYS, Keyring
@@ -226,7 +226,7 @@ class LogCleaner:
 
     async def _choose(self) -> tuple[Log, DirtyRange] | None:
         candidates = []
-        async for each in iterate_in_slices(self._logs):
+        async for each in iterate_timed([*self._logs], self._clock.monotonic):
             if (found := self.dirty_range(each)) is not None:
                 candidates.append((each, found, _rules(each)))
         self.dirtiest = max((found.ratio for _, found, _ in candidates), default=0.0)
@@ -417,7 +417,7 @@ class LogCleaner:
         cleaner deletes these segments itself, so that no segment is deleted while it is being
         compacted.
         """
-        async for each in iterate_in_slices(self._logs):
+        async for each in iterate_timed([*self._logs], self._clock.monotonic):
             await expire(self._logs, each, self._clock, self._may_expire)
 
     def _may_expire(self, each: Log) -> bool:

@@ -2,14 +2,19 @@
 
 import asyncio
 from collections.abc import Callable, Iterable
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from kavka.config.topic import TopicConfig
 from kavka.protocol.topics import TopicPartition
+from kavka.runtime.loggers import get_logger
 from kavka.storage.directories.log_directory import LogDirectory
 from kavka.storage.directories.meta import LogDirectoryError
 from kavka.storage.log.bulk_flush import flush_all
 from kavka.storage.log.recovery import LoadedLog
+
+log = get_logger("kavka.storage.manager")
+
+PROGRESS_SECONDS: Final = 5.0
 
 
 class DiscoveredLog(NamedTuple):
@@ -46,7 +51,7 @@ async def load_all(
 ) -> list[LoadResult]:
     """Load the logs in parallel threads, by calling the thread-safe function ``load`` for each.
 
-    The logs that were recovered are then flushed together.
+    The logs that were recovered are then flushed together. A long load logs its progress.
 
     If ``load`` raises an OSError, the error is returned as the result for that log. The log
     directory then counts as failed, so the thread skips its remaining logs. A PermissionError is
@@ -56,8 +61,9 @@ async def load_all(
     for number, one in enumerate(found):
         shares.setdefault((one.directory, number % threads_per_directory), []).append(one)
 
-    def load_share(share: list[DiscoveredLog]) -> list[LoadResult]:
-        results: list[LoadResult] = []
+    parts: list[list[LoadResult]] = [[] for _ in shares]
+
+    def load_share(share: list[DiscoveredLog], results: list[LoadResult]) -> None:
         for one in share:
             try:
                 results.append(LoadResult(one, load(one)))
@@ -72,10 +78,20 @@ async def load_all(
                 if isinstance(failure, PermissionError):
                     raise failure
                 results[number] = LoadResult(one, failure)
-        return results
+
+    timer: asyncio.TimerHandle
+
+    def report() -> None:
+        nonlocal timer
+        total = sum(map(len, shares.values()))
+        log.info("Loading logs loaded=%d partitions=%d", sum(map(len, parts)), total)
+        timer = loop.call_later(PROGRESS_SECONDS, report)
 
     loop = asyncio.get_running_loop()
-    parts = await asyncio.gather(
-        *(loop.run_in_executor(None, load_share, share) for share in shares.values())
-    )
+    timer = loop.call_later(PROGRESS_SECONDS, report)
+    try:
+        jobs = zip(shares.values(), parts, strict=True)
+        await asyncio.gather(*(loop.run_in_executor(None, load_share, *job) for job in jobs))
+    finally:
+        timer.cancel()
     return [result for part in parts for result in part]

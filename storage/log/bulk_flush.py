@@ -56,6 +56,8 @@ def flush_all(logs: Sequence[Log]) -> dict[Log, OSError]:
                 _attempt(job.rename_unsynced, [job])
         _attempt(lambda: fs.sync_volume(volume), [*jobs.values()])
         for each, job in jobs.items():
+            if job.error is None and job.checkpoint is not None:
+                _attempt(job.checkpoint.write, [job])
             _finish(each, job, errors)
     return errors
 
@@ -65,6 +67,7 @@ def _is_due(log: Log) -> bool:
         log.unsynced.needs_flush_before_append
         or log.log_end_offset > log.recovery_point
         or log.leader_epochs.dirty
+        or log.checkpoints.is_requested
     )
 
 

@@ -14,6 +14,7 @@ from typing import Final, Protocol
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.thread_pool import Workers
 from kavka.storage.fs import TEMPORARY_SUFFIX, File, FileSystem, is_transient
+from kavka.storage.log.checkpoint import PendingCheckpoint
 from kavka.storage.log.segment import Segment
 
 _FLUSHES_PER_ITERATION: Final = 5  # flushes per event loop iteration; 1 ms if files must be opened
@@ -39,6 +40,7 @@ class FlushJob:
         "_lock",
         "_names",
         "_wait",
+        "checkpoint",
         "error",
         "is_transient",
         "offset",
@@ -50,6 +52,7 @@ class FlushJob:
         self.offset = offset
         self.truncations = truncations  # the log's truncation count when the job was created
         self.rolls = rolls  # the log's roll count at that time
+        self.checkpoint: PendingCheckpoint | None = None  # written once all else is durable
         self.error: OSError | None = None  # set by run()
         self.is_transient = False  # the error is transient (a full disk, say) and no data was lost
         self._fs = fs
@@ -88,6 +91,8 @@ class FlushJob:
         """
         with self._names:
             self._detached = True
+        if self.checkpoint is not None:
+            self.checkpoint.cancel()
 
     def add_wait(self, wait: Callable[[], None]) -> None:
         """Make the job call ``wait`` before it syncs anything.
@@ -152,7 +157,10 @@ class FlushJob:
         thread uses the log. Raises OSError.
         """
         self._wait_for_earlier_writes()
+        self._indexed.clear()  # they need not be opened
         self._complete()
+        if self.checkpoint is not None:
+            self.checkpoint.encode()
         self._files.clear()  # otherwise thousands of jobs would keep their files open
         if self._epochs is not None:
             with self._retriable():
@@ -183,6 +191,9 @@ class FlushJob:
         for path in self._directories:
             if not self._detached:
                 self._fs.sync_dir(path)
+        if self.checkpoint is not None:
+            self.checkpoint.encode()
+            self.checkpoint.write()
 
     def _write_epochs(self, path: str, data: bytes) -> None:
         with self._names:

@@ -12,8 +12,8 @@ all segments at or past the recovery point. The log must call ``write_out`` and 
 recovery point passes a segment. Nothing is preallocated, so a full disk causes ENOSPC in
 ``write_out`` and never SIGBUS. No file descriptor stays open.
 
-Only the indexes of the active segment are held in memory, so memory use does not grow with the log.
-Older indexes are searched on disk: about ten small page cache reads, 20–30 µs in total.
+Only the newest entries of the active segment are held in memory, so memory use does not grow with
+the log. Older entries are searched on disk: about ten small page cache reads, 20–30 µs in total.
 
 Only ``sync`` is thread-safe.
 """
@@ -22,7 +22,7 @@ import sys
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from struct import Struct
 from typing import Final, NamedTuple
 
@@ -33,6 +33,7 @@ TIME_ENTRY_SIZE: Final = 12
 DEFAULT_MAX_BYTES: Final = 10_485_760  # segment.index.bytes
 
 _BLOCK: Final = 512  # entries read at once in the last step of an on-disk search
+_TAIL: Final = 16  # written entries that stay in memory
 _MAX_RELATIVE: Final = 0x7FFF_FFFF
 _LOW_WORD: Final = 0xFFFF_FFFF
 _OFFSET_ENTRY: Final = Struct(">ii")
@@ -62,7 +63,16 @@ class TimestampOffset(NamedTuple):
 class _Index:
     """File handling shared by both index types. Kafka's ``AbstractIndex``."""
 
-    __slots__ = ("_disk_entries", "_fs", "_loaded", "_saved", "base_offset", "max_entries", "path")
+    __slots__ = (
+        "_disk_entries",
+        "_first",
+        "_fs",
+        "_loaded",
+        "_saved",
+        "base_offset",
+        "max_entries",
+        "path",
+    )
 
     _ENTRY_SIZE: int
 
@@ -75,7 +85,8 @@ class _Index:
         self.base_offset = base_offset
         self.max_entries = max_bytes // self._ENTRY_SIZE
         self._loaded = False
-        self._saved = 0  # number of entries in the file that match those in memory
+        self._first = 0  # number of entries that precede those in memory
+        self._saved = 0  # number of valid entries in the file
         self._disk_entries = -1  # entries in the file, valid or not; -1 if there is no file
 
     # -- in-memory entries, implemented by subclasses ---------------------------------------
@@ -97,48 +108,78 @@ class _Index:
 
     # -- the file -------------------------------------------------------------------------
 
-    def _load(self) -> None:
-        """Read the file, ignoring a partial last entry and trailing zeros."""
+    def load(self, count: int | None = None) -> None:
+        """Read the last of the file's first ``count`` entries, and discard all later ones.
+
+        By default, only a partial last entry and trailing zeros are discarded.
+        """
         size = self._ENTRY_SIZE
         try:
-            data = self._fs.read_bytes(self.path)
-            on_disk = -(-len(data) // size)
+            with closing(self._fs.open(self.path)) as file:
+                length = self._fs.file_size(file)
+                end = length // size if count is None else min(count, length // size)
+                first, on_disk = max(end - _TAIL, 0), -(-length // size)
+                data = self._fs.pread(file, (end - first) * size, first * size)
         except FileNotFoundError:
-            data = b""
-            on_disk = -1
-        whole = len(data) // size
-        # A running Kafka broker preallocates its index files, so zeros follow the entries.
-        used = bisect_left(
-            range(whole), True, key=lambda i: not any(data[i * size : i * size + size])
-        )
-        self._decode(data[: used * size])
-        self._disk_entries = on_disk
-        self._saved = used
+            data, first, on_disk = b"", 0, -1
+        self._decode(data)
+        self._first, self._saved, self._disk_entries = first, first + len(data) // size, on_disk
         self._loaded = True
+        if count is None and data and not any(data[-size:]):
+            # A running Kafka broker preallocates its index files, so zeros follow the entries.
+            self._clear()
+            self._loaded = False
+            self.load(self._search(lambda _: False)[2])
 
-    def _search(self, is_right: Callable[[bytes], bool]) -> tuple[bytes, bytes]:
+    def _load_all(self) -> None:
+        if len(self) and self._first:
+            head = self._fs.read_bytes(self.path)[: self._first * self._ENTRY_SIZE]
+            self._decode(head + self._encode(0))
+            self._first = 0
+
+    def shrink(self) -> None:
+        """Write the entries to the file, and keep only the last few in memory."""
+        self.write_out()
+        if self._loaded and (dropped := len(self) - self._first - _TAIL) > 0:
+            self._decode(self._encode(dropped))
+            self._first += dropped
+
+    def last_bytes(self) -> bytes:
+        """Return the last entry in the file's format, or ``b""``."""
+        return self._encode(max(len(self) - self._first - 1, 0))
+
+    def stored_bytes(self, count: int) -> bytes:
+        """Read the last of the file's first ``count`` entries. Raises OSError."""
+        if not count:
+            return b""
+        with closing(self._fs.open(self.path)) as file:
+            return self._fs.pread(file, self._ENTRY_SIZE, (count - 1) * self._ENTRY_SIZE)
+
+    def _search(self, is_right: Callable[[bytes], bool]) -> tuple[bytes, bytes, int]:
         """Binary-search the index file, and return the two entries on either side of a boundary.
 
         ``is_right`` defines the boundary: it must be false for all entries before the boundary and
         true for all later entries. Zero-filled entries at the end of the file count as being after
-        the boundary. If one side has no entry, ``b""`` is returned for that side.
+        the boundary. If one side has no entry, ``b""`` is returned for that side. The third result
+        is the number of entries before the boundary. Entries in memory are not searched.
         """
         size = self._ENTRY_SIZE
         try:
             file = self._fs.open(self.path)
         except FileNotFoundError:
-            return b"", b""
+            return b"", b"", 0
         try:
-            low, high = 0, self._fs.file_size(file) // size
+            count = self._first if self._loaded else self._fs.file_size(file) // size
+            low, high = 0, count
             while high - low > _BLOCK:
                 middle = (low + high) // 2
                 entry = self._fs.pread(file, size, middle * size)
-                if is_right(entry) or not any(entry):
+                if len(entry) < size or is_right(entry) or not any(entry):
                     high = middle
                 else:
                     low = middle + 1
             start = max(low - 1, 0)  # the last entry on the left may precede the block
-            data = self._fs.pread(file, (high + 1 - start) * size, start * size)
+            data = self._fs.pread(file, (min(high + 1, count) - start) * size, start * size)
         finally:
             file.close()
         whole = len(data) // size
@@ -150,7 +191,7 @@ class _Index:
             range(whole), True, key=lambda slot: is_right(at(slot)) or not any(at(slot))
         )
         right = at(found) if found < whole else b""
-        return at(found - 1) if found else b"", right if any(right) else b""
+        return at(found - 1) if found else b"", right if any(right) else b"", start + found
 
     def write_out(self) -> bool:
         """Write the in-memory entries to the file, without fsync; return whether the file changed.
@@ -165,12 +206,16 @@ class _Index:
         size = self._ENTRY_SIZE
         file = self._fs.open(self.path, write=True, create=True)
         try:
+            if self._saved and (left := self._fs.file_size(file) // size) < self._saved:
+                # The file was cut or deleted. A sparser index is valid, but one with a hole is not.
+                self._first = self._saved = min(left, self._first)
+                count = len(self)
             if self._disk_entries != self._saved:
                 self._fs.truncate(file, self._saved * size)
                 self._disk_entries = self._saved
             if count > self._saved:
                 self._disk_entries = count  # if the write fails, the next call truncates it
-                self._fs.pwrite(file, self._encode(self._saved), self._saved * size)
+                self._fs.pwrite(file, self._encode(self._saved - self._first), self._saved * size)
                 self._saved = count
         finally:
             file.close()
@@ -199,7 +244,7 @@ class _Index:
         stat = self._fs.stat(self.path)
         self._disk_entries = -(-stat.size // self._ENTRY_SIZE) if stat else -1
         self._clear()
-        self._saved = 0
+        self._first = self._saved = 0
         self._loaded = True
 
     def rename(self, path: str) -> None:
@@ -228,9 +273,13 @@ class _Index:
         finally:
             file.close()
 
-    def _keep(self, count: int) -> None:
-        """Record that only the first ``count`` entries in the file are still valid."""
-        self._saved = min(self._saved, count)
+    def _keep(self, count: int, is_dropped: Callable[[bytes], bool]) -> None:
+        """Keep ``count`` of the entries in memory. If that is none, the file is searched too."""
+        if self._first and not count:
+            self.load(self._search(is_dropped)[2])
+        else:
+            self._decode(self._encode(0)[: count * self._ENTRY_SIZE])
+            self._saved = min(self._saved, self._first + count)
 
 
 class OffsetIndex(_Index):
@@ -253,7 +302,7 @@ class OffsetIndex(_Index):
         Both values must be larger than those of the previous entry.
         """
         if not self._loaded:
-            self._load()
+            self.load()
         entries = self._entries
         relative = offset - self.base_offset
         assert position > 0 and not (relative | position) >> 31, "index entry is out of range"
@@ -262,12 +311,13 @@ class OffsetIndex(_Index):
 
     def lookup(self, offset: int) -> OffsetPosition:
         """Return the last entry at or below ``offset``, or (base offset, 0) if there is none."""
-        if not self._loaded:
-            relative = offset - self.base_offset
-            left, _ = self._search(lambda entry: _OFFSET_ENTRY.unpack(entry)[0] > relative)
-            return self._decoded(left) if left else OffsetPosition(self.base_offset, 0)
-        found = bisect_right(self._entries, (offset - self.base_offset) << 32 | _LOW_WORD)
-        return self._entry(found - 1) if found else OffsetPosition(self.base_offset, 0)
+        relative = offset - self.base_offset
+        if found := bisect_right(self._entries, relative << 32 | _LOW_WORD):
+            return self._entry(found - 1)
+        left = b""
+        if self._first or not self._loaded:
+            left = self._search(lambda entry: _OFFSET_ENTRY.unpack(entry)[0] > relative)[0]
+        return self._decoded(left) if left else OffsetPosition(self.base_offset, 0)
 
     def first_at_or_after(self, position: int) -> OffsetPosition | None:
         """Return the first index entry at or past the byte ``position``, or None.
@@ -275,22 +325,24 @@ class OffsetIndex(_Index):
         The entry's offset is an upper bound for the offsets in a read that ends before
         ``position``. A fetch uses this bound to limit its search for aborted transactions.
         """
-        if not self._loaded:
-            _, right = self._search(lambda entry: _OFFSET_ENTRY.unpack(entry)[1] >= position)
-            return self._decoded(right) if right else None
         found = bisect_left(self._entries, position, key=lambda entry: entry & _LOW_WORD)
+        if not found and (self._first or not self._loaded):
+            right = self._search(lambda entry: _OFFSET_ENTRY.unpack(entry)[1] >= position)[1]
+            if right:
+                return self._decoded(right)
         return self._entry(found) if found < len(self._entries) else None
 
     def truncate_to(self, offset: int) -> None:
         """Drop the entries with offsets ≥ ``offset``."""
         if not self._loaded:
-            self._load()
-        keep = bisect_left(self._entries, (offset - self.base_offset) << 32)
-        del self._entries[keep:]
-        self._keep(keep)
+            self.load()
+        relative = offset - self.base_offset
+        keep = bisect_left(self._entries, relative << 32)
+        self._keep(keep, lambda entry: _OFFSET_ENTRY.unpack(entry)[0] >= relative)
 
     def entries(self) -> Iterator[OffsetPosition]:
         """Return all entries in ascending order."""
+        self._load_all()
         return map(self._entry, range(len(self)))
 
     def _decoded(self, entry: bytes) -> OffsetPosition:
@@ -304,8 +356,8 @@ class OffsetIndex(_Index):
 
     def __len__(self) -> int:
         if not self._loaded:
-            self._load()
-        return len(self._entries)
+            self.load()
+        return self._first + len(self._entries)
 
     def _clear(self) -> None:
         self._entries = array("q")
@@ -350,7 +402,7 @@ class TimeIndex(_Index):
     def maybe_append(self, timestamp: int, offset: int) -> bool:
         """Add an entry if ``timestamp`` exceeds the last entry's; return whether it was added."""
         if not self._loaded:
-            self._load()
+            self.load()
         timestamps = self._timestamps
         if timestamps:
             if timestamp <= timestamps[-1]:
@@ -367,29 +419,30 @@ class TimeIndex(_Index):
 
     def lookup(self, timestamp: int) -> TimestampOffset:
         """Return the last entry at or below ``timestamp``, or else (-1, base offset)."""
-        if not self._loaded:
-            left, _ = self._search(lambda entry: _TIME_ENTRY.unpack(entry)[0] > timestamp)
+        found = bisect_right(self._timestamps, timestamp)
+        if not found and (self._first or not self._loaded):
+            left = self._search(lambda entry: _TIME_ENTRY.unpack(entry)[0] > timestamp)[0]
             return self._decoded(left)
-        return self._entry(bisect_right(self._timestamps, timestamp) - 1)
+        return self._entry(found - 1)
 
     @property
     def last_entry(self) -> TimestampOffset:
         """The last entry, or (-1, base offset) if the index is empty."""
         if not self._loaded:
-            left, _ = self._search(lambda _: False)
-            return self._decoded(left)
-        return self._entry(len(self) - 1)
+            return self._decoded(self._search(lambda _: False)[0])
+        return self._entry(len(self._timestamps) - 1)
 
     def truncate_to(self, offset: int) -> None:
         """Drop the entries with offsets ≥ ``offset``."""
         if not self._loaded:
-            self._load()
-        keep = bisect_left(self._offsets, offset - self.base_offset)
-        del self._timestamps[keep:], self._offsets[keep:]
-        self._keep(keep)
+            self.load()
+        relative = offset - self.base_offset
+        keep = bisect_left(self._offsets, relative)
+        self._keep(keep, lambda entry: _TIME_ENTRY.unpack(entry)[1] >= relative)
 
     def entries(self) -> Iterator[TimestampOffset]:
         """Return all entries in ascending order."""
+        self._load_all()
         return map(self._entry, range(len(self)))
 
     def _decoded(self, entry: bytes) -> TimestampOffset:
@@ -405,8 +458,8 @@ class TimeIndex(_Index):
 
     def __len__(self) -> int:
         if not self._loaded:
-            self._load()
-        return len(self._timestamps)
+            self.load()
+        return self._first + len(self._timestamps)
 
     def _clear(self) -> None:
         self._timestamps = array("q")

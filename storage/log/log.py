@@ -29,6 +29,7 @@ from kavka.storage.log.append import (
     AppendOrigin,
     read_leader_batches,
 )
+from kavka.storage.log.checkpoint import BATCH_COST, Checkpoints
 from kavka.storage.log.damage import LostTail, report_damage, save_damage
 from kavka.storage.log.epochs import EpochEndOffset, LeaderEpochCache
 from kavka.storage.log.fetch_slice import EMPTY_SLICE, FetchSlice
@@ -77,6 +78,7 @@ class Log:
     __slots__ = (
         "__weakref__",
         "aging_before",
+        "checkpoints",
         "clock",
         "config",
         "deleted_before",
@@ -118,6 +120,7 @@ class Log:
         segments: Segments,
         leader_epochs: LeaderEpochCache,
         producers: ProducerStateManager,
+        checkpoints: Checkpoints,
         log_start_offset: int,
         log_end_offset: int,
         recovery_point: int,
@@ -137,6 +140,7 @@ class Log:
         self.segments = segments
         self.leader_epochs = leader_epochs
         self.producers = producers
+        self.checkpoints = checkpoints
         self.log_start_offset = log_start_offset
         self.deleted_before = log_start_offset
         """The offset below which a request or a policy is known to have deleted the records.
@@ -282,6 +286,7 @@ class Log:
             raise self.health.handle_error(error, "append to") from error
         self.log_end_offset = producers.end_offset = offset
         self.segments.size += written
+        self.checkpoints.backlog += size + BATCH_COST * len(batches)
         if leader_epoch != self.leader_epochs.latest_epoch and leader_epoch >= 0:
             self.leader_epochs.assign(leader_epoch, first)
         if has_producers:
@@ -322,6 +327,7 @@ class Log:
         except OSError as error:
             raise self.health.handle_error(error, "append to") from error
         self.log_end_offset = self.producers.end_offset = last + 1
+        self.checkpoints.backlog += size + BATCH_COST
         if producer is not None:
             producer.add(header, first, timestamp)
         if not header.attributes & TIMESTAMP_TYPE_MASK:
@@ -354,6 +360,7 @@ class Log:
         producers = self.producers
         self.log_end_offset = producers.end_offset = end_offset
         self.segments.size += written
+        self.checkpoints.backlog += size + BATCH_COST * len(batches)
         for header, view in batches:
             if header.leader_epoch != self.leader_epochs.latest_epoch and header.leader_epoch >= 0:
                 self.leader_epochs.assign(header.leader_epoch, header.base_offset)
@@ -578,9 +585,19 @@ class Log:
         """
         self.health.require_online()
         with self.health.during("flush"):
-            return self.unsynced.begin(
-                self.segments, self.leader_epochs, self.recovery_point, self.log_end_offset
+            is_due = self.checkpoints.is_requested
+            job = self.unsynced.begin(
+                self.segments,
+                self.leader_epochs,
+                self.recovery_point,
+                self.log_end_offset,
+                with_indexes=is_due,
             )
+            if is_due:
+                job.checkpoint = self.checkpoints.begin(
+                    self.segments, self.producers, self.high_watermark
+                )
+            return job
 
     def finish_flush(self, job: FlushJob) -> None:
         """Apply the result of a flush job, advancing the recovery point.
@@ -589,6 +606,7 @@ class Log:
         and affected only indexes, leader epochs or checkpoints.
         """
         is_current = self.unsynced.end(job, self.leader_epochs)
+        self.checkpoints.end(job.checkpoint)
         if job.error is not None:
             # After a failed fsync, data may be lost even if a later fsync succeeds.
             raise self.health.handle_error(job.error, "flush", fatal=not job.is_transient)
@@ -622,6 +640,8 @@ class Log:
         with self.health.during("close"):
             if self.files.active.finish():
                 self.unsynced.mark_changed(self.log_end_offset)
+        if self.files.active.size and self.checkpoints.newest != self.log_end_offset:
+            self.checkpoints.request(sync=False)  # a clean start does not depend on it
 
     def close(self) -> None:
         """Flush and close the log for a clean shutdown. *Blocks.* Raises KAFKA_STORAGE_ERROR."""

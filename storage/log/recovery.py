@@ -1,7 +1,8 @@
 """Log loading, and log recovery after an unclean shutdown. Kafka's ``LogLoader``.
 
 After a clean shutdown, only the batches after each segment's last index entry are scanned. After a
-crash, every segment from the one that contains the recovery point is verified.
+crash, everything past the newest checkpoint (``checkpoint.py``) is verified. Without one, recovery
+starts with the segment that contains the recovery point.
 
 Recovery first marks what is unreadable, and ``losses.py`` then decides whether the log ends there.
 Trailing zeros are preallocated space and are truncated silently. The recovered log is then flushed,
@@ -16,11 +17,13 @@ from kavka.config.topic import TopicConfig
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
+from kavka.runtime.clock_jumps import expiry_time_ms
 from kavka.runtime.loggers import get_logger
 from kavka.storage.checkpoints import LEADER_EPOCHS
 from kavka.storage.encryption.keys import NO_KEYS, Keyring
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.bulk_flush import flush_all
+from kavka.storage.log.checkpoint import Checkpoint
 from kavka.storage.log.damage import DAMAGE_FILE, damage_in, save_damage
 from kavka.storage.log.log import Log
 from kavka.storage.log.losses import (
@@ -123,9 +126,14 @@ def load_log(
         first_unverified = segments.floor(last_flushed).base_offset
     if swaps:
         segments = repair.complete_swaps(segments, swaps)
+    newest_checkpoint = repair.checkpoints.newest
+    checkpoint = repair.find_checkpoint(segments)
+    if not clean and repair.recovery_point > recovery_point:
+        recovery_point, last_flushed = repair.recovery_point, repair.recovery_point - 1
+        first_unverified = segments.floor(last_flushed).base_offset
     repair.check_flushed(segments, first_unverified)
     if len(segments) and not clean:
-        repair.recover_from(segments, segments.floor(last_flushed))
+        repair.recover_from(segments, segments.floor(last_flushed), checkpoint)
     restarted = False
     end_offset = _find_end(segments.last) if len(segments) else log_start_offset
     if not len(segments):
@@ -147,7 +155,8 @@ def load_log(
         min(log_start_offset, confirmed_start, end_offset), segments.first.base_offset
     )
     repair.complete_epochs(segments, min(start_offset, confirmed_start), end_offset)
-    _load_producers(repair, segments, start_offset, end_offset, clean)
+    repair.checkpoints.truncate_to(end_offset)
+    _load_producers(repair, segments, start_offset, end_offset, clean, checkpoint)
     found_id = ZERO_TOPIC_ID
     if PARTITION_METADATA in repair.names:
         found_id = read_topic_id(fs, directory)
@@ -166,6 +175,7 @@ def load_log(
         segments=segments,
         leader_epochs=repair.epochs,
         producers=producers,
+        checkpoints=repair.checkpoints,
         log_start_offset=start_offset,
         log_end_offset=end_offset,
         recovery_point=end_offset if clean else min(max(recovery_point, start_offset), end_offset),
@@ -191,7 +201,8 @@ def load_log(
         save_damage(fs, directory, segments)
     repair.remove_witnesses(segments)
     recovered = repair.recovery.recovered
-    if not clean or restarted or recovered:
+    result.checkpoints.estimate_backlog(segments.last, result.log_end_offset)
+    if not clean or restarted or recovered or result.checkpoints.newest != newest_checkpoint:
         # The recovered data may exist only in the page cache, so flush it before advancing the
         # recovery point. Flush an empty log too: a truncation just before the crash may have
         # removed segments, and a power loss could restore them in place of new ones.
@@ -212,7 +223,12 @@ def _find_end(last: Segment) -> int:
 
 
 def _load_producers(
-    repair: LogRepair, segments: Segments, start_offset: int, end_offset: int, clean: bool
+    repair: LogRepair,
+    segments: Segments,
+    start_offset: int,
+    end_offset: int,
+    clean: bool,
+    checkpoint: Checkpoint | None,
 ) -> None:
     producers = repair.producers
     names = repair.names
@@ -224,5 +240,7 @@ def _load_producers(
             # The log was written by a version without snapshots, or copied without them. A log that
             # has leader epochs had snapshots too and lost them in a power loss, so it is replayed.
             producers.write_empty_snapshot(end_offset)
-    if rebuild_producers(producers, segments, start_offset, end_offset, repair.clock):
+    if rebuild_producers(producers, segments, start_offset, end_offset, repair.clock, checkpoint):
         producers.take_snapshot()
+    elif clean:
+        producers.remove_expired(expiry_time_ms(repair.clock))

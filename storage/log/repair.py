@@ -17,6 +17,7 @@ from kavka.runtime.loggers import get_logger
 from kavka.storage.checkpoints import LEADER_EPOCHS, CorruptCheckpoint
 from kavka.storage.encryption.keys import Keyring
 from kavka.storage.fs import TEMPORARY_SUFFIX, FileSystem
+from kavka.storage.log.checkpoint import Checkpoint, Checkpoints
 from kavka.storage.log.damage import DAMAGE_FILE, read_damage, save_damage
 from kavka.storage.log.epochs import UNDEFINED_EPOCH, LeaderEpochCache
 from kavka.storage.log.index import CorruptIndex
@@ -82,9 +83,10 @@ class LogRepair:
         self.epochs = LeaderEpochCache(os.path.join(directory, LEADER_EPOCHS))
         self.epochs_lost = False
         self.recovery = SegmentRecovery(producers, self.epochs)
-        self._recovery_point = recovery_point
+        self.recovery_point = recovery_point
         self._evidence = evidence
         self._known = read_damage(fs, directory) if DAMAGE_FILE in self.names else {}
+        self.checkpoints = Checkpoints(fs, directory, self.names)
         self._lost_aborts: list[AbortedTxn] = []  # from the indexes of vanished segments
         self._witnesses: list[str] = []  # the files of vanished inner segments
         self.orphans: set[int] = set()
@@ -262,7 +264,7 @@ class LogRepair:
         if segment_file(base, TIME_INDEX_SUFFIX) not in self.names:
             raise CorruptIndex("the time index is missing")
         segment.time_index.sanity_check()
-        if (end := segment.read_end()) != (segment.next_base or self._recovery_point):
+        if (end := segment.read_end()) != (segment.next_base or self.recovery_point):
             segment.verify(segment.offset_limit)
             end = segment.read_end()
         for offset, unreplayed_from in self._known.items():
@@ -325,16 +327,30 @@ class LogRepair:
 
     # -- recovery -----------------------------------------------------------------------------
 
-    def recover_from(self, segments: Segments, first: Segment) -> None:
-        """Recover the log's segments, starting with the one given by ``first``."""
-        self.replay_to(segments, first.base_offset)
+    def find_checkpoint(self, segments: Segments) -> Checkpoint | None:
+        """Return the checkpoint to start from, if any, and delete the newer ones."""
+        found = self.checkpoints.find(segments, MAX_OFFSET)
+        if found is not None:
+            self.recovery_point = max(self.recovery_point, found.offset)
+        if self._known or not self.epochs:  # only the batches can confirm or replace those
+            self.checkpoints.truncate_to(0)
+            return None
+        return found
+
+    def recover_from(self, segments: Segments, first: Segment, start: Checkpoint | None) -> None:
+        """Recover the log's segments from ``first``, or from ``start`` if that lies within it."""
+        if start is not None and start.offset <= first.base_offset:
+            start = None
+        offset = first.base_offset if start is None else start.offset
+        self.replay_to(segments, offset, start)
         # The checkpoint file may predate a truncation. Recovery rebuilds the valid entries.
-        self.epochs.truncate_from_end(first.base_offset)
+        self.epochs.truncate_from_end(offset)
         for segment in segments.reaching(first.base_offset):
             indexed = self._indexed_beyond_file(segment)
-            self.recovery.recover(segment, self._recovery_point)
+            self.recovery.recover(segment, self.recovery_point, start if segment is first else None)
             self._check_gap(segment, max(self.producers.end_offset, segment.base_offset), indexed)
             segment.write_indexes()
+            segment.shrink_indexes()
             self.producers.take_snapshot()
         segments.recount()
 
@@ -384,7 +400,7 @@ class LogRepair:
         )
         if not is_witnessed and self._may_have_gap(following):
             return
-        if is_witnessed or (self._evidence.lost_writes and following > self._recovery_point):
+        if is_witnessed or (self._evidence.lost_writes and following > self.recovery_point):
             reason = "the end of the segment, or the next segment, is missing"
             begun = (
                 each.first_offset
@@ -406,13 +422,17 @@ class LogRepair:
                 following - 1,
             )
 
-    def replay_to(self, segments: Segments | None, offset: int) -> None:
-        """Rebuild the producer state as of ``offset``, the base offset of a segment to recover."""
+    def replay_to(
+        self, segments: Segments | None, offset: int, checkpoint: Checkpoint | None = None
+    ) -> None:
+        """Rebuild the producer state as of ``offset``, where recovery starts."""
         if segments is None:
             self.producers.end_offset = offset
         elif self.producers.end_offset != offset or not offset:
             start = segments.first.base_offset
-            rebuild_producers(self.producers, segments, min(start, offset), offset, self.clock)
+            rebuild_producers(
+                self.producers, segments, min(start, offset), offset, self.clock, checkpoint
+            )
 
     # -- leader epochs ------------------------------------------------------------------------
 

@@ -9,6 +9,7 @@ from kavka.runtime.clock import Clock
 from kavka.runtime.clock_jumps import expiry_time_ms
 from kavka.runtime.loggers import get_logger
 from kavka.storage.log.batch_scan import BatchPosition
+from kavka.storage.log.checkpoint import Checkpoint
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments
 from kavka.storage.log.survey import Damage
@@ -92,11 +93,12 @@ def rebuild_producers(
     log_start_offset: int,
     end_offset: int,
     clock: Clock,
+    checkpoint: Checkpoint | None = None,
 ) -> bool:
     """Rebuild the producer state as of ``end_offset``, from a snapshot and the log.
 
-    Loads the newest usable snapshot and replays the batches after it. Returns whether any part of
-    the log had to be replayed. Does not change transaction indexes. Raises OSError.
+    Loads ``checkpoint`` or a newer snapshot, and replays the batches after it. Returns whether any
+    part of the log had to be replayed. Does not change transaction indexes. Raises OSError.
     """
 
     def skip(segment: Segment, first: int, end: int) -> None:
@@ -104,7 +106,8 @@ def rebuild_producers(
             if first <= each.last_offset and each.base_offset < end:
                 skip_in_replay(producers, segment, each)
 
-    start = expected = producers.reload(log_start_offset, end_offset, expiry_time_ms(clock))
+    saved = None if checkpoint is None else (checkpoint.offset, checkpoint.producers)
+    start = expected = producers.reload(log_start_offset, end_offset, expiry_time_ms(clock), saved)
     if start < end_offset:
         for segment in segments.reaching(start):
             if segment.base_offset >= end_offset:

@@ -1,10 +1,11 @@
 """A log segment: one ``.log`` file and its indexes. Kafka's ``LogSegment``."""
 
 import os
+from binascii import crc32
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
 from kavka.protocol.records.batch import NO_TIMESTAMP
 from kavka.storage.encryption.keys import NO_KEYS, Keyring
@@ -23,11 +24,23 @@ from kavka.storage.names import (
 )
 from kavka.storage.open_files import OpenFiles
 
-__all__ = ["MAX_RELATIVE_OFFSET", "RECENT_READ_BYTES_MAX", "Segment"]
+__all__ = ["MAX_RELATIVE_OFFSET", "RECENT_READ_BYTES_MAX", "Segment", "SegmentMark"]
 
 _UNKNOWN_SIZE: Final = 2**31
 _POSITIONS_CACHED: Final = 128  # batch positions from the active segment's appends and searches
 RECENT_READ_BYTES_MAX: Final = 16 << 10  # up to this size, copying is cheaper than sendfile
+
+
+class SegmentMark(NamedTuple):
+    """The state of a segment at a batch boundary, from which recovery can resume."""
+
+    size: int
+    max_timestamp: int
+    max_timestamp_offset: int
+    offset_entries: int
+    time_entries: int
+    txn_bytes: int
+    checksum: int  # of the last offset and time index entries, and the whole transaction index
 
 
 class Segment(SegmentReader):
@@ -465,6 +478,34 @@ class Segment(SegmentReader):
         self._entries_left = 0
         self.is_full = False
         self.size = 0
+
+    def shrink_indexes(self) -> None:
+        """Write the index files without syncing them, and keep only their tails in memory."""
+        self.offset_index.shrink()
+        self.time_index.shrink()
+        self.txn_index.write_out()
+
+    def mark_end(self) -> SegmentMark:
+        """Return the segment's present state."""
+        newest = self.max_timestamp, self.max_timestamp_offset
+        offsets, times, aborted = self.offset_index, self.time_index, self.txn_index.encoded()
+        checksum = crc32(offsets.last_bytes() + times.last_bytes() + aborted)
+        return SegmentMark(self.size, *newest, len(offsets), len(times), len(aborted), checksum)
+
+    def has(self, mark: SegmentMark) -> bool:
+        """Return whether the files reach ``mark``, and the indexes match it."""
+        return mark.size <= self.size and mark.checksum == crc32(
+            self.offset_index.stored_bytes(mark.offset_entries)
+            + self.time_index.stored_bytes(mark.time_entries)
+            + self.txn_index.stored_bytes(mark.txn_bytes)
+        )
+
+    def rewind(self, mark: SegmentMark) -> None:
+        """Return to the state at ``mark``, so that recovery can rebuild the rest."""
+        self.offset_index.load(mark.offset_entries)
+        self.time_index.load(mark.time_entries)
+        self.txn_index.load(mark.txn_bytes)
+        self.restore(mark.size, mark.max_timestamp, mark.max_timestamp_offset, None)
 
     def rebuild_indexes(self) -> None:
         """Rebuild the offset index and time index beside the old ones, which a failure keeps."""

@@ -1,6 +1,7 @@
 """Log recovery of one segment: verify its batches, and rebuild all that is derived from them."""
 
 from kavka.protocol.errors import KafkaError
+from kavka.storage.log.checkpoint import Checkpoint
 from kavka.storage.log.epochs import LeaderEpochCache
 from kavka.storage.log.replay import replay_batch, skip_in_replay
 from kavka.storage.log.segment import Segment
@@ -21,17 +22,23 @@ class SegmentRecovery:
         self.bytes = 0  # in batches past the recovery point
         self.is_dense = True  # no offset gaps have been seen so far
 
-    def recover(self, segment: Segment, recovery_point: int) -> None:
+    def recover(
+        self, segment: Segment, recovery_point: int, start: Checkpoint | None = None
+    ) -> None:
         """Rebuild a segment's indexes, mark its damage, and trim its preallocated zeros.
 
-        Before the call, the producer state must match the start of the segment; this method
-        advances the state to the end of the segment.
+        Before the call, the producer state must match ``start``, or else the start of the segment.
+        This method advances the state to the end of the segment.
         """
         reader, end, expected = segment.reader(), segment.size, segment.base_offset
-        segment.reset_indexes()
-        segment.txn_index.reset()
+        if start is None:
+            segment.reset_indexes()
+            segment.txn_index.reset()
+        else:
+            segment.rewind(start.mark)
+            expected = start.offset
         segment.damage = ()
-        for batch in reader.survey(0, expected):
+        for batch in reader.survey(segment.size, expected):
             if isinstance(batch, Damage):
                 is_last = batch.position + batch.size == end
                 size = reader.data_end(batch.position) - batch.position if is_last else batch.size

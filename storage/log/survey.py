@@ -171,7 +171,8 @@ class BatchReader:
         highs = {each.to_bytes(8, "big")[:4] for each in (expected, self._limit)}
         offset = b"(?:%b)...." % b"|".join(map(re.escape, sorted(highs)))
         pattern = re.compile(rb"(?s)(?=%b(?!\0{4})[\0-\x7f].{7}[\0-\x02\x12])" % offset)
-        for start in range(position, self._end, _FIRST_READ):
+        end = self._fs.written_end(self._file, position, self._end)
+        for start in range(position, end, _FIRST_READ):
             size = min(_FIRST_READ + MAGIC_OFFSET, self._end - start)
             at = self._need(start, size)
             if (data := self._chunk[at : at + size]) != bytes(size):
@@ -179,7 +180,7 @@ class BatchReader:
 
     def data_end(self, position: int) -> int:
         """Return the position after the file's last non-zero byte, but at least ``position``."""
-        end = self._end
+        end = self._fs.written_end(self._file, position, self._end)
         while end > position:
             start = max(position, end - _LARGEST_READ)
             data = read_around_errors(self._fs, self._file, end - start, start)

@@ -33,9 +33,9 @@ duplicates.
 def prepare_truncation(log: Log, offset: int) -> SlicedWork[None]:
     """Write a producer snapshot shortly before ``offset``, so that :func:`truncate` is quick.
 
-    Without this snapshot, the truncation would replay every batch since the previous snapshot,
-    usually a whole segment. This function is a generator that does a little work each time it is
-    resumed. If the log is truncated in the meantime, the caller must not resume the generator.
+    Without this snapshot, the truncation would replay every batch since the previous checkpoint at
+    once. This function is a generator that does a little work each time it is resumed. If the log
+    is truncated in the meantime, the caller must not resume the generator.
     """
     if log.log_start_offset + _REPLAYED_AT_ONCE < offset < log.log_end_offset:
         with suppress(KafkaError):  # the truncation hits the same error, or needs no snapshot
@@ -48,8 +48,13 @@ def _write_snapshot(log: Log, offset: int) -> SlicedWork[None]:
     producers = log.producers
     with log.health.during("read a snapshot of"):
         start, entries = _snapshot_before(log, offset)
+        checkpoint = log.checkpoints.find(log.segments, offset)
     state = ProducerState(producers.name, expiration_ms=producers.expiration_ms)
-    state.restore(entries, start)
+    if checkpoint is not None and checkpoint.offset >= start:
+        start = checkpoint.offset
+        state.restore_saved(start, checkpoint.producers)
+    else:
+        state.restore(entries, start)
     last: deque[tuple[BatchHeader, EndMarker | None]] = deque()
     for segment, batches in walk(log, start, offset):
         with log.health.during("read"):
@@ -101,7 +106,12 @@ def truncate(log: Log, offset: int) -> bool:
     with log.health.during("truncate", fatal=True):
         offset = log.files.truncate_to(offset, now_ms)
         log.end_at(offset)
-        rebuild_producers(log.producers, log.segments, log.log_start_offset, offset, log.clock)
+        log.checkpoints.truncate_to(offset)
+        start = log.checkpoints.find(log.segments, offset)
+        rebuild_producers(
+            log.producers, log.segments, log.log_start_offset, offset, log.clock, start
+        )
+        log.checkpoints.estimate_backlog(log.segments.last, offset)
         _notify_owner(log, deletions)
     return True
 
@@ -118,6 +128,7 @@ def truncate_fully(log: Log, offset: int) -> None:
         deletions = log.files.set_aside_from(0)
     with log.health.during("truncate", fatal=True):
         log.files.truncate_fully(offset)
+        log.checkpoints.truncate_to(0)
         log.producers.reset(offset)
         log.leader_epochs.clear()
         log.log_start_offset = log.deleted_before = log.recovery_point = offset

@@ -129,6 +129,15 @@ class TransactionIndex:
         self._data = bytearray()
         self._saved = -1
 
+    def stored_bytes(self, size: int) -> bytes:
+        """Read the file's first ``size`` bytes. Raises OSError."""
+        return self._fs.read_bytes(self.path)[:size] if size else b""
+
+    def load(self, size: int) -> None:
+        """Keep only the file's first ``size`` bytes. The next ``write_out`` updates the file."""
+        self._data = bytearray(self.stored_bytes(size))
+        self._saved = -1
+
     def write_out(self) -> bool:
         """Write the in-memory entries to the file, without fsync; return whether the file changed.
 
@@ -146,9 +155,9 @@ class TransactionIndex:
         try:
             start = max(self._saved, 0)
             self._saved = -1  # in case the write fails
-            self._fs.truncate(file, start)
             added = data[start:]
             self._fs.pwrite(file, added, start)
+            self._fs.truncate(file, start + len(added))  # last, to keep what a checkpoint covers
             self._write_checksum(data[: start + len(added)])
             self._saved = start + len(added)
         finally:

@@ -107,13 +107,19 @@ class UnsyncedState:
     # -- flushes ------------------------------------------------------------------------------
 
     def begin(
-        self, segments: Segments, epochs: LeaderEpochCache, recovery_point: int, end_offset: int
+        self,
+        segments: Segments,
+        epochs: LeaderEpochCache,
+        recovery_point: int,
+        end_offset: int,
+        *,
+        with_indexes: bool,
     ) -> FlushJob:
         """Return a job that makes all changes durable. Raises OSError."""
         job = FlushJob(self._fs, end_offset, self._truncations, self._rolls)
         new_names = False
         changed, rolled = self._changed_from, self._rolled_from
-        due = changed is not None or rolled is not None
+        due = with_indexes or changed is not None or rolled is not None
         if due or end_offset > recovery_point:
             if changed is not None and self.wait_for_checkpoints is not None:
                 job.add_wait(self.wait_for_checkpoints)

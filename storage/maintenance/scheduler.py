@@ -1,7 +1,7 @@
 """Scheduler for periodic log maintenance: retention, flush.ms, checkpoints and producer expiry."""
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from functools import partial
 from typing import Final, Protocol
 
@@ -11,17 +11,18 @@ from kavka.runtime.clock import Clock
 from kavka.runtime.clock_jumps import expiry_time_ms
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
-from kavka.runtime.time_slicing import iterate_in_slices
+from kavka.runtime.time_slicing import iterate_timed
 from kavka.storage.checkpoints import HIGH_WATERMARKS, LOG_START_OFFSETS, RECOVERY_POINTS
 from kavka.storage.log.flush import Flusher
 from kavka.storage.log.log import Log
+from kavka.storage.maintenance.checkpointer import Checkpointer
 from kavka.storage.maintenance.retention import RetentionLogManager, expire
 from kavka.storage.open_files import OpenFiles
 
 log = get_logger("kavka.storage.upkeep.upkeep")
 
 FLUSH_CHECK: Final = 1.0  # seconds
-_LOGS_AT_ONCE: Final = 200  # logs per event loop iteration, for steps of 1–2 µs
+_PRODUCERS_PER_STEP: Final = 500
 
 
 class MaintenanceLogManager(RetentionLogManager, Protocol):
@@ -48,6 +49,7 @@ class LogMaintenance:
         "_tasks",
         "_timed",
         "_wake",
+        "checkpointer",
     )
 
     def __init__(
@@ -66,6 +68,7 @@ class LogMaintenance:
         self._checkpoint = checkpoint
         self._config = config
         self._clock = clock
+        self.checkpointer: Checkpointer | None = None  # set by begin()
         self._tasks: list[asyncio.Task[None]] = []
         self._timed: set[Log] = set()  # logs that have flush.ms set
         self._purged: dict[Log, None] = {}  # logs whose start offset has been raised, in order
@@ -102,6 +105,8 @@ class LogMaintenance:
         )
         every(FLUSH_CHECK * 1000, FLUSH_CHECK, self.check_flush)
         every(FLUSH_CHECK * 1000, FLUSH_CHECK, self.flush_closed)
+        self.checkpointer = Checkpointer(self._logs, self._logs.flusher, self._clock)
+        every(FLUSH_CHECK * 1000, FLUSH_CHECK, self.checkpointer.check)
         expiry_ms = number("producer.id.expiration.check.interval.ms")
         every(expiry_ms, expiry_ms / 1000, self.expire_producers)
         self._tasks.append(start_restarting(self._free_purged, loop))
@@ -112,6 +117,8 @@ class LogMaintenance:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         self._tasks.clear()
+        if self.checkpointer is not None:
+            self.checkpointer.stop()
 
     def configured(self, changed: Log) -> None:
         """Track whether a new or reconfigured log has ``flush.ms`` set."""
@@ -141,13 +148,15 @@ class LogMaintenance:
                 await asyncio.sleep(0)
 
     async def _write_checkpoint(self, name: str) -> None:
-        for step, _ in enumerate(self._checkpoint(name), 1):
-            if step % _LOGS_AT_ONCE == 0:
-                await asyncio.sleep(0)
+        async for _ in iterate_timed(self._checkpoint(name), self._clock.monotonic):
+            pass
+
+    def _each_log(self) -> AsyncIterator[Log]:
+        return iterate_timed([*self._logs], self._clock.monotonic)
 
     async def check_retention(self) -> None:
         """Delete the expired segments of all logs, a few logs at a time."""
-        async for each in iterate_in_slices(self._logs):
+        async for each in self._each_log():
             await self._expire(each)
 
     async def _expire(self, each: Log, *, only_purged: bool = False) -> None:
@@ -169,15 +178,22 @@ class LogMaintenance:
         """
         if self._logs.open_files.has_evicted:
             self._logs.open_files.has_evicted = False
-            async for each in iterate_in_slices(self._logs, _LOGS_AT_ONCE):
+            async for each in self._each_log():
                 if each.unflushed and each.offline is None and not each.files.active.is_open:
                     await self._logs.flush(each)
 
     async def expire_producers(self) -> None:
         """Remove expired producer ids from all logs."""
         now_ms = expiry_time_ms(self._clock)
-        async for each in iterate_in_slices(self._logs, _LOGS_AT_ONCE):
-            each.producers.remove_expired(now_ms)
+
+        def steps() -> Iterator[object]:
+            for each in [*self._logs]:
+                ids = each.producers.ids()
+                for at in range(0, len(ids) or 1, _PRODUCERS_PER_STEP):
+                    yield each.producers.remove_expired(now_ms, ids[at : at + _PRODUCERS_PER_STEP])
+
+        async for _ in iterate_timed(steps(), self._clock.monotonic):
+            pass
 
 
 def _is_online(each: Log) -> bool:

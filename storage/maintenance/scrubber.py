@@ -17,7 +17,7 @@ from kavka.protocol.errors import KafkaError
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
-from kavka.runtime.time_slicing import iterate_in_slices
+from kavka.runtime.time_slicing import iterate_timed
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.fetch_slice import FetchSlice
 from kavka.storage.log.log import Log
@@ -131,7 +131,7 @@ class DirectoryScrub:
 
     async def _pass(self, first: str, offset: int) -> None:
         logs = {str(each.topic_partition): each for each in self.directory.logs}
-        async for name in iterate_in_slices(sorted(logs)):
+        async for name in iterate_timed(sorted(logs), self._clock.monotonic):
             if name >= first:
                 await self._verify(logs[name], offset if name == first else 0, name)
             if self._is_requested or self.place is None or self.directory.offline:
@@ -266,7 +266,7 @@ class Scrubber:
     async def _age(self, directory: ScrubbedDirectory) -> None:
         while True:
             await asyncio.sleep(TICK_SECONDS)
-            async for each in iterate_in_slices(directory.logs, 200):
+            async for each in iterate_timed([*directory.logs], self._clock.monotonic):
                 each.old_before, each.aging_before = each.aging_before, each.log_end_offset
 
     def must_verify(self, log: Log, part: FetchSlice) -> bool:

@@ -1,7 +1,8 @@
 """Data types for producer state: a producer's entry, its recent batches and append results."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Iterator, Sequence
 from enum import Enum
+from operator import attrgetter
 from struct import Struct
 from typing import Final, NamedTuple, Protocol
 
@@ -50,8 +51,17 @@ class BatchMetadata(NamedTuple):
         return self.last_offset - self.offset_delta
 
 
-_PACKED: Final = Struct("=iiqiq")  # the fields of BatchMetadata
+_PACKED: Final = Struct("<iiqiq")  # the fields of BatchMetadata
 _OLDER_BATCHES: Final = slice(-(BATCHES_KEPT - 1) * _PACKED.size, None)  # kept when one is added
+_SAVED_FIELDS: Final = (
+    "producer_id",
+    "epoch",
+    "last_timestamp",
+    "coordinator_epoch",
+    "txn_first_offset",
+    "_batches",
+)
+_SAVED: Final = Struct("<qhqiqB")  # those fields, with the length of the batches, which follow
 
 
 class Duplicate(NamedTuple):
@@ -183,3 +193,27 @@ class ProducerEntry:
     def __repr__(self) -> str:
         fields = ", ".join(f"{name}={getattr(self, name)!r}" for name in self.__slots__)
         return f"ProducerEntry({fields})"
+
+
+def save_entries(entries: Collection[ProducerEntry]) -> Iterator[bytes]:
+    """Copy the entries now, at C speed, and return an iterator that encodes them in any thread."""
+    columns = [[*map(attrgetter(name), entries)] for name in _SAVED_FIELDS]
+    return (_SAVED.pack(*row[:-1], len(row[-1])) + row[-1] for row in zip(*columns, strict=True))
+
+
+def load_entries(data: bytes, at: int) -> Iterator[ProducerEntry]:
+    """Decode the output of :func:`save_entries`, from the index ``at``."""
+    while at < len(data):
+        producer_id, epoch, timestamp, coordinator, txn, size = _SAVED.unpack_from(data, at)
+        at += _SAVED.size + size
+        entry = ProducerEntry(
+            producer_id,
+            epoch,
+            last_timestamp=timestamp,
+            coordinator_epoch=coordinator,
+            txn_first_offset=txn,
+        )
+        if size:
+            entry._batches = data[at - size : at]
+            entry.last_sequence = _PACKED.unpack_from(data, at - _PACKED.size)[1]
+        yield entry

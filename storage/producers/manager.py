@@ -49,13 +49,20 @@ class ProducerStateManager(ProducerState):
         self.snapshots = SnapshotFiles(fs, directory)
         self._snapshot_offset = -1  # offset of the newest snapshot
 
-    def reload(self, log_start_offset: int, log_end_offset: int, now_ms: int) -> int:
+    def reload(
+        self,
+        log_start_offset: int,
+        log_end_offset: int,
+        now_ms: int,
+        saved: tuple[int, bytes] | None = None,
+    ) -> int:
         """Restore the producer state from a snapshot, and return the offset to replay the log from.
 
         Snapshots outside the log's offset range are deleted. If the state in memory is already at
         ``log_end_offset``, no snapshot is loaded and only the log start offset is updated.
         Otherwise the newest valid snapshot is loaded, and expired producers are removed. If there
-        is no snapshot, the log must be replayed from the log start offset. Raises OSError.
+        is no snapshot, the log must be replayed from the log start offset. ``saved`` is a
+        checkpoint's offset and state, which is used unless a snapshot is newer. Raises OSError.
         """
         snapshots = self.snapshots
         kept: list[int] = []
@@ -68,11 +75,16 @@ class ProducerStateManager(ProducerState):
         if self.end_offset == log_end_offset:
             self.on_log_start(log_start_offset)
         else:
-            newest = snapshots.load_newest(kept)
+            if saved is not None and not log_start_offset <= saved[0] <= log_end_offset:
+                saved = None
+            newest = snapshots.load_newest([each for each in kept if not saved or each >= saved[0]])
             self._snapshot_offset = -1 if newest is None else newest[0]
             offset, entries = newest or (log_start_offset, [])
-            self.restore(entries, offset)
-            self.remove_expired(now_ms)
+            if saved is not None and saved[0] >= offset:
+                self.restore_saved(*saved)
+            else:
+                self.restore(entries, offset)
+                self.remove_expired(now_ms)
             self.on_log_start(log_start_offset)
         return self.end_offset
 

@@ -13,6 +13,8 @@ earlier one: see :meth:`ProducerState._check_first_sequence`.
 
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain, starmap
+from struct import Struct
 from typing import Final
 
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -31,6 +33,8 @@ from kavka.storage.producers.entry import (
     Duplicate,
     Marker,
     ProducerEntry,
+    load_entries,
+    save_entries,
 )
 
 log = get_logger("kavka.storage.producers.producers")
@@ -41,6 +45,8 @@ FIRST_SEQUENCES_MAX: Final = 1_000
 Above this limit, the oldest entry is evicted.
 """
 
+_COUNT: Final = Struct("<i")
+_UNREPLICATED: Final = Struct("<qq")
 _KIND_MASK: Final = TRANSACTIONAL_MASK | CONTROL_MASK
 _RETRIED: Final = (
     ErrorCode.KAFKA_STORAGE_ERROR,
@@ -425,15 +431,17 @@ class ProducerState:
 
     # -- expiry and truncation ------------------------------------------------------------
 
-    def remove_expired(self, now_ms: int) -> list[int]:
+    def remove_expired(self, now_ms: int, among: Iterable[int] | None = None) -> list[int]:
         """Remove producers that have been idle for ``expiration_ms``, and return their ids.
 
         Producers with an open transaction are kept. A producer's idle time counts from the
         timestamp of its last batch or marker. If that batch has no timestamp, the idle time counts
-        from the first call of this method after the append.
+        from the first call of this method after the append. ``among`` limits the check to some ids.
         """
         expired = []
-        for producer_id, entry in self._entries.items():
+        for producer_id in self._entries if among is None else among:
+            if (entry := self._entries.get(producer_id)) is None:
+                continue
             if entry.last_timestamp < 0:
                 entry.last_timestamp = now_ms
             elif self._is_expired(entry, now_ms):
@@ -476,6 +484,19 @@ class ProducerState:
         self.end_offset = end_offset
         self._find_first_unstable()
 
+    def save(self) -> Iterator[bytes]:
+        """Return the present state for a checkpoint, in parts that any thread may consume later."""
+        ended = [*self._unreplicated]
+        entries = save_entries(self._entries.values())
+        return chain([_COUNT.pack(len(ended))], starmap(_UNREPLICATED.pack, ended), entries)
+
+    def restore_saved(self, end_offset: int, data: bytes) -> None:
+        """Like :meth:`restore`, for the state that :meth:`save` returned at ``end_offset``."""
+        end = _COUNT.size + _COUNT.unpack_from(data)[0] * _UNREPLICATED.size
+        if self.end_offset < end_offset:  # otherwise it is known which have been replicated since
+            self._unreplicated = deque(_UNREPLICATED.iter_unpack(data[_COUNT.size : end]))
+        self.restore(load_entries(data, end), end_offset)
+
     def _is_expired(self, entry: ProducerEntry, now_ms: int) -> bool:
         return entry.txn_first_offset < 0 and now_ms - entry.last_timestamp >= self.expiration_ms
 
@@ -505,6 +526,10 @@ class ProducerState:
     def entries(self) -> Iterator[ProducerEntry]:
         """Return all producers, for DescribeProducers, snapshots and the log cleaner."""
         return iter(self._entries.values())
+
+    def ids(self) -> list[int]:
+        """Return the ids of all producers."""
+        return [*self._entries]
 
     def __len__(self) -> int:
         return len(self._entries)

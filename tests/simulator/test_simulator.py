@@ -7,9 +7,14 @@ event trace, run ``python -m tests.simulator SEED``.
 import os
 import subprocess
 import sys
+from unittest import mock
 
 import pytest
 
+from kavka.storage.log.checkpoint import BATCH_COST
+from kavka.storage.log.segment import Segment
+from kavka.storage.maintenance import scheduler
+from kavka.storage.maintenance.checkpointer import Checkpointer
 from tests.simulator.mutants import SCRIPTED
 from tests.simulator.scenario import SCHEDULES, Plan, simulate
 from tests.support.scale import scaled
@@ -24,6 +29,19 @@ def test_invariants_hold_under_random_faults(seed: int) -> None:
     result = simulate(seed, Plan.of(seed)._replace(schedules=scaled(SCHEDULES, default=2)))
     assert result.problem is None, "\n".join(result.trace[-80:])
     assert result.acknowledged > 5 * result.schedules  # a schedule can be over within a second
+
+
+@pytest.mark.parametrize("seed", range(scaled(SEEDS, default=1)))
+def test_crashes_with_a_checkpoint_every_few_batches(seed: int, monkeypatch) -> None:
+    monkeypatch.setattr(Checkpointer, "log_limit", 3 * BATCH_COST)
+    monkeypatch.setattr(scheduler, "FLUSH_CHECK", 0.1)
+    plan = Plan.of(seed)._replace(
+        min_isr=2, faults=("power", "last"), schedules=scaled(6, default=3)
+    )
+    with mock.patch.object(Segment, "rewind", autospec=True, side_effect=Segment.rewind) as rewind:
+        result = simulate(seed, plan)
+    assert result.problem is None, "\n".join(result.trace[-80:])
+    assert rewind.called or seed, "no recovery started at a checkpoint"
 
 
 @pytest.mark.parametrize("plan", SCRIPTED, ids=["one", "three"])

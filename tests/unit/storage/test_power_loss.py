@@ -24,8 +24,8 @@ SEED = os.environ.get("KAVKA_POWER_LOSS_SEED")
 PARTS = scaled(10, default=2)
 
 
-def play(seed: int) -> World:
-    world = World(seed)
+def play(seed: int, *, checkpoints: bool = False) -> World:
+    world = World(seed, checkpoints=checkpoints)
     try:
         world.play(random.Random(seed).randint(5, 40))
     except BaseException as error:
@@ -45,6 +45,12 @@ def test_random_crash_schedules_keep_the_invariants(part: int) -> None:
         assert sum(world.crashes - world.power_losses for world in worlds) > len(worlds) / 2
         assert sum(world.failed_starts for world in worlds) > len(worlds) / 4
         assert sum(world.cuts for world in worlds) > len(worlds) / 4
+
+
+@pytest.mark.parametrize("part", range(PARTS))
+def test_schedules_with_a_checkpoint_every_few_batches(part: int) -> None:
+    for seed in range(part, SCHEDULES // 2, PARTS) if SEED is None else [int(SEED)] * (part == 0):
+        play(seed, checkpoints=True)
 
 
 def test_the_seed_determines_the_schedule() -> None:

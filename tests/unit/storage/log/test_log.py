@@ -57,6 +57,7 @@ def test_a_new_log_is_empty(new_partition_dir: Callable[..., PartitionDir]) -> N
         "00000000000000000000.timeindex",
         "00000000000000000001.snapshot",
         "leader-epoch-checkpoint",
+        "segment-checkpoint-0",
     ]
 
 

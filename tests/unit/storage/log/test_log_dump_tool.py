@@ -42,7 +42,7 @@ def test_kafkas_dump_tool_reads_what_a_log_has_written(
     assert len(log.segments) > 1
     log.close()
 
-    names = [name for name in partition_dir.files() if not name.startswith("leader")]
+    names = [name for name in partition_dir.files() if Path(name).suffix not in ("", ".txncrc")]
     assert {Path(name).suffix for name in names} == {
         ".index",
         ".log",

@@ -192,6 +192,7 @@ def test_damage_in_the_middle_ends_the_log_there(
 def test_only_data_past_the_recovery_point_is_read(new_partition_dir: Make) -> None:
     partition_dir = new_partition_dir(segment_bytes=1 << 20)
     values = fill(log := partition_dir.open(), 150, 20_000)
+    log.checkpoints.request()
     log.flush()
     values |= fill(log, 5, 20_000)
     point = log.recovery_point
@@ -202,7 +203,7 @@ def test_only_data_past_the_recovery_point_is_read(new_partition_dir: Make) -> N
     loaded = again.load(clean=False, recovery_point=point)
     assert loaded.recovery.segments == 1
     assert 100_000 < loaded.recovery.bytes < 110_000
-    assert fs.read[".log"] < (1 << 20) + 100_000  # the segment with the recovery point
+    assert fs.read[".log"] < 250_000
     assert read_values(loaded.log) == values
 
 

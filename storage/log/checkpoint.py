@@ -1,0 +1,235 @@
+"""Segment checkpoints: the places inside a segment from which recovery and truncation start.
+
+A checkpoint states that the log and its indexes are durable up to an offset, and holds the producer
+state there. The recovery point cannot serve, because most flushes write no indexes. Nor can a
+producer snapshot, which lacks four of the five batches that a producer may retry.
+
+A log has two checkpoint files, which are overwritten in place. Kafka and earlier releases ignore
+them and may change the log, so each is compared with its segment before use. One that does not
+match is deleted, which only costs time.
+"""
+
+import os
+from binascii import crc32
+from collections import deque
+from collections.abc import Collection
+from contextlib import closing, suppress
+from struct import Struct
+from threading import Lock
+from typing import Final, NamedTuple
+
+from kavka.protocol.errors import KafkaError
+from kavka.protocol.records.batch import HEADER_SIZE
+from kavka.storage.fs import File, FileSystem, is_transient
+from kavka.storage.log.batch_scan import scan
+from kavka.storage.log.segment import Segment, SegmentMark
+from kavka.storage.log.segments import Segments
+from kavka.storage.producers.state import ProducerState
+
+CHECKPOINT_FILES: Final = ("segment-checkpoint-0", "segment-checkpoint-1")
+BATCH_COST: Final = 4096  # recovery takes about as long for a batch as for this many bytes
+
+_VERSION: Final = 1
+_CRC_SIZE: Final = 4  # the file starts with the CRC-32 of the rest
+_HEADER: Final = Struct(">hqqI")  # version, offset, position and fingerprint of the last batch
+_MARK: Final = Struct(">qqqqqqI")  # the producer state follows
+_NONE: Final = -1
+
+
+class Checkpoint(NamedTuple):
+    """The contents of a checkpoint file."""
+
+    offset: int
+    last_batch: int  # its position
+    fingerprint: int
+    mark: SegmentMark
+    producers: bytes
+
+
+def _fingerprint(fs: FileSystem, file: File, start: int, end: int) -> int:
+    """Return a checksum of both ends of a batch, which include its offset, leader epoch and CRC."""
+    size = min(HEADER_SIZE, end - start)
+    return crc32(fs.pread(file, size, start) + fs.pread(file, size, end - size))
+
+
+class PendingCheckpoint:
+    """A checkpoint of the present log end, which a flush job writes after its syncs."""
+
+    def __init__(
+        self, fs: FileSystem, slot: int, segment: Segment, producers: ProducerState
+    ) -> None:
+        self.slot = slot
+        self.offset = producers.end_offset
+        self.backlog = 0  # the part of the log's backlog that it covers
+        self.is_written = False
+        self.syncs_file = self.syncs_names = False
+        self._fs = fs
+        self._path = os.path.join(segment.directory, CHECKPOINT_FILES[slot])
+        self._file: File | None = segment.file()
+        self._last_indexed = segment.offset_index.lookup(self.offset).position
+        self._mark = segment.mark_end()
+        self._producers = producers.save()
+        self._data = b""
+        self._lock = Lock()
+        self._is_cancelled = False
+
+    def cancel(self) -> None:
+        """Prevent the write. *Blocks* if it is under way, but never for a sync."""
+        with self._lock:
+            self._is_cancelled = True
+
+    def encode(self) -> None:
+        """Prepare the file's contents, and let go of the segment's file."""
+        file, self._file, end = self._file, None, self._mark.size
+        assert file is not None
+        with suppress(KafkaError, OSError):  # truncated meanwhile, or damage for scrubbing to find
+            for last in deque(scan(self._fs, file, self._last_indexed, end), maxlen=1):
+                fingerprint = _fingerprint(self._fs, file, last.position, end)
+                header = _HEADER.pack(_VERSION, self.offset, last.position, fingerprint)
+                body = b"".join([header, _MARK.pack(*self._mark), *self._producers])
+                if last.last_offset + 1 == self.offset:
+                    self._data = crc32(body).to_bytes(_CRC_SIZE, "big") + body
+
+    def write(self) -> None:
+        """Write the file, unless the disk is full. *May block long.* Raises OSError."""
+        fs = self._fs
+        try:
+            with self._lock:
+                if self._is_cancelled or not self._data:
+                    return
+                file = fs.open(self._path, write=True, create=True)
+            # A truncation or deletion from here on takes the file's name away.
+            with closing(file):
+                fs.pwrite(file, self._data, 0)
+                if fs.file_size(file) > len(self._data):
+                    fs.truncate(file, len(self._data))
+                if self.syncs_file:
+                    fs.fdatasync(file)
+            if self.syncs_names:
+                with suppress(FileNotFoundError):
+                    fs.sync_dir(os.path.dirname(self._path))
+            self.is_written = True
+        except OSError as error:
+            if not is_transient(error):
+                raise
+
+
+class Checkpoints:
+    """The checkpoints of one log. Methods raise OSError."""
+
+    __slots__ = ("_directory", "_fs", "_offsets", "_pending", "_syncs", "backlog", "is_requested")
+
+    def __init__(self, fs: FileSystem, directory: str, names: Collection[str]) -> None:
+        """Read the offsets of the checkpoints among the directory's files, ``names``."""
+        self._fs = fs
+        self._directory = directory
+        self._pending: PendingCheckpoint | None = None
+        self._syncs = True
+        self.is_requested = False
+        self.backlog = 0
+        """The work that recovery would redo: bytes, plus :data:`BATCH_COST` for each batch."""
+        self._offsets = [_NONE, _NONE]
+        for slot, name in enumerate(CHECKPOINT_FILES):
+            if name in names:
+                if found := self._read(slot):
+                    self._offsets[slot] = found.offset
+                else:
+                    self._delete(slot)
+
+    @property
+    def newest(self) -> int:
+        """The offset of the newest checkpoint, or -1."""
+        return max(self._offsets)
+
+    def find(self, segments: Segments, offset: int) -> Checkpoint | None:
+        """Return the newest checkpoint at or below ``offset`` that matches its segment."""
+        for slot in sorted((0, 1), key=self._offsets.__getitem__, reverse=True):
+            is_busy = self._pending is not None and self._pending.slot == slot
+            if 0 <= self._offsets[slot] <= offset and not is_busy:
+                found = self._read(slot)
+                if found and found.offset == self._offsets[slot] and self._matches(found, segments):
+                    return found
+                self._delete(slot)
+        return None
+
+    def _read(self, slot: int) -> Checkpoint | None:
+        with suppress(OSError):
+            data = self._fs.read_bytes(os.path.join(self._directory, CHECKPOINT_FILES[slot]))
+            body, size = data[_CRC_SIZE:], _HEADER.size + _MARK.size
+            if len(body) >= size and crc32(body) == int.from_bytes(data[:_CRC_SIZE], "big"):
+                version, offset, last_batch, fingerprint = _HEADER.unpack_from(body)
+                mark = SegmentMark(*_MARK.unpack_from(body, _HEADER.size))
+                if version == _VERSION:
+                    return Checkpoint(offset, last_batch, fingerprint, mark, body[size:])
+        return None
+
+    def _matches(self, found: Checkpoint, segments: Segments) -> bool:
+        with suppress(KafkaError, OSError):
+            if len(segments) and (segment := segments.floor(found.offset - 1)).has(found.mark):
+                ends = found.last_batch, found.mark.size
+                return _fingerprint(self._fs, segment.file(), *ends) == found.fingerprint
+        return False
+
+    def _delete(self, slot: int) -> None:
+        self._fs.unlink(os.path.join(self._directory, CHECKPOINT_FILES[slot]), missing_ok=True)
+        self._offsets[slot] = _NONE
+
+    def truncate_to(self, offset: int) -> None:
+        """Delete the checkpoints past ``offset``. The directory must be synced before an append.
+
+        The same batches may be appended again, and would then pass for durable.
+        """
+        if (pending := self._pending) is not None:
+            pending.cancel()
+            self._pending = None
+            self._delete(pending.slot)
+        for slot, found in enumerate(self._offsets):
+            if found > offset:
+                self._delete(slot)
+
+    def estimate_backlog(self, active: Segment, end_offset: int) -> None:
+        """Set ``backlog`` to its upper bound, if the appends have not been counted."""
+        start = max(self.newest, active.base_offset)
+        self.backlog = 0
+        if start < end_offset:
+            size = active.size - active.offset_index.lookup(start).position
+            self.backlog = size + BATCH_COST * min(end_offset - start, size // HEADER_SIZE)
+
+    def request(self, *, sync: bool = True) -> None:
+        """Make the log's next flush take a checkpoint."""
+        self.is_requested, self._syncs = True, sync
+
+    def begin(
+        self, segments: Segments, producers: ProducerState, high_watermark: int
+    ) -> PendingCheckpoint | None:
+        """Write the active segment's indexes, and return the checkpoint for a flush job, if any."""
+        active, pending = segments.last, None
+        self.is_requested = False
+        try:
+            if active.size:
+                active.shrink_indexes()
+            if active.size and not any(each.damage for each in segments):
+                slot = self._free_slot(high_watermark)
+                self._pending = pending = PendingCheckpoint(self._fs, slot, active, producers)
+                pending.backlog, pending.syncs_file = self.backlog, self._syncs
+                pending.syncs_names = self._syncs and self._offsets[slot] <= active.base_offset
+            self.backlog = 0
+        except OSError as error:
+            if not is_transient(error):  # a full disk must not fail the flush
+                raise
+        return pending
+
+    def _free_slot(self, high_watermark: int) -> int:
+        """Spare the newest checkpoint that is not past the high watermark, for a truncation."""
+        if self._pending is not None:
+            return self._pending.slot
+        older = self._offsets.index(min(self._offsets))
+        return 1 - older if self._offsets[older] >= 0 and self.newest > high_watermark else older
+
+    def end(self, pending: PendingCheckpoint | None) -> None:
+        """Record a flush job's checkpoint. A failed one stays pending, as its file is unknown."""
+        if pending is not None and pending is self._pending:
+            if pending.is_written:
+                self._offsets[pending.slot], self._pending = pending.offset, None
+            else:
+                self.backlog = max(self.backlog, pending.backlog)

@@ -1,0 +1,285 @@
+"""Segment checkpoints: what they save, when they are taken, and when they must not be trusted."""
+
+import asyncio
+import logging
+import os
+import random
+import threading
+import tracemalloc
+from pathlib import Path
+
+import pytest
+
+from kavka.protocol.topics import TopicPartition
+from kavka.storage.directories import loading
+from kavka.storage.fs import FileSystem
+from kavka.storage.log.checkpoint import BATCH_COST, CHECKPOINT_FILES
+from kavka.storage.log.index import OffsetIndex, TimeIndex
+from kavka.storage.log.truncation import prepare_truncation, truncate
+from kavka.storage.producers.entry import ProducerEntry
+from tests.support.logs import FaultyFileSystem, PartitionDir, append, check_indexes, read_values
+from tests.support.power_loss_fs import PowerLossFileSystem
+from tests.unit.storage.cleaner_support import end_transaction
+from tests.unit.storage.log.test_recovery import CountingFileSystem, change, fill
+from tests.unit.storage.manager_support import A0, Disks, flushed
+
+
+@pytest.fixture
+def home(tmp_path):
+    return PartitionDir(str(tmp_path / "orders-0"), CountingFileSystem())
+
+
+def checkpoint(log):
+    log.checkpoints.request()
+    log.flush()
+
+
+def killed(home, log, **offsets):
+    log.abandon()
+    return home.open(clean=False, **offsets)
+
+
+def send(log, sequence, **fields):
+    return append(log, "v", producer_id=7, producer_epoch=0, base_sequence=sequence, **fields)
+
+
+def test_recovery_starts_at_the_checkpoint_after_a_power_loss():
+    home = PartitionDir("/orders-0", PowerLossFileSystem(), segment_bytes=60_000)
+    values = fill(log := home.open(), 100, 1_000)
+    checkpoint(log)
+    fill(log, 3, 1_000)
+    for seed in range(10):
+        after = PartitionDir("/orders-0", home.fs.crash(random.Random(seed), ordered=False))
+        loaded = after.load(clean=False)
+        assert loaded.recovery.bytes < 4_000
+        assert read_values(loaded.log, bound=100) == values
+        check_indexes(loaded.log)
+
+
+def test_a_kill_after_a_clean_start_reads_only_the_tail(home):
+    fill(log := home.open(), 500, 1_000)
+    log.close()
+    log = home.open()
+    home.fs.read.clear()
+    assert killed(home, log).log_end_offset == 500
+    assert sum(home.fs.read.values()) < 20_000
+
+
+@pytest.mark.parametrize("event", ["kill", "stop", "truncation"])
+def test_the_last_five_batches_stay_duplicates(home, event):
+    log = home.open()
+    for sequence in range(8):
+        send(log, sequence, timestamp=home.clock.wall_ms())
+    checkpoint(log)
+    if event == "truncation":
+        send(log, 8)
+        truncate(log, 8)
+    elif event == "stop":
+        log.close()
+        log = home.open()
+    else:
+        log = killed(home, killed(home, log))
+    assert [send(log, each).first_offset for each in range(3, 9)] == [*range(3, 9)]
+    assert log.log_end_offset == 9
+
+
+def test_the_last_five_batches_stay_duplicates_after_a_move(tmp_path):
+    disks = Disks(tmp_path, 2)
+
+    async def move(manager):
+        log = manager.get_or_create(A0, disks.topic())
+        for sequence in range(8):
+            send(log, sequence, timestamp=disks.clock.wall_ms())
+        manager.mover.move(A0, disks.paths[1])
+        await asyncio.gather(*(each.task for each in manager.mover))
+        assert manager.get(A0) is not log
+        assert send(manager.get(A0), 3).first_offset == 3
+
+    disks.run(move)
+
+
+def test_a_transaction_stays_unstable_until_its_marker_is_replicated(home, monkeypatch):
+    send(log := home.open(), 0, transactional=True)
+    with monkeypatch.context() as patch:
+        patch.setattr(type(log), "advance_high_watermark", lambda *_: None)
+        end_transaction(log, 7, commit=False)
+    checkpoint(log)
+    log = killed(home, log)
+    log.restore_high_watermark(1)
+    assert log.last_stable_offset == 0
+
+
+def test_truncation_starts_at_the_checkpoint_below_the_high_watermark(home):
+    fill(log := home.open(), 3_000)
+    checkpoint(log)
+    log.advance_high_watermark(3_000)
+    for _ in range(3):
+        fill(log, 10)
+        checkpoint(log)
+    home.fs.read.clear()
+    list(prepare_truncation(log, 3_005))
+    truncate(log, 3_005)
+    assert home.fs.read[".log"] < 50_000
+    check_indexes(log)
+
+
+@pytest.mark.parametrize("is_written", [True, False])
+def test_batches_that_are_appended_again_do_not_pass_for_durable(home, is_written):
+    fill(log := home.open(), 10)
+    log.checkpoints.request()
+    job = log.begin_flush()
+    if is_written:
+        job.run()
+        log.finish_flush(job)
+    else:
+        job.checkpoint.encode()
+        job.checkpoint.encode = lambda: None
+    truncate(log, 5)
+    fill(log, 5)
+    change(log.segments.last.path, log.size * 7 // 10 - 5, b"torn")
+    assert killed(home, log, recovery_point=5).log_end_offset == 6
+
+
+def test_a_checkpoint_is_ignored_once_another_release_has_rewritten_the_log(home):
+    send(log := home.open(), 0)
+    checkpoint(log)
+    path = Path(home.path(CHECKPOINT_FILES[0]))
+    stale = path.read_bytes()
+    truncate(log, 0)
+    append(log, "v", producer_id=8, producer_epoch=0, base_sequence=0)
+    path.write_bytes(stale)
+    assert killed(home, log).producers.ids() == [8]
+    assert not path.exists()
+
+
+def test_known_damage_below_the_checkpoint_is_found_again(home):
+    fill(log := home.open(), 100)
+    checkpoint(log)
+    change(log.segments.last.path, 300, b"!")
+    log.segments.last.verify(1)
+    log = killed(home, log)
+    assert log.is_damaged and log.log_end_offset == 100
+
+
+def test_a_lost_tail_below_the_checkpoint_is_reported(home):
+    fill(log := home.open(), 100)
+    checkpoint(log)
+    log.abandon()
+    os.truncate(log.segments.last.path, log.size // 2)
+    assert home.open(clean=False, recovery_point=100).lost_tail.end_offset == 100
+
+
+def test_a_full_disk_postpones_the_checkpoint_but_not_the_flush(home):
+    home.fs = FaultyFileSystem()
+    fill(log := home.open(), 1)
+    checkpoint(log)
+    for count in (1, 100):  # the checkpoint file finds no room, and then the index
+        home.fs.full = False
+        fill(log, count)
+        home.fs.full = True
+        checkpoint(log)
+        assert not log.unflushed and log.checkpoints.backlog and log.checkpoints.newest == 1
+    home.fs.full = False
+    checkpoint(log)
+    assert log.checkpoints.newest == 102
+
+
+def test_indexes_with_only_their_tail_in_memory_answer_like_whole_ones(tmp_path):
+    rng, fs, end = random.Random(1), FileSystem(), 0
+    offsets, all_offsets = (OffsetIndex(fs, str(tmp_path / name), 0) for name in "ab")
+    times, all_times = (TimeIndex(fs, str(tmp_path / name), 0) for name in "cd")
+    for _ in range(100):
+        for _ in range(rng.choice((1, 20, 700))):
+            end += 2
+            for one, other in ((offsets, times), (all_offsets, all_times)):
+                one.append(end, end)
+                other.maybe_append(end, end)
+        rng.choice((offsets.shrink, offsets.release, times.shrink, times.release))()
+        end = max(end - rng.choice((0, 5, 31, 32, 900)), 0)
+        for each in (offsets, times, all_offsets, all_times):
+            each.truncate_to(end + 1)
+        assert (len(offsets), times.last_entry) == (len(all_offsets), all_times.last_entry)
+        for key in (rng.randint(0, end), *range(max(end - 36, 0), end + 2)):
+            assert offsets.lookup(key) == all_offsets.lookup(key)
+            assert offsets.first_at_or_after(key) == all_offsets.first_at_or_after(key)
+            assert times.lookup(key) == all_times.lookup(key)
+    assert [*offsets.entries(), *times.entries()] == [*all_offsets.entries(), *all_times.entries()]
+
+
+def test_an_append_to_a_large_index_does_not_load_it(tmp_path):
+    index = OffsetIndex(FileSystem(), str(tmp_path / "index"), 0)
+    for number in range(1, 50_000):
+        index.append(number, number)
+    index.release()
+    tracemalloc.start()
+    try:
+        index.append(50_000, 50_000)
+        assert tracemalloc.get_traced_memory()[1] < 100_000
+    finally:
+        tracemalloc.stop()
+
+
+def test_an_index_that_is_deleted_under_the_broker_gets_no_hole(home):
+    fill(log := home.open(), 50, 5_000)
+    checkpoint(log)
+    Path(log.segments.last.offset_index.path).unlink()
+    fill(log, 5, 5_000)
+    log.close()
+    check_indexes(home.open())
+
+
+def test_the_largest_backlogs_are_checkpointed_until_the_broker_is_within_its_limit(tmp_path):
+    disks = Disks(tmp_path)
+
+    async def write(manager):
+        logs = [manager.get_or_create(TopicPartition("a", n), disks.topic()) for n in range(5)]
+        for log, count in zip(logs, (300, 500, 10, 400, 450), strict=True):
+            fill(log, count)
+        checkpointer = manager.maintenance.checkpointer
+        for limit, expected in [
+            (2_000, [-1, -1, -1, -1, -1]),
+            (400, [-1, 500, -1, 400, 450]),
+            (0, [300, 500, -1, 400, 450]),
+        ]:
+            checkpointer.broker_limit = limit * BATCH_COST
+            await checkpointer.check()
+            await flushed(manager)
+            assert [each.checkpoints.newest for each in logs] == expected
+
+    disks.run(write)
+
+
+def test_producer_expiry_pauses_within_one_log(tmp_path, monkeypatch):
+    disks = Disks(tmp_path)
+
+    async def expire(manager):
+        producers = manager.get_or_create(A0, disks.topic()).producers
+        producers.restore([ProducerEntry(n, 0, last_timestamp=0) for n in range(2_000)], 0)
+        monkeypatch.setattr(
+            type(producers), "_is_expired", lambda *_: disks.clock.advance(1e-5) or True
+        )
+        task, seen = asyncio.create_task(manager.maintenance.expire_producers()), set()
+        while not task.done():
+            await asyncio.sleep(0)
+            seen.add(len(producers))
+        assert len(seen) > 3 and not len(producers)
+
+    disks.run(expire)
+
+
+def test_a_long_start_logs_its_progress(home, monkeypatch, caplog):
+    monkeypatch.setattr(loading, "PROGRESS_SECONDS", 0.01)
+    caplog.set_level(logging.INFO, "kavka")
+    reported = threading.Event()
+
+    async def start():
+        found = [loading.DiscoveredLog(None, A0, home.config)]
+        task = asyncio.create_task(
+            loading.load_all(found, lambda _: reported.wait(30) and home.load(), 1)
+        )
+        while "Loading logs loaded=0 partitions=1" not in caplog.text and not task.done():
+            await asyncio.sleep(0.01)
+        reported.set()
+        assert (await task)[0].loaded
+
+    asyncio.run(start())
