@@ -2,13 +2,15 @@
 
 Reports the state of the ZooKeeper connection, offline and slow log directories, the effects of the
 capacity policy, the earliest certificate expiry and the bandwidth limit. Requires Describe or
-ClusterAction on the cluster.
+ClusterAction on the cluster. Starting a scrubbing pass requires Alter.
 """
 
 import asyncio
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from kavka import __version__
+from kavka.audit.log import audit
 from kavka.broker.quotas.manager import bandwidths
 from kavka.broker.security.authorization import (
     CLUSTER_NAME,
@@ -22,23 +24,32 @@ from kavka.protocol.messages.k30007_describe_health import (
     DescribeHealthRequest,
     DescribeHealthResponse,
     ExpiringCertificate,
+    ScrubStatus,
     ShortIsr,
     ZooKeeperState,
 )
 from kavka.runtime.clock_jumps import GuardedClock
+from kavka.storage.log.damage import damage_in
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.requests.request import Request
+    from kavka.storage.log.log import Log
 
 _PLACES_MAX: Final = 20
+_RANGES_MAX: Final = 5  # per partition
 _BUSIEST_CLIENTS: Final = 3
 
 
 async def handle(
     broker: "Broker", request: "Request", body: DescribeHealthRequest
 ) -> DescribeHealthResponse:
-    if not would_allow(broker, request, Operation.CLUSTER_ACTION, Resource.CLUSTER, CLUSTER_NAME):
+    if body.start_scrub:
+        require_cluster(broker, request, Operation.ALTER)
+        audit(request, "StartScrub", f"Cluster:{CLUSTER_NAME}")
+        for scrub in broker.logs.scrubber.directories.values():
+            scrub.request()
+    elif not would_allow(broker, request, Operation.CLUSTER_ACTION, Resource.CLUSTER, CLUSTER_NAME):
         require_cluster(broker, request, Operation.DESCRIBE)
     slow: list[str] = []
     if body.skip_disks:
@@ -61,6 +72,7 @@ async def handle(
         has_console=broker.is_console_running,
     )
     _add_truncations(broker, request, response)
+    _add_damage(broker, request, response)
     _add_saturation(broker, response)
     if broker.rollback is not None:
         response.zookeeper_problem = broker.rollback.problem or ""
@@ -100,6 +112,44 @@ def _add_truncations(broker: "Broker", request: "Request", report: DescribeHealt
         for partition, place in alarms[:_PLACES_MAX]
         if would_allow(broker, request, Operation.DESCRIBE, Resource.TOPIC, partition.topic)
     ]
+
+
+def _add_damage(broker: "Broker", request: "Request", report: DescribeHealthResponse) -> None:
+    damaged = broker.logs.damaged()
+    report.damaged_partitions = len(damaged)
+    visible = (
+        log
+        for log in damaged
+        if would_allow(
+            broker, request, Operation.DESCRIBE, Resource.TOPIC, log.topic_partition.topic
+        )
+    )
+    report.damaged_places = [_damage_of(broker, log) for log in islice(visible, _PLACES_MAX)]
+    report.repairs = broker.replicas.repairer.repaired if broker.replicas.repairer else 0
+    report.scrubs = [
+        ScrubStatus(
+            path=path,
+            state="offline" if each.directory.offline else "running" if each.is_running else "idle",
+            ended_ms=each.ended_ms,
+            verified_bytes=each.verified_bytes,
+        )
+        for path, each in broker.logs.scrubber.directories.items()
+    ]
+
+
+def _damage_of(broker: "Broker", log: "Log") -> str:
+    """Describe a log's damaged offsets, and the state of their repair."""
+    ranges = [
+        f"{each.base_offset} to {max(each.base_offset, each.last_offset)}"
+        for _, each in islice(damage_in(log.segments, log.log_end_offset), _RANGES_MAX + 1)
+    ]
+    offsets = ", ".join(ranges[:_RANGES_MAX]) + " and more" * (len(ranges) > _RANGES_MAX)
+    topic, index = log.topic_partition
+    state = "no other replica"
+    if (replica := broker.replicas.partitions_of(topic).get(index)) and len(replica.replicas) > 1:
+        failure = replica.repair_failure
+        state = f"repair failed: {failure:.300}" if failure else "being repaired"
+    return f"{log.directory} offsets {offsets} ({state})"
 
 
 def _add_saturation(broker: "Broker", report: DescribeHealthResponse) -> None:

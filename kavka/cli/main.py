@@ -44,6 +44,7 @@ _MODULES: Final = {
     "reassign": "reassign",
     "records": "records",
     "schemas": "schemas",
+    "scrub": "scrub",
     "serve": "serve",
     "sizing": "sizing",
     "tasks": "tasks",

@@ -23,7 +23,7 @@ from kavka.management.metrics.names import BROKER, DIMENSIONS, METRICS
 from kavka.management.metrics.sampler import Sample
 from kavka.management.metrics.text_format import PrometheusWriter
 from kavka.management.metrics.values import Values, high_watermarks, leader_statistics
-from kavka.protocol.messages.k30007_describe_health import ZooKeeperState
+from kavka.protocol.messages.k30007_describe_health import DescribeHealthResponse, ZooKeeperState
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -97,6 +97,7 @@ def _health(writer: PrometheusWriter, sample: Sample, local_id: int) -> None:
         ("bytes", "Size of all truncated records that are kept", report.truncated_bytes),
     ):
         writer.metric(f"kavka_truncated_{name}", "gauge", help_text, (), [((), value)])
+    _damage(writer, report)
     writer.metric(
         "kavka_saturated_seconds_total",
         "counter",
@@ -126,6 +127,26 @@ def _health(writer: PrometheusWriter, sample: Sample, local_id: int) -> None:
             (),
             [((), float(report.zookeeper != ZooKeeperState.DISCONNECTED))],
         )
+
+
+def _damage(writer: PrometheusWriter, report: DescribeHealthResponse) -> None:
+    damaged, repairs = [((), report.damaged_partitions)], [((), report.repairs)]
+    writer.metric("kavka_damaged_partitions", "gauge", "Replicas with damaged records", (), damaged)
+    writer.metric("kavka_repairs_total", "counter", "Repairs of damaged replicas", (), repairs)
+    writer.metric(
+        "kavka_scrubbed_bytes_total",
+        "counter",
+        "Bytes that scrubbing has verified",
+        ("directory",),
+        [((each.path,), each.verified_bytes) for each in report.scrubs],
+    )
+    writer.metric(
+        "kavka_scrub_end_timestamp_seconds",
+        "gauge",
+        "End of the last scrubbing pass, or 0",
+        ("directory",),
+        [((each.path,), max(each.ended_ms, 0) // 1000) for each in report.scrubs],
+    )
 
 
 # -- dms_* metrics --------------------------------------------------------------------------

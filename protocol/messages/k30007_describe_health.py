@@ -32,6 +32,7 @@ class ZooKeeperState(IntEnum):
 
 class DescribeHealthRequest(Message, key=30_007, versions=(0, 0), flexible=0):
     skip_disks: bool = boolean(tag=0)  # do not probe them, and leave slow_directories empty
+    start_scrub: bool = boolean(tag=1)  # first start a scrubbing pass in each log directory
 
 
 class ShortIsr(Struct):
@@ -46,6 +47,13 @@ class ExpiringCertificate(Struct):
     listener: str = string()
     expires_ms: int = int64()
     certificate: bytes = binary()  # DER; the first to expire of those that handshakes need
+
+
+class ScrubStatus(Struct):
+    path: str = string()  # of a log directory
+    state: str = string()  # idle, running or offline
+    ended_ms: int = int64()  # when the last pass ended; -1 if none has
+    verified_bytes: int = int64()  # since the broker started
 
 
 class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
@@ -73,5 +81,9 @@ class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
     saturation: int = int8(tag=23)  # percentage of the last 10 s in which requests had to queue
     saturated_ms: int = int64(tag=24)  # all such time since the broker started
     busiest_clients: list[str] = array(string, tag=25)  # of those 10 s, each with its share
+    damaged_partitions: int = int32(tag=30)
+    damaged_places: list[str] = array(string, tag=31)  # the first of them, with their offsets
+    repairs: int = int64(tag=32)  # replicas repaired since the broker started
+    scrubs: list[ScrubStatus] = array(ScrubStatus, tag=33)
     certificates: list[ExpiringCertificate] = array(ExpiringCertificate, tag=40)
     security_problems: list[str] = array(string, tag=41)  # of TLS and SASL, each with its remedy

@@ -108,6 +108,16 @@ _SLOW_DISK: Final = msgspec.structs.replace(
     ),
     advice=SLOW_DISK_ADVICE,
 )
+_DAMAGED: Final = msgspec.structs.replace(
+    _FAILED_DIRECTORY,
+    affects=lambda report: report.damaged_partitions,
+    reasons=lambda report: report.damaged_places,
+    problem=lambda names: tr("Records are damaged on %(brokers)s", brokers=names),
+    advice=tr(
+        "Start all replicas, so that the broker can repair the records. If none has them, stop "
+        "the broker and run kavka salvage. Check the disk."
+    ),
+)
 _FULL: Final = Reported(
     title=tr("Capacity"),
     state="critical",
@@ -171,6 +181,11 @@ CONDITIONS: Final[Mapping[str, Condition]] = {
     "broker_down": Condition("brokers", checks.brokers, "broker-down"),
     "no_controller": Condition("controller", checks.controller, "no-controller"),
     "failed_disk": Condition("log_directories", _FAILED_DIRECTORY, "failed-log-directories"),
+    "damaged_records": Condition(
+        "log_directories",
+        _DAMAGED,
+        DefaultAlarm(tr("Damaged records"), _DAMAGED.advice, "critical"),
+    ),
     "slow_disk": Condition(
         "log_directories", _SLOW_DISK, DefaultAlarm(tr("Disk slow or stalled"), SLOW_DISK_ADVICE)
     ),

@@ -184,6 +184,7 @@ def test_every_condition_has_an_enabled_rule() -> None:
     [
         ("slow_disk", {"slow_directories": ["/data"]}, "/data"),
         ("slow_disk", {"slow_directories": ["/data"], "failed_directories": 1}, "/data"),
+        ("damaged_records", {"damaged_partitions": 1, "damaged_places": ["t-0"]}, "t-0"),
         ("security_problem", {"security_problems": ["reload failed"]}, "reload failed"),
         ("zookeeper_servers_down", {"zookeeper_servers_down": ["zk2:2181"]}, "zk2:2181"),
         ("clock_skew", {"wall_ms": 40_000}, "brokers 1, 2"),
