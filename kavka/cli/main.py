@@ -43,6 +43,7 @@ _MODULES: Final = {
     "produce": "produce",
     "reassign": "reassign",
     "records": "records",
+    "salvage": "salvage",
     "schemas": "schemas",
     "scrub": "scrub",
     "serve": "serve",

@@ -182,6 +182,7 @@ class _DirectoryCheck:
             if extent is None:
                 self.report.note(name, None, f"{topic_partition} is not in this directory")
             elif offset > extent.end_offset:
+                self.report.has_lost_records |= name == checkpoints.RECOVERY_POINTS
                 self.report.problem(
                     name,
                     offset,

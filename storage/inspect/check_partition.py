@@ -14,9 +14,11 @@ from kavka.storage.inspect.batches import Batch, LogReader
 from kavka.storage.inspect.check_indexes import SegmentIndexes
 from kavka.storage.inspect.check_producers import ProducerTracker
 from kavka.storage.inspect.findings import CheckReport
+from kavka.storage.log.damage import read_damage
 from kavka.storage.log.epochs import LeaderEpochCache
 from kavka.storage.log.segment import MAX_RELATIVE_OFFSET
 from kavka.storage.names import (
+    GAP_SUFFIX,
     INDEX_SUFFIXES,
     LOG_SUFFIX,
     SNAPSHOT_SUFFIX,
@@ -118,6 +120,8 @@ class PartitionCheck:
         if not self._compacted and not self._damaged:
             for file, at, what in self._unless_compacted:
                 report.problem(file, at, what)
+                report.has_lost_records |= at is not None
+        report.has_lost_records |= self._damaged
         self._check_last_epoch(end)
         return LogExtent(self._log_start, end)
 
@@ -152,8 +156,7 @@ class PartitionCheck:
             if base < self._expected:
                 report.problem(file, base, f"the previous segment ends at {self._expected}")
             elif base > self._expected:
-                missing = f"records {self._expected} to {base - 1} are missing"
-                self._unless_compacted.append((file, self._expected, missing))
+                self._gap(file, self._expected, base)
         self._check_snapshots(base)
         self._expected = max(base, self._expected or 0)
         maybe_unflushed = self._unflushed.covers(2**63 - 1 if following is None else following - 1)
@@ -169,6 +172,16 @@ class PartitionCheck:
                 self._tail(log, file, last=following is None)
             elif indexes is not None and valid:
                 indexes.end(self._expected)
+
+    def _gap(self, file: str, first: int, base: int) -> None:
+        """Check the absent offsets before a segment against what the broker noted about them."""
+        missing = f"records {first} to {base - 1} are missing"
+        marker = self._path(segment_file(base, GAP_SUFFIX))
+        if not self._damaged and first in read_damage(self._fs, self._directory):
+            self._report.problem(file, first, missing)
+            self._damaged = True
+        elif not self._fs.exists(marker) or self._fs.read_bytes(marker) != b"%d" % first:
+            self._unless_compacted.append((file, first, missing))
 
     def _walk(
         self, log: LogReader, file: str, base: int, indexes: SegmentIndexes | None, *, last: bool

@@ -9,33 +9,58 @@ from typing import IO
 from kavka.storage.encryption.keys import Keyring
 from kavka.storage.fs import FileSystem
 from kavka.storage.inspect.batches import LogReader
-from kavka.storage.log.truncated_files import files_of, parse_tail
+from kavka.storage.log.truncated_files import FileRange, files_of, parse_tail
 from kavka.storage.names import LOG_SUFFIX, parse_directory, segment_file
 
 
 def export_tails(
     fs: FileSystem, directories: Sequence[str], keys: Keyring, output: IO[bytes]
-) -> None:
+) -> list[str]:
     """Write the decrypted batches of consecutive tails to ``output``, which must be seekable.
 
     They form one segment, because an import looks for a transaction's marker only in the segment
-    that holds its records. Raises ValueError, KafkaError and OSError.
+    that holds its records. Returns what damage made it leave out. Raises ValueError, KafkaError and
+    OSError.
     """
     name, paths = _in_order(directories)
     member = tarfile.TarInfo(name)
     output.write(member.tobuf(tarfile.GNU_FORMAT))  # its length does not depend on the size
-    for file in (file for path in paths for file in files_of(fs, path)):
+    files = [file for path in paths for file in files_of(fs, path, with_damaged=True)]
+    omitted = [f"the damaged bytes in {each.path}" for each in files if each.is_damaged]
+    undecided = _undecided(fs, files, keys) if omitted else set()
+    if undecided:
+        omitted.append(f"{len(undecided)} batches of transactions that those may have aborted")
+    for file in (each for each in files if not each.is_damaged):
         with LogReader(fs, file.path, keys) as reader:
             for batch in reader.batches():
-                member.size += output.write(reader.read(batch))
+                if batch.base_offset not in undecided:
+                    member.size += output.write(reader.read(batch))
             if not reader.only_zeros(reader.end):
                 raise ValueError(f"{file.path} is damaged: {reader.reason}")
     if not member.size:
-        raise ValueError(f"{paths[0]} holds no records")
+        raise ValueError(f"{paths[0]} holds no records" + ", apart from damage" * bool(omitted))
     output.write(bytes(-member.size % tarfile.BLOCKSIZE + 2 * tarfile.BLOCKSIZE))
     output.seek(0)
     output.write(member.tobuf(tarfile.GNU_FORMAT))
     output.flush()
+    return omitted
+
+
+def _undecided(fs: FileSystem, files: list[FileRange], keys: Keyring) -> set[int]:
+    """Return the base offsets of the batches whose transaction is open where damage begins."""
+    found: set[int] = set()
+    ongoing: dict[int, list[int]] = {}
+    for file in files:
+        if file.is_damaged:
+            found.update(*ongoing.values())
+            continue
+        with LogReader(fs, file.path, keys) as reader:
+            for header in (each.header for each in reader.batches() if each.header):
+                if header.is_control:
+                    ongoing.pop(header.producer_id, None)
+                elif header.is_transactional:
+                    ongoing.setdefault(header.producer_id, []).append(header.base_offset)
+    return found
 
 
 def _in_order(directories: Sequence[str]) -> tuple[str, list[str]]:

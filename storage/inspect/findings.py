@@ -24,7 +24,15 @@ class Finding(NamedTuple):
 class CheckReport:
     """The totals of a check. Each finding is passed to a callback as it is reported."""
 
-    __slots__ = ("_on_finding", "batches", "bytes", "partitions", "problems", "segments")
+    __slots__ = (
+        "_on_finding",
+        "batches",
+        "bytes",
+        "has_lost_records",
+        "partitions",
+        "problems",
+        "segments",
+    )
 
     def __init__(self, on_finding: Callable[[Finding], None]) -> None:
         self._on_finding = on_finding
@@ -33,6 +41,7 @@ class CheckReport:
         self.batches = 0
         self.bytes = 0
         self.problems = 0
+        self.has_lost_records = False  # some are damaged or missing
 
     def problem(self, file: str, offset: int | None, what: str) -> None:
         """Report a problem."""

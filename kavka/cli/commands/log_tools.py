@@ -1,5 +1,6 @@
 """``kavka dump-log``, ``export-truncated``, ``check`` and ``encrypt``: commands for log files."""
 
+import errno
 import os
 import sys
 from typing import TYPE_CHECKING
@@ -20,7 +21,7 @@ class _NotCheckedError(click.ClickException):
     exit_code = 2
 
 
-_KEYS = click.option(
+KEYS = click.option(
     "--encryption-keys",
     type=click.Path(exists=True, dir_okay=False),
     metavar="FILE",
@@ -28,7 +29,8 @@ _KEYS = click.option(
 )
 
 
-def _keyring(path: str | None) -> "Keyring":
+def keyring(path: str | None) -> "Keyring":
+    """Load the keys that --encryption-keys names."""
     from kavka.config.option import ConfigError
     from kavka.storage.encryption.keys import LOCATION, Keyring
     from kavka.storage.encryption.source import KeySource, load
@@ -81,7 +83,7 @@ def _keyring(path: str | None) -> "Keyring":
 )
 # Kafka's buffer size for checking indexes, which does not change the output.
 @click.option("--max-message-size", type=int, hidden=True, expose_value=False)
-@_KEYS
+@KEYS
 def dump_log(
     paths: tuple[str, ...],
     files: tuple[str, ...],
@@ -128,7 +130,7 @@ def dump_log(
         max_bytes=dump_log.UNBOUNDED if max_bytes is None else max_bytes,
     )
     options = dump.DumpOptions(log, index_sanity_check, verify_index_only)
-    dumper = dump.Dumper(FileSystem(), options, _write, _write_error, _keyring(encryption_keys))
+    dumper = dump.Dumper(FileSystem(), options, _write, _write_error, keyring(encryption_keys))
     try:
         for path in chosen:
             dumper.dump(path)
@@ -144,7 +146,7 @@ def dump_log(
     "directories", metavar="DIRECTORY...", nargs=-1, required=True, type=click.Path(exists=True)
 )
 @click.option("--output", required=True, metavar="FILE", help="New file to write the records to.")
-@_KEYS
+@KEYS
 def export_truncated(
     directories: tuple[str, ...], output: str, encryption_keys: str | None
 ) -> None:
@@ -159,23 +161,25 @@ def export_truncated(
     from kavka.storage.fs import FileSystem
     from kavka.storage.inspect.export import export_tails
 
-    keys = _keyring(encryption_keys)
+    keys = keyring(encryption_keys)
     try:
         with open(output, "xb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
             try:
-                export_tails(FileSystem(), directories, keys, file)
+                omitted = export_tails(FileSystem(), directories, keys, file)
             except BaseException:  # a part must not pass for the whole
                 Path(output).unlink()
                 raise
     except (ValueError, KafkaError, OSError) as error:
         raise click.ClickException(f"Cannot export the records: {error}") from None
+    for each in omitted:
+        click.echo(f"WARN: left out {each}", err=True)
     click.echo(f"Exported the truncated records to {output}")
 
 
 @click.command()
 @click.argument("directory")
 @click.option("--deep", is_flag=True, help="Also decode every record. This is much slower.")
-@_KEYS
+@KEYS
 def check(directory: str, deep: bool, encryption_keys: str | None) -> int:
     """Check a log directory for corruption.
 
@@ -183,7 +187,7 @@ def check(directory: str, deep: bool, encryption_keys: str | None) -> int:
     of every batch, and checks offsets, indexes, leader epochs, producer snapshots and checkpoints
     against the batches. Each problem is printed to standard output with its file and offset.
     Informational notes go to standard error. Nothing is repaired; the broker repairs what it can at
-    startup.
+    startup, and 'kavka salvage' gives up the rest.
 
     Exits with 0 if there are no problems, 1 if there are problems, and 2 if the directory could not
     be checked.
@@ -197,7 +201,7 @@ def check(directory: str, deep: bool, encryption_keys: str | None) -> int:
     logging.getLogger("kavka").addHandler(logging.NullHandler())
     try:
         report = check_directory(
-            FileSystem(), directory, _print_finding, deep=deep, keys=_keyring(encryption_keys)
+            FileSystem(), directory, _print_finding, deep=deep, keys=keyring(encryption_keys)
         )
         sys.stdout.flush()
     except CheckError as error:
@@ -205,9 +209,12 @@ def check(directory: str, deep: bool, encryption_keys: str | None) -> int:
     except BrokenPipeError:
         return _discard_output()
     except OSError as error:
+        hint = ". For bad sectors, see kavka salvage --help" * (error.errno == errno.EIO)
         raise _NotCheckedError(
-            f"Cannot read {error.filename or directory}: {error.strerror}"
+            f"Cannot read {error.filename or directory}: {error.strerror}{hint}"
         ) from None
+    if report.has_lost_records:
+        _write_error(f"note: if no other replica has these records, run: kavka salvage {directory}")
     found = {0: "no problem", 1: "1 problem"}.get(report.problems, f"{report.problems} problems")
     print(
         f"{report.partitions} partitions, {report.segments} segments, {report.batches} batches, "
@@ -241,7 +248,7 @@ def _discard_output() -> int:
 
 @click.command()
 @click.argument("directory")
-@_KEYS
+@KEYS
 @click.option("--decrypt", is_flag=True, help="Decrypt all records instead of encrypting them.")
 @click.option(
     "--status", is_flag=True, help="Show how many segments use each key, without changing anything."
@@ -273,7 +280,7 @@ def encrypt(directory: str, encryption_keys: str | None, decrypt: bool, status: 
         changed = reencryption.reencrypt(
             FileSystem(),
             directory,
-            _keyring(encryption_keys),
+            keyring(encryption_keys),
             encrypt=not decrypt,
             now_ms=int(time.time() * 1000),
             warn=lambda text: click.echo(text, err=True),

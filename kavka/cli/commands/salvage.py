@@ -1,0 +1,130 @@
+"""The ``kavka salvage`` command."""
+
+import os
+from contextlib import suppress
+from random import Random
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from kavka.cli.commands.log_tools import KEYS, keyring
+
+if TYPE_CHECKING:
+    from kavka.protocol.topics import TopicPartition
+    from kavka.storage.encryption.keys import Keyring
+    from kavka.storage.salvage.rewrite import Salvage
+
+_RISKS: Final = {
+    "__consumer_offsets": "A committed offset may be among them: its group then resumes from an "
+    "earlier commit, or by auto.offset.reset.",
+    "__share_group_state": "A share group's progress may be among them: it then repeats records.",
+    "__transaction_state": "A transaction's state may be among them: afterwards, run "
+    "'kavka transactions find-hanging'.",
+}
+
+
+@click.command()
+@click.argument("directory", type=click.Path(exists=True, file_okay=False))
+@click.option(
+    "--partition",
+    "names",
+    metavar="TOPIC-N",
+    multiple=True,
+    help="Salvage only this partition. Can be repeated.",
+)
+@click.option("--execute", is_flag=True, help="Make the changes instead of only showing them.")
+@KEYS
+def salvage(
+    directory: str, names: tuple[str, ...], execute: bool, encryption_keys: str | None
+) -> int:
+    """Give up damaged records that no replica can repair.
+
+    DIRECTORY is one of log.dirs, and its broker must be stopped. The command shows what would be
+    lost. With --execute, it sets the damaged bytes aside and makes consumers skip their offsets.
+    All other records keep theirs. It needs free space for those bytes and one segment. You can
+    interrupt it and run it again.
+    """
+    import logging
+
+    from kavka.storage.directories.meta import LogDirectoryError
+    from kavka.storage.fs import FileSystem
+    from kavka.storage.offline import RewriteError, locked
+
+    logging.getLogger("kavka").addHandler(logging.NullHandler())
+    keys = keyring(encryption_keys)
+    try:
+        with locked(FileSystem(), directory, keys):
+            return _salvage_all(directory, names, keys, execute)
+    except (RewriteError, LogDirectoryError) as error:
+        raise click.ClickException(str(error)) from None
+    except OSError as error:
+        raise click.ClickException(f"{error.filename or directory}: {error.strerror}") from None
+
+
+def _salvage_all(directory: str, names: tuple[str, ...], keys: "Keyring", execute: bool) -> int:
+    from kavka.protocol.errors import KafkaError
+    from kavka.runtime.clock import SystemClock
+    from kavka.storage import checkpoints
+    from kavka.storage.fs import FileSystem
+    from kavka.storage.names import parse_directory
+    from kavka.storage.salvage.rewrite import Salvage
+    from kavka.storage.salvage.stored_log import StoredLog
+
+    def offsets(name: str) -> "dict[TopicPartition, int]":
+        with suppress(checkpoints.CorruptCheckpoint):
+            return checkpoints.read_offsets(fs, os.path.join(directory, name))
+        return {}
+
+    fs, damaged, status = FileSystem(), 0, 0
+    ends, cleaned = offsets(checkpoints.RECOVERY_POINTS), offsets(checkpoints.CLEANER_OFFSETS)
+    partitions = {
+        name: found.topic_partition
+        for name in fs.listdir(directory)
+        if (found := parse_directory(name)) and not found.kind
+    }
+    if unknown := [name for name in names if name not in partitions]:
+        raise click.UsageError(f"{directory} has no partition {unknown[0]}")
+    for name in dict.fromkeys(names) or partitions:
+        partition = partitions[name]
+        try:
+            log = StoredLog(fs, os.path.join(directory, name), keys, ends.get(partition, 0))
+            if losses := log.find_losses(is_compacted=partition in cleaned):
+                job = Salvage(partition, log, losses)
+                _describe(job, is_compacted=partition in cleaned)
+                if execute and (path := job.execute(SystemClock(), Random())):
+                    click.echo(f"  The bytes are kept for log.truncated.retention.ms in {path}")
+                damaged += 1
+        except (KafkaError, OSError) as error:
+            click.echo(f"Cannot salvage {name}: {error}", err=True)
+            status = 1
+    if damaged and execute:
+        click.echo(f"Salvaged {damaged} of {len(partitions)} partitions")
+    elif damaged:
+        click.echo("Nothing was changed. If no other replica has these records, add --execute.")
+    elif not status:
+        click.echo("Found no damaged records")
+    return status
+
+
+def _describe(job: "Salvage", *, is_compacted: bool) -> None:
+    click.echo(f"{job.partition} loses:")
+    for loss in job.losses:
+        place = f"{loss.damage.size} bytes of {os.path.basename(loss.segment.path)}"
+        click.echo(f"  {_span(loss.offsets)} ({place}): {loss.damage.reason}")
+    if risk := _RISKS.get(job.partition.topic):
+        click.echo(f"  {risk}")
+    condition = "" if is_compacted or risk else " if the topic is compacted"
+    click.echo(f"  A tombstone or a key's latest value may be among them{condition}.")
+    if job.plan.has_transactions:
+        has_marker = any(each.may_hold_marker for each in job.losses)
+        what = "A transaction marker or part" if has_marker else "Part"
+        click.echo(f"  {what} of a transaction may be among them.")
+    for offset, marker in sorted(job.plan.markers.items()):
+        outcome = f"its {marker.type.name.lower()} marker is written again at offset {offset}"
+        if marker.guessed:
+            outcome = f"its records in {_span(marker.guessed)} get ABORTED; the outcome is unknown"
+        click.echo(f"  Producer {marker.producer_id}: {outcome}.")
+
+
+def _span(offsets: range) -> str:
+    return f"offsets {offsets[0]} to {offsets[-1]}" if offsets else "no offsets"

@@ -1,0 +1,1 @@
+"""``kavka salvage``: offline removal of damage that no replica can repair."""

@@ -1,0 +1,259 @@
+"""``kavka salvage`` on logs with interleaved transactions, compared with what was written."""
+
+import asyncio
+import errno
+import random
+import re
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from kavka.config.broker import BrokerConfig
+from kavka.protocol.records.batch import iter_batches, read_header
+from kavka.storage.fs import FileSystem
+from kavka.storage.log.losses import skip_lost_tail
+from kavka.storage.log.queries import aborted_transactions
+from kavka.storage.log.replay import read_marker
+from kavka.storage.log.truncated_files import Tail, ranges_from, write_tail
+from tests.support.cli import run
+from tests.support.logs import TP, new_manager, topic_config
+from tests.support.scale import scaled
+from tests.unit.storage.cleaner_support import end_transaction, put
+
+KINDS = ("flipped", "marker", "last", "zeroed", "sector", "cut", "missing")
+
+
+@pytest.fixture(autouse=True)
+def no_syncs(monkeypatch):
+    for name in ("fdatasync", "sync_dir"):
+        monkeypatch.setattr(FileSystem, name, lambda *_: None)
+
+
+def with_log(root, work):
+    """Load the directory as a broker does, call ``work`` with the log, and shut down."""
+
+    async def main():
+        config = topic_config(segment_bytes=9_000)
+        manager = new_manager(BrokerConfig({"log.dirs": str(root), "log.cleaner.threads": "0"}))
+        manager.directories.open(lambda path: "mount")
+        manager.directories.claim(1, "cluster")
+        await manager.start(lambda _: config)
+        await manager.directories.clear_data_loss()
+        try:
+            log = manager.get_or_create(TP, config, bytes(range(16)))
+            skip_lost_tail(log)
+            log.lost_tail = None
+            log.advance_high_watermark(log.log_end_offset)
+            return work(log)
+        finally:
+            await manager.stop()
+
+    return asyncio.run(main())
+
+
+def write(log, producer):
+    entry = log.producers.get(producer)
+    sequence = entry.last_sequence + 1 if entry else 0
+    fields = {"producer_id": producer, "producer_epoch": 0, "base_sequence": sequence}
+    put(log, *[(b"k", b"v" * 150)] * 2, **(fields | {"transactional": True} if producer else {}))
+
+
+def fill(log, rng):
+    for _ in range(120):
+        producer = rng.randrange(4)
+        if log.producers.is_in_transaction(producer, 0) and rng.random() < 0.6:
+            end_transaction(log, producer, commit=rng.random() < 0.5)
+        else:
+            write(log, producer)
+    for producer in (1, 2, 3):
+        write(log, producer)
+        end_transaction(log, producer, commit=rng.random() < 0.5)
+    batches = [(Path(one.path), batch) for one in log.segments for batch in one.batches()]
+    return batches, committed(log)
+
+
+def committed(log):
+    """Return the base offsets that a read_committed consumer gets."""
+    assert not log.is_damaged
+    assert log.last_stable_offset == log.log_end_offset
+    found, offset = set(), log.log_start_offset
+    while offset < log.log_end_offset:
+        part = log.read(offset, 1_000, log.log_end_offset)
+        pending, aborted, data = aborted_transactions(log, offset, part), set(), part.view()
+        for at, size, _ in iter_batches(data):
+            header = read_header(data, at)
+            offset = header.next_offset
+            aborted.update(each.producer_id for each in pending if each.first_offset < offset)
+            pending = [each for each in pending if each.first_offset >= offset]
+            if not header.is_control:
+                if header.producer_id not in aborted:
+                    found.add(header.base_offset)
+            elif not read_marker(data[at : at + size], header).committed:
+                aborted.discard(header.producer_id)
+    return found
+
+
+def flip(path, position):
+    data = bytearray(path.read_bytes())
+    data[position] ^= 1
+    path.write_bytes(data)
+
+
+def damage(kind, batches, rng, monkeypatch):
+    """Damage the log, and return the base offsets of the batches that this hits."""
+    paths = sorted({path for path, _ in batches})
+    if kind in ("flipped", "marker", "last"):
+        pool = [each for each in batches if kind != "marker" or each[1].header.is_control]
+        hit = batches[-1:] if kind == "last" else rng.sample(pool, 4)
+        for path, batch in hit:
+            flip(path, batch.position + rng.randrange(17, batch.size))
+        return {batch.base_offset for _, batch in hit}
+    path = rng.choice(paths[:-1] if kind in ("zeroed", "sector") else paths[1:])
+    data, start, end = path.read_bytes(), 4096, 8192
+    if kind == "zeroed":
+        path.write_bytes(data[:start] + bytes(4096) + data[end:])
+    elif kind == "sector":
+        pread = FileSystem.pread
+
+        def failing(fs, file, size, position):
+            is_hit = file.path == str(path) and position < end and position + size > start
+            if is_hit and path.read_bytes() == data:
+                raise OSError(errno.EIO, "Input/output error")
+            return pread(fs, file, size, position)
+
+        monkeypatch.setattr(FileSystem, "pread", failing)
+    elif kind == "cut":
+        start, end = rng.randrange(len(data)), len(data)
+        path.write_bytes(data[:start])
+    else:
+        start, end = 0, len(data)
+        path.unlink()
+    own = (batch for each, batch in batches if each == path)
+    return {each.base_offset for each in own if start - each.size < each.position < end}
+
+
+def contents(root):
+    return {path: path.read_bytes() for path in root.glob("*/*") if path.is_file()}
+
+
+@pytest.mark.parametrize("seed", range(scaled(20, default=1)))
+@pytest.mark.parametrize("history", ["stopped", "restarted", "reindexed"])
+@pytest.mark.parametrize("kind", KINDS)
+def test_only_what_is_shown_is_lost(tmp_path, monkeypatch, kind, history, seed):
+    rng = random.Random(f"{kind}{history}{seed}")
+    batches, before = with_log(tmp_path, lambda log: fill(log, rng))
+    hit = damage(kind, batches, rng, monkeypatch)
+    if history == "reindexed":
+        for path in tmp_path.glob("*/*.index"):
+            path.unlink()
+    if history != "stopped":
+        with_log(tmp_path, lambda log: None)
+    files = contents(tmp_path)
+    shown = run("salvage", str(tmp_path))
+    assert (shown.returncode, shown.stderr) == (0, "")
+    assert contents(tmp_path) == files
+    done = run("salvage", str(tmp_path), "--execute")
+    assert (done.returncode, done.stderr) == (0, "")
+    checked = run("check", str(tmp_path), "--deep")
+    assert (checked.returncode, checked.stdout) == (0, "")
+    after, end = with_log(tmp_path, lambda log: (committed(log), log.log_end_offset))
+    guesses = re.findall(r"Producer (\d+): its records in offsets (\d+) to (\d+)", shown.stdout)
+    guessed = {
+        batch.base_offset
+        for _, batch in batches
+        for producer, first, last in guesses
+        if batch.header.producer_id == int(producer)
+        and int(first) <= batch.base_offset <= int(last)
+    }
+    assert before - hit - guessed <= after <= before - guessed, shown.stdout
+    assert end == batches[-1][1].last_offset + 1
+    assert not guesses or history != "stopped" or kind in ("cut", "missing"), shown.stdout
+
+
+@pytest.mark.parametrize("renames", range(5))
+def test_an_interrupted_salvage_can_be_repeated(tmp_path, monkeypatch, renames):
+    rng = random.Random(renames)
+    batches, before = with_log(tmp_path, lambda log: fill(log, rng))
+    for path, batch in [each for each in batches if each[1].header.is_control][::4]:
+        flip(path, batch.position + 70)
+    rename, left = FileSystem.rename, iter(range(renames))
+
+    def failing(*arguments):
+        if next(left, None) is None:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        rename(*arguments)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(FileSystem, "rename", failing)
+        assert "No space" in run("salvage", str(tmp_path), "--execute").stderr
+    assert run("salvage", str(tmp_path), "--execute").returncode == 0
+    assert with_log(tmp_path, committed) == before
+
+
+def test_an_ongoing_transaction_stays_open(tmp_path):
+    def work(log):
+        write(log, 1)
+        write(log, 2)
+        end_transaction(log, 2, commit=True)
+
+    with_log(tmp_path, work)
+    flip(next(tmp_path.glob("*/*.log")), -3)
+    assert "A transaction marker" in run("salvage", str(tmp_path), "--execute").stdout
+    with_log(tmp_path, lambda log: end_transaction(log, 1, commit=False))
+    assert with_log(tmp_path, committed) == {2}
+
+
+def test_lost_offsets_keep_their_leader_epochs(tmp_path):
+    with_log(tmp_path, lambda log: [put(log, (b"k", b"v"), epoch=each) for each in range(4)])
+    for position in (135, 205):
+        flip(next(tmp_path.glob("*/*.log")), position)
+    assert "offsets 1 to 2" in run("salvage", str(tmp_path), "--execute").stdout
+    batches = with_log(tmp_path, lambda log: [*log.segments.first.batches()])
+    assert [each.leader_epoch for each in batches] == [0, 1, 2, 3]
+
+
+def test_a_marked_gap_is_no_loss(tmp_path):
+    with_log(tmp_path, lambda log: (write(log, 0), log.skip_to(10), write(log, 0)))
+    assert run("check", str(tmp_path)).returncode == 0
+    assert run("salvage", str(tmp_path)).stdout == "Found no damaged records\n"
+    next(tmp_path.glob("*/*.gap")).unlink()
+    assert "kavka salvage" in run("check", str(tmp_path)).stderr
+    assert "offsets 2 to 9" in run("salvage", str(tmp_path)).stdout
+    assert "no partition x-0" in run("salvage", str(tmp_path), "--partition", "x-0").stderr
+
+
+def test_an_export_omits_a_transaction_whose_marker_is_damaged(tmp_path):
+    root, output = tmp_path / "data", tmp_path / "out.tar"
+    tail = str(root / str(TP) / Tail(1, True, 0, 5, 0).name)
+
+    def work(log):
+        for commit in (False, True):
+            write(log, 1)
+            end_transaction(log, 1, commit=commit)
+        return log.segments.first.find_position(2)
+
+    def set_aside(log):
+        log.segments.first.verify(2)
+        write_tail(log.fs, tail, ranges_from(log, 0), lambda: False, 0)
+
+    position = with_log(root, work)
+    flip(next(root.glob("*/*.log")), position + 70)
+    with_log(root, set_aside)
+    assert "left out 1 batches" in run("export-truncated", tail, "--output", str(output)).stderr
+    with tarfile.open(output) as archive:
+        data = archive.extractfile(archive.next()).read()
+    assert [read_header(data, at).base_offset for at, *_ in iter_batches(data)] == [3, 5]
+
+
+def test_no_checkpoint_keeps_the_old_producer_state(tmp_path):
+    def work(log):
+        write(log, 1)
+        log.roll()
+        write(log, 0)
+        log.checkpoints.request()
+
+    with_log(tmp_path, work)
+    flip(min(tmp_path.glob("*/*.log")), -3)
+    assert run("salvage", str(tmp_path), "--execute").returncode == 0
+    assert with_log(tmp_path, committed) == {2}
