@@ -18,9 +18,11 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import iter_batches, read_header
 from kavka.protocol.records.convert import down_convert
 from kavka.runtime.loggers import get_logger
+from kavka.storage.log.damage import damage_in
 from kavka.storage.log.fetch_slice import EncryptedSlice, FetchSlice
 from kavka.storage.log.log import Log
 from kavka.storage.log.verification import Screened, confirm, screen_slice
+from kavka.storage.manager import LogManager
 
 log = get_logger("kavka.fetch")
 
@@ -44,14 +46,19 @@ async def warm_up(
         if isinstance(records, FetchSlice) and (read in due or not records.is_cached()):
             assert read.partition is not None
             try:
-                await _verify(broker, read.partition.log, records)
+                await verify_slice(broker.logs, read.partition.log, records)
                 read.size = records.size
             except KafkaError as error:
                 read.records, read.size = b"", 0
                 read.error = error_for(error.code, read.partition, options)
 
 
-async def _verify(broker: FetchServices, source: Log, records: FetchSlice) -> None:
+async def verify_slice(logs: LogManager, source: Log, records: FetchSlice) -> int | None:
+    """Load and verify a slice. If it has damage, cut it there and return its new end offset.
+
+    Raises KafkaError, also if the slice starts with damage.
+    """
+
     def load() -> Screened:
         if not records.is_cached():
             with suppress(OSError):  # the next read tells a bad sector from a failed disk
@@ -59,14 +66,16 @@ async def _verify(broker: FetchServices, source: Log, records: FetchSlice) -> No
         return screen_slice(source, records)
 
     with source.health.during("read"):
-        found = await broker.logs.directories.disk_of(records.file.path).reads.run(load)
-    broker.logs.scrubber.charge(source, records, found.cost)
+        found = await logs.directories.disk_of(records.file.path).reads.run(load)
+    logs.scrubber.charge(source, records, found.cost)
     confirm(source, found.suspects)
     if found.suspects and (source.is_damaged or source.offline is not None):
-        records.size = min(
-            records.size,
-            source.read(records.first_offset_hint, records.size, source.log_end_offset).size,
-        )
+        first, end = records.first_offset_hint, source.log_end_offset
+        if (size := source.read(first, records.size, end).size) < records.size:
+            records.size = size
+            starts = (each.base_offset for _, each in damage_in(source.segments, end))
+            return next((each for each in starts if each > first), first)
+    return None
 
 
 async def convert_reads(

@@ -36,6 +36,7 @@ _CHUNK: Final = 1 << 19
 _FIRST_PASS_SECONDS: Final = 600.0  # after a start, which has more urgent work
 _READ_CREDIT_MAX: Final = 512 << 20  # for reads of new records; about a quarter of a CPU second
 _READ_CREDIT_PER_SECOND: Final = 4 << 20
+_READ_COST: Final = 256 << 10  # a task and a thread take as much CPU as verifying this many bytes
 _TAIL_SHARE: Final = 16  # readers at the log end get this part of it
 
 T = TypeVar("T")
@@ -111,8 +112,10 @@ class DirectoryScrub:
             if self.place is not None:
                 await self._pass(*self.place)
                 continue
+            seconds = self._config.get_int(INTERVAL) / 1000
+            pause = max(seconds, 1) if 0 <= seconds < TICK_SECONDS else TICK_SECONDS
             with suppress(TimeoutError):
-                async with asyncio.timeout(TICK_SECONDS):
+                async with asyncio.timeout(pause):
                     await self._wake.wait()
 
     def _is_due(self) -> bool:
@@ -213,7 +216,8 @@ class DirectoryScrub:
                     path,
                     position,
                 )
-                fs.pwrite(file, fs.pread(file, found.size, position), position)
+                with suppress(OSError):  # a page was evicted meanwhile; the disk has not failed
+                    fs.pwrite(file, fs.pread(file, found.size, position), position)
             else:
                 segment.release()  # reopening it then finds it missing
                 found.suspects.append(offset)
@@ -288,4 +292,4 @@ class Scrubber:
     def charge(self, log: Log, part: FetchSlice, cost: int) -> None:
         """Account for the verification of a slice."""
         if part.first_offset_hint >= log.old_before or not self._config.get_bool(VERIFIES_READS):
-            self._credit = max(self._credit - cost, -_READ_CREDIT_MAX / _TAIL_SHARE)
+            self._credit = max(self._credit - cost - _READ_COST, -_READ_CREDIT_MAX / _TAIL_SHARE)

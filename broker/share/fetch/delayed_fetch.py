@@ -5,7 +5,7 @@ from collections.abc import Callable, Hashable, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
-from kavka.broker.fetch.conversion import INLINE_DECRYPTION_BYTES_MAX
+from kavka.broker.fetch.conversion import INLINE_DECRYPTION_BYTES_MAX, verify_slice
 from kavka.broker.network.writer import memory_to_send
 from kavka.broker.requests.deferred import run_in_background
 from kavka.broker.requests.request import Part, Pending, Raw, Request
@@ -215,6 +215,8 @@ class DelayedShareFetch(DelayedOperation):
             try:
                 result = self._acquire(share, claim, max_bytes - size, min_one=not size)
             except KafkaError as error:
+                if _awaits_repair(share, error):
+                    continue
                 share.partition.traffic.failed_fetches += 1
                 result = PartitionResult(error.with_traceback(None))
             if result is None:
@@ -265,6 +267,9 @@ class DelayedShareFetch(DelayedOperation):
                     sent = batches.slice(acquired[0].first_offset, acquired[-1].last_offset)
             except KafkaError:
                 records.cancel(claim.member_id, acquired)
+                again = self._read(share, offset, max_bytes, min_one)
+                if again is not None and again.size < readable.size:
+                    continue  # damage was just found, and the batches before it are intact
                 raise
             share.expire_locks_at(claim.deadline)
             result = PartitionResult()
@@ -318,30 +323,38 @@ class DelayedShareFetch(DelayedOperation):
                 self._cancel(result)
             results, slices = [], []
         encrypted_size = sum(each.size for each in slices if isinstance(each, EncryptedSlice))
-        if encrypted_size > INLINE_DECRYPTION_BYTES_MAX or not all(
-            each.is_cached() for each in slices
+        if encrypted_size > INLINE_DECRYPTION_BYTES_MAX or any(
+            map(self._must_verify, results, slices)
         ):
             self._budget.reserve(self._memory)
             run_in_background(self._broker, self._respond_later(results, slices))
         else:
-            self._respond(results, [_load(each, warm_up=False) for each in slices])
+            self._respond(results, [_load(each) for each in slices])
+
+    def _must_verify(self, result: PartitionResult, records: FetchSlice) -> bool:
+        assert result.share is not None
+        scrubber = self._broker.logs.scrubber
+        return not records.is_cached() or scrubber.must_verify(result.share.partition.log, records)
+
+    async def _prepare(self, result: PartitionResult, records: FetchSlice) -> "_Loaded":
+        """Load, verify and decrypt records in their disk's threads, as far as they need it."""
+        assert result.share is not None
+        logs, end_offset = self._broker.logs, None
+        if self._must_verify(result, records):
+            try:
+                end_offset = await verify_slice(logs, result.share.partition.log, records)
+            except KafkaError as error:
+                return _Loaded(b"", 0, None if _awaits_repair(result.share, error) else error)
+        if not isinstance(records, EncryptedSlice):
+            return _Loaded(records, end_offset)
+        disk = logs.directories.disk_of(records.file.path)
+        return await disk.reads.run(partial(_load, records, end_offset))
 
     async def _respond_later(
         self, results: Sequence[PartitionResult], slices: Sequence[FetchSlice]
     ) -> None:
-        """Prepare the records in their disks' threads, and then send the response.
-
-        The threads read uncached records into the page cache and decrypt encrypted records.
-        """
         try:
-            disk_of = self._broker.logs.directories.disk_of
-            loaded = await asyncio.gather(
-                *(
-                    disk_of(each.file.path).reads.run(partial(_load, each, warm_up=True))
-                    for each in slices
-                )
-            )
-            self._respond(results, loaded)
+            self._respond(results, await asyncio.gather(*map(self._prepare, results, slices)))
         except Exception as error:
             self.pending.fail(error)
         finally:
@@ -390,19 +403,23 @@ class _Loaded(NamedTuple):
     error: KafkaError | None = None
 
 
-def _load(records: FetchSlice, *, warm_up: bool) -> _Loaded:
+def _awaits_repair(share: SharePartition, error: KafkaError) -> bool:
+    """Return whether a read has met damage that the consumer need not hear of."""
+    partition = share.partition
+    is_damage = error.code is ErrorCode.CORRUPT_MESSAGE and partition.log.is_damaged
+    return is_damage and partition.awaits_repair
+
+
+def _load(records: FetchSlice, end_offset: int | None = None) -> _Loaded:
     """Prepare a range of the log for sending, and return its records or the read error.
 
-    Encrypted records are decrypted up to the first corrupt batch. Unencrypted records are read into
-    the page cache if ``warm_up`` is true.
+    Encrypted records are decrypted up to the first corrupt batch.
     """
     try:
         if not isinstance(records, EncryptedSlice):
-            if warm_up:
-                records.warm_up()
             return _Loaded(records)
         try:
-            return _Loaded(records.view())
+            return _Loaded(records.view(), end_offset)
         except KafkaError:
             intact = records.intact_batches()
             position = max(position for position, _, _ in iter_batches(intact))

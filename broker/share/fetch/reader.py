@@ -96,6 +96,8 @@ class ReadableBatches:
         if self._last is not None and offset >= self._last.last_offset:
             return self._last
         segment = self._segment
+        # A search beyond the segment's last offset would verify batches on the event loop.
+        offset = min(offset, segment.offset_limit - 1, self._log.log_end_offset - 1)
         batch = next(segment.batches(segment.find_position(offset), self._end), None)
         if batch is None:
             (batch,) = deque(segment.batches(self._recent.position, self._end), maxlen=1)
