@@ -93,6 +93,7 @@ class Partition:
         "elsewhere",
         "epoch_start_offset",
         "index",
+        "is_beyond_repair",
         "is_copying",
         "is_leader",
         "isr",
@@ -149,6 +150,7 @@ class Partition:
         self.complete_ms: int | None = None  # these two are for ``fetching/absence.py``
         self.is_copying = False
         self.repair_failure = ""  # why the log's damage has not been repaired in good time
+        self.is_beyond_repair = False  # every other replica lacks damaged batches too
         self.traffic = PartitionTraffic()
         self.audited_copy: object = None  # identifies the last audited AppendCopy request
         self._clock = clock or SystemClock()
@@ -397,7 +399,14 @@ class Partition:
         if acks == ACKS_ALL and self.under_min_isr:
             self._require_min_isr(ErrorCode.NOT_ENOUGH_REPLICAS)
         log = self.log
-        info = log.append_as_leader(batches, self.leader_epoch, origin)
+        try:
+            info = log.append_as_leader(batches, self.leader_epoch, origin)
+        except KafkaError as error:
+            is_gap = error.code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+            if is_gap and self.awaits_repair and log.is_damaged:
+                reason = "the producer's previous batch may be damaged, and awaits its repair"
+                raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, reason) from error
+            raise
         if not self._awaited and not self.under_min_isr:  # otherwise followers must fetch first
             if self._others or log.config.flush_messages != NEVER_SYNCED:
                 self.advance_high_watermark()

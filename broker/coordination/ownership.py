@@ -235,7 +235,7 @@ def _step(replay: StateReplay, part: StateLogSlice | None, offset: int, end: int
     """
     if part is not None:
         previous, offset = offset, replay.feed(part.view())
-        if offset <= previous:
+        if not previous < offset <= end:
             raise KafkaError(
                 ErrorCode.CORRUPT_MESSAGE, "the log has no complete batch at this offset"
             )

@@ -75,6 +75,8 @@ class StateReplay(ABC):
                     f"batch checksum mismatch after offset {next_offset}",
                 )
             header = read_header(data, position)
+            if header.base_offset < next_offset:  # the checksum does not cover it
+                raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"offset {next_offset} is out of order")
             if header.attributes & CONTROL_MASK:
                 # Markers stay for delete.retention.ms after the records of their transaction.
                 if header.producer_id in self._open:

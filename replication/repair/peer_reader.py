@@ -20,6 +20,7 @@ from kavka.wire_client import BrokerClient, BrokerUnavailable
 
 CHUNK: Final = 1 << 20
 _TIMEOUT_SECONDS: Final = 5.0
+_LACKING: Final = (ErrorCode.CORRUPT_MESSAGE, ErrorCode.OFFSET_OUT_OF_RANGE)
 
 Batches = list[tuple[BatchHeader, bytes]]
 ConnectToBroker = Callable[[int], Awaitable[BrokerClient]]
@@ -37,6 +38,7 @@ class PeerReader:
     ) -> None:
         self.broker_id = broker_id
         self.in_sync = in_sync
+        self.lacks_batches = False  # it has answered that it is damaged too, or has deleted them
         self._partition = partition
         self._connect = connect
         self._client: BrokerClient | None = None
@@ -70,6 +72,7 @@ class PeerReader:
         response = await self._client.send(request, FetchResponse, FETCH_VERSION, _TIMEOUT_SECONDS)
         for data in (each for topic in response.responses for each in topic.partitions):
             if data.error_code:
+                self.lacks_batches |= data.error_code in _LACKING
                 raise BrokerUnavailable(error_name(data.error_code))
             return bytes(data.records or b"")
         return b""
@@ -82,13 +85,14 @@ class PeerReader:
             header = read_header(data, at)
             if header.base_offset >= end:
                 return found
-            # Only the log start offset can lie inside a batch. A replica outside the ISR may not
-            # have truncated its diverging records yet.
+            # Only the log start offset can lie inside a batch. Either replica may not have
+            # truncated its diverging records yet.
+            is_common = self.in_sync and header.last_offset < log.high_watermark
             epoch = log.leader_epochs.epoch_for_offset(header.last_offset)
             if (
                 (header.base_offset < offset != log.log_start_offset)
                 or header.next_offset > end
-                or not (self.in_sync or header.leader_epoch == epoch)
+                or not (is_common or header.leader_epoch == epoch)
             ):
                 raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"its batch at {offset} does not fit")
             found.append((header, data[at : at + size]))

@@ -36,6 +36,7 @@ log = get_logger("kavka.replication.repair")
 _PATCHES_AT_ONCE: Final = 4
 _RETRY_SECONDS: Final = (0.25, 10.0)  # the first and the longest backoff
 _REBUILD_RETRY_SECONDS: Final = (1.0, 3600.0)
+_FAILING_SHARE: Final = 0.02  # of the time; rebuilds that fail so quickly need no longer backoff
 _CHECK_SECONDS: Final = 1.0
 _HANDOVER_CHECKS: Final = 3  # checks for which a leader has to stay damaged
 _HANDOVER_SECONDS: Final = (120.0, 86_400.0)  # the backoff that keeps leadership from flapping
@@ -49,7 +50,7 @@ class _Repair:
     def __init__(self, partition: Partition) -> None:
         self.partition = partition
         self.wake = asyncio.Event()
-        self.has_source = False
+        self.has_source = self.is_lost = False
         self.rebuilds = self.handovers = 0
         self.next_rebuild = self.next_handover = float("-inf")  # event loop time
 
@@ -61,7 +62,7 @@ class _Repair:
 class Repairer:
     """The repairs of one broker's replicas. Owned by the event loop.
 
-    ``on_readable`` gets a partition when it is repaired, or when readers should stop waiting.
+    ``on_readable`` gets a partition when it is repaired, or turns out to be beyond repair.
     """
 
     def __init__(
@@ -106,7 +107,7 @@ class Repairer:
                 await self._repair(repair)
             finally:
                 watching.cancel()
-            repair.partition.repair_failure = ""
+            repair.partition.repair_failure, repair.partition.is_beyond_repair = "", False
             self._on_readable(repair.partition)
             if not repair.is_needed():
                 repair.wake.clear()
@@ -122,7 +123,7 @@ class Repairer:
                 await self._attempt(repair)
             except (NoIntactCopy, KafkaError, OSError) as error:
                 if self._now() - began >= _GIVE_UP_SECONDS and repair.is_needed():
-                    self._give_up(partition, str(error))
+                    self._give_up(repair, str(error))
             else:
                 if not partition.log.is_damaged:
                     self.repaired += 1
@@ -134,7 +135,8 @@ class Repairer:
             if not repair.is_needed():
                 return
 
-    def _give_up(self, partition: Partition, reason: str) -> None:
+    def _give_up(self, repair: _Repair, reason: str) -> None:
+        partition = repair.partition
         is_first, partition.repair_failure = not partition.repair_failure, reason
         if is_first:
             log.error(
@@ -142,6 +144,8 @@ class Repairer:
                 reason,
                 partition.topic_partition,
             )
+        was_lost, partition.is_beyond_repair = partition.is_beyond_repair, repair.is_lost
+        if repair.is_lost and not was_lost:
             self._on_readable(partition)
 
     async def _attempt(self, repair: _Repair) -> None:
@@ -154,15 +158,22 @@ class Repairer:
                     await restore.patch()
             finally:
                 repair.has_source = restore.has_source
+                lacking = sum(each.lacks_batches for each in peers)
+                repair.is_lost = lacking == len(partition.replicas) - 1
             if repair.is_needed() and self._now() >= repair.next_rebuild:
-                repair.rebuilds += 1
-                try:
-                    async with self._rebuilding:
-                        await restore.rebuild()
-                finally:
-                    repair.next_rebuild = self._now() + backoff(
-                        repair.rebuilds, *_REBUILD_RETRY_SECONDS
-                    )
+                async with self._rebuilding:
+                    await self._rebuild(repair, restore)
+
+    async def _rebuild(self, repair: _Repair, restore: Restore) -> None:
+        repair.rebuilds += 1
+        began, pause = self._now(), backoff(repair.rebuilds, *_REBUILD_RETRY_SECONDS)
+        try:
+            await restore.rebuild()
+        except (NoIntactCopy, KafkaError, OSError):
+            pause = min(pause, (self._now() - began) / _FAILING_SHARE)
+            raise
+        finally:
+            repair.next_rebuild = self._now() + pause
 
     def _peers(self, repair: _Repair) -> list[PeerReader]:
         """Return the other live replicas: the ISR first, and another first for each rebuild."""

@@ -168,6 +168,8 @@ class Restore:
             )
             offset = max(offset, found.last_offset + 1)
         await self._copy_local(copy, offset, end)
+        if not copy.segments.first.exists:
+            copy.segments.first.create()  # its name keeps the log start offset
         copy.skip_to(end)
         # Records that an unconfirmed start offset hides are not copied either.
         replaced_to = (
