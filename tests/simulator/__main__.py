@@ -5,6 +5,7 @@ the event trace. ``--plain`` disables all traits, which halves the time per sche
 ``--suspicions`` adds wrong suspicions to every schedule. ``--restores`` restores disks from
 snapshots, and wipes or restores ZooKeeper.
 ``--cut-offs`` silences brokers, and cuts them off from ZooKeeper or from each other.
+``--damage`` damages records on one broker, and ``--scrubs`` runs similar plans without damage.
 """
 
 import asyncio
@@ -20,6 +21,8 @@ PLANS = {
     "--suspicions": Plan.suspecting,
     "--cut-offs": Plan.cutting_off,
     "--restores": Plan.restoring,
+    "--damage": Plan.damaging,
+    "--scrubs": Plan.scrubbing,
 }
 
 
@@ -52,7 +55,7 @@ def main() -> int:
         report(result, plan)
         return result.problem is not None
     first, count = numbers or (0, 20)
-    bad = schedules = evictions = wrong_evictions = 0
+    bad = schedules = evictions = wrong_evictions = damages = 0
     for seed in range(first, first + count):
         plan = plan_of(seed)
         result = simulate(seed, plan)
@@ -60,12 +63,13 @@ def main() -> int:
         schedules += result.schedules
         evictions += result.evictions
         wrong_evictions += result.wrong_evictions
+        damages += result.damages
         bad += result.problem is not None
         if result.problem is not None or count <= 100:
             report(result, plan)
         elif seed % 20 == 0:
             print(f"{seed}: {schedules} schedules so far, {bad} problems", flush=True)
-    print(f"{evictions} evictions, {wrong_evictions} of them of running brokers")
+    print(f"{evictions} evictions, {wrong_evictions} of them of running brokers; {damages} damages")
     cpu = time.process_time()
     print(f"{schedules} schedules, {bad} problems; {cpu / max(schedules, 1):.3f} s of CPU each")
     return bad > 0

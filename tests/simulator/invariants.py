@@ -86,6 +86,8 @@ class InvariantChecker:
             log = logs[member]
             if log is None or self.nodes[member].lost_power:
                 continue
+            if log.lost_tail and not self.nodes[member].process.ready:  # it is leaving the ISR
+                continue
             if log.log_end_offset < highest:
                 self.world.violation(
                     f"{member} may lead {tp} and ends at {log.log_end_offset}, but the high "

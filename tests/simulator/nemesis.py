@@ -129,6 +129,10 @@ class Nemesis:
         self.world.note(f"{' and '.join(patterns)} {self._faults}")
         self._patterns = [self.loop.start(each()) for each in patterns.values()]
 
+    def join(self, pattern: Coroutine[Any, Any, None]) -> None:
+        """Add a fault pattern to the running schedule."""
+        self._patterns.append(self.loop.start(pattern))
+
     @property
     def is_over(self) -> bool:
         """Whether the fault patterns have finished."""

@@ -28,6 +28,7 @@ from tests.simulator import cut_offs, restores, share_groups
 from tests.simulator.cleaning import cleaning_in_steps
 from tests.simulator.clients import AcksOneProducer, Consumer, History, Producer, RecordDeleter
 from tests.simulator.coordinated import Committer, CoordinatorClient, GroupClient
+from tests.simulator.damage import Damager
 from tests.simulator.evictions import EvictionChecker
 from tests.simulator.invariants import InvariantChecker, watching_leaders
 from tests.simulator.nemesis import KINDS, Fault, Nemesis
@@ -89,6 +90,7 @@ class Plan(NamedTuple):
     directories: int = 1  # log directories per broker
     snapshots: bool = False  # disks are restored from snapshots, and LeaderAndIsr handling raises
     rolled_back: bool = False  # after some schedules, ZooKeeper is wiped or restored from a backup
+    damaged: bool = False  # in every schedule, records on one broker are damaged
 
     @classmethod
     def plain(cls, seed: int) -> "Plan":
@@ -129,6 +131,22 @@ class Plan(NamedTuple):
         """Return a plan that restores disks and ZooKeeper. One in three also has random traits."""
         plan = cls.of(seed) if seed % 3 == 2 else cls.plain(seed)
         return plan._replace(snapshots=True, rolled_back=True)
+
+    @classmethod
+    def scrubbing(cls, seed: int) -> "Plan":
+        """Return a cheap plan with only the traits that change what logs hold."""
+        return cls.plain(seed)._replace(
+            partitions=1,
+            coordinated=seed % 4 == 0,
+            trimmed=seed % 8 in (0, 1, 4),
+            encrypted=seed % 5 == 0,
+            queued=seed % 16 == 2,
+        )
+
+    @classmethod
+    def damaging(cls, seed: int) -> "Plan":
+        """Return a plan that damages one replica of records that at least two have."""
+        return cls.scrubbing(seed)._replace(damaged=True, min_isr=2, faults=KINDS)
 
 
 TRAITS = {  # the value of each trait, and the probability that a plan has it
@@ -171,6 +189,7 @@ class Simulation:
             "transaction.state.log.replication.factor": str(plan.brokers),
             "offsets.topic.replication.factor": str(plan.brokers),
             "log.dirs": ",".join(("/data", "/more")[: plan.directories]),
+            "log.scrub.interval.ms": "2000",
         }
         if plan.flush_messages is not None:
             settings["log.flush.interval.messages"] = str(plan.flush_messages)
@@ -209,11 +228,14 @@ class Simulation:
             self.zookeeper, self.nodes, self.tps, self.history, encrypted=plan.encrypted
         )
         self.share_group: share_groups.ShareGroup | None = None
+        self.damager = Damager(self)
         self.schedules = 0  # schedules completed
 
     def run(self) -> None:
         self._begin()
         rollback = restores.ZooKeeperRollback(self) if self.plan.rolled_back else None
+        if self.plan.damaged:
+            self._recover()  # gives the first schedule records to damage
         for _ in range(self.plan.schedules):
             self.world.note(f"schedule {self.schedules}")
             if rollback is not None:
@@ -294,11 +316,15 @@ class Simulation:
         for writer in self.writers:
             writer.stopping = False
         self.nemesis.begin()
+        if self.plan.damaged:
+            self.damager.begin()
         self.world.run(self.world.now + SCHEDULE_TIMEOUT, lambda: self.nemesis.is_over)
         self.world.note("healing")
         self.nemesis.heal()
 
     def _recover(self) -> None:
+        if self.plan.damaged:
+            self._until("the damage is repaired", 60, self.damager.is_repaired)
         self._until("the cluster has recovered", 30, self.invariants.is_healthy)
         self._until("all metadata is current", 30, lambda: cut_offs.metadata_agrees(self.nemesis))
         sent = [writer.sent for writer in self.writers]
@@ -336,6 +362,7 @@ class SimulationResult(NamedTuple):
     schedules: int
     evictions: int
     wrong_evictions: int
+    damages: int
 
 
 @contextmanager
@@ -358,7 +385,7 @@ def simulate(seed: int, plan: Plan | None = None) -> SimulationResult:
     problem: str | None = None
     disks = _cold_disks(simulation.world) if simulation.plan.slow else nullcontext()
     cleaning = cleaning_in_steps() if simulation.plan.trimmed else nullcontext()
-    with watching_leaders(simulation.invariants), disks, cleaning:
+    with watching_leaders(simulation.invariants), simulation.damager.watching(), disks, cleaning:
         try:
             simulation.run()
         except InvariantViolation as violation:
@@ -375,6 +402,7 @@ def simulate(seed: int, plan: Plan | None = None) -> SimulationResult:
         simulation.schedules,
         simulation.evictions.evictions,
         simulation.evictions.wrong_evictions,
+        simulation.damager.count,
     )
     simulation.world.end()
     return result
