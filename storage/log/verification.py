@@ -20,6 +20,7 @@ from kavka.storage.log.survey import Damage, read_around_errors
 
 _HEAD: Final = Struct(">qiIbI2xi")  # offset, length, leader epoch, magic, CRC, last offset delta
 _BATCH_COST: Final = 2048  # a batch takes about as much CPU as this many bytes
+_CHUNK: Final = 1 << 19  # bounds the memory of each thread, unless a batch is larger
 
 
 class Screened(NamedTuple):
@@ -74,11 +75,21 @@ def screen(data: bytes, offset: int, available: int) -> Screened:
 
 def screen_slice(log: Log, part: FetchSlice) -> Screened:
     """Read and screen a slice. Thread-safe. *May block long.* Raises OSError."""
-    data = read_around_errors(log.fs, part.file, part.size, part.position)
-    found = screen(data, part.first_offset_hint, part.available)
-    if len(data) < part.size:
-        found.suspects.append(found.next_offset)
-    return found
+    done, cost, offset, suspects = 0, 0, part.first_offset_hint, []
+    while (left := part.size - done) >= _HEAD.size or not done:
+        position, size = part.position + done, min(left, _CHUNK)
+        data = read_around_errors(log.fs, part.file, size, position)
+        first = int.from_bytes(data[8:LOG_OVERHEAD], "big") + LOG_OVERHEAD
+        if done and left < first <= part.available - done:
+            break  # the next read starts with it
+        if size < first <= left:
+            data = read_around_errors(log.fs, part.file, size := first, position)
+        found = screen(data, offset, part.available - done)
+        done, cost, offset = done + found.size, cost + found.cost, found.next_offset
+        suspects += found.suspects + [offset] * (len(data) < size)
+        if not found.size or size == left:
+            break
+    return Screened(done, offset, suspects, cost)
 
 
 def confirm(log: Log, suspects: list[int]) -> None:

@@ -29,7 +29,7 @@ class FakeLog:
         self.recovery_point = 0
         self.high_watermark = 0
         self.leader_epochs = LeaderEpochCache("epochs")
-        self.offline = None
+        self.offline = self.lost_tail = None
         self.health = SimpleNamespace(offline=None)
 
     def advance_high_watermark(self, offset: int) -> None:

@@ -71,6 +71,8 @@ class ReadableBatches:
         transactions: defaultdict[int, deque[AbortedTxn]] = defaultdict(deque)
         for each in aborted_transactions(self._log, first_offset, records):
             transactions[each.producer_id].append(each)
+        if records.size < records.available:
+            raise KafkaError(ErrorCode.CORRUPT_MESSAGE, "A transaction's marker may be damaged.")
         ranges: list[tuple[int, int]] = []
         if not transactions:
             return ranges

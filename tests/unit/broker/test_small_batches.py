@@ -28,7 +28,7 @@ from kavka.protocol.schema import ZERO_UUID
 from kavka.replication.partition import Partition
 from kavka.storage.encryption.keys import Key
 from kavka.storage.log.log import Log
-from kavka.storage.log.segment import Segment
+from kavka.storage.log.segment_file import SegmentFile
 from kavka.storage.log.truncation import truncate
 from kavka.storage.producers.manager import ProducerStateManager
 from tests.support.broker_process import wait_for
@@ -164,6 +164,7 @@ def broker_of(partition: Partition):
     return SimpleNamespace(
         replicas=replicas,
         metadata=SimpleNamespace(topic_name=names.get),
+        logs=SimpleNamespace(scrubber=SimpleNamespace(must_verify=lambda *_: False)),
         authorizer=None,
         clock=SimpleNamespace(monotonic=lambda: 0.0),
     )
@@ -262,7 +263,7 @@ def test_a_reader_at_the_log_end_needs_no_file_read(tmp_path: Path, monkeypatch)
         log.append_as_leader([keyed_batch((b"key", b"value"))], 0)
     if not log.files.active.mapped:
         pytest.skip("appends are not memory-mapped on this file system")
-    monkeypatch.delattr(Segment.__base__, "pread")
+    monkeypatch.delattr(SegmentFile, "pread")
     for offset in range(20, 200):
         header, view = keyed_batch((b"key", b"%d" % offset))
         log.append_as_leader([(header, view)], 0)

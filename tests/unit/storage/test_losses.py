@@ -9,6 +9,7 @@ import pytest
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.fs import DiskSpace
+from kavka.storage.log import verification
 from kavka.storage.log.log import Log
 from tests.support.logs import batch
 from tests.unit.storage.cleaner_support import end_transaction, put
@@ -240,3 +241,15 @@ async def test_a_cut_last_batch_stops_consumers_only_if_it_may_be_a_marker(cell,
     end_transaction(cell.log, 8, commit=True)
     assert cell.consume() <= cell.written
     assert is_damaged(cell.log) is is_marker
+
+
+@pytest.mark.parametrize("chunk", [100, 2_000, 1 << 20])
+@filled
+async def test_a_slice_is_verified_in_chunks(cell, chunk, monkeypatch):
+    monkeypatch.setattr(verification, "_CHUNK", chunk)
+    log = cell.log
+    part, found = log.read(0, 12_000, log.log_end_offset), [*log.segments[0].batches(0, 12_000)][-1]
+    assert verification.screen_slice(log, part)[1:3] == (found.last_offset + 1, [])
+    overwrite(log.segments[0].path, found.position + 65, b"!")
+    verification.confirm(log, verification.screen_slice(log, part).suspects)
+    assert [each[:4] for each in log.segments[0].damage] == [found[:4]]
