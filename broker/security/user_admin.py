@@ -154,9 +154,8 @@ async def _alter_one(
         for change in changes:
             mechanism = _BY_CODE[change.mechanism_code]
             if change.upsertion is not None:
-                if _is_stored(mechanism, change.upsertion, overrides):
-                    continue  # a new salt would end the user's sessions and API tokens
-                credential = _credential(mechanism, change.upsertion)
+                stored = _described(overrides).get(mechanism)
+                credential = _credential(mechanism, change.upsertion, stored)
                 overrides[mechanism.sasl_name] = scram.render_credential(credential)
             elif overrides.pop(mechanism.sasl_name, None) is None:
                 raise KafkaError(
@@ -180,16 +179,17 @@ def _check(change: CredentialChange) -> None:
             raise KafkaError(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Too many iterations")
 
 
-def _is_stored(
-    mechanism: ScramMechanism, upsertion: Upsertion, overrides: Mapping[str, str]
-) -> bool:
-    stored = _described(overrides).get(mechanism) if upsertion.with_stored_salt else None
-    if stored is None or stored.iterations != upsertion.iterations:
-        return False
-    keys = scram.derive_keys(mechanism, upsertion.with_stored_salt)
-    return hmac.compare_digest(keys.stored_key, stored.stored_key)
-
-
-def _credential(mechanism: ScramMechanism, upsertion: Upsertion) -> ScramCredential:
+def _credential(
+    mechanism: ScramMechanism, upsertion: Upsertion, stored: ScramCredential | None
+) -> ScramCredential:
+    """Return the credential to write: ``stored`` if it has that password, to keep API tokens."""
     keys = scram.derive_keys(mechanism, upsertion.salted_password)
-    return ScramCredential(upsertion.salt, keys.stored_key, keys.server_key, upsertion.iterations)
+    new = ScramCredential(upsertion.salt, keys.stored_key, keys.server_key, upsertion.iterations)
+    if stored is None or not upsertion.with_stored_salt:
+        return new
+    # Both must have the same size. Otherwise a write that is too large for the store would tell
+    # whether a guess of the password is right, and leave the credential for the next guess.
+    if (stored.iterations, len(stored.salt)) != (new.iterations, len(new.salt)):
+        return new
+    claimed = scram.derive_keys(mechanism, upsertion.with_stored_salt).stored_key
+    return stored if hmac.compare_digest(claimed, stored.stored_key) else new

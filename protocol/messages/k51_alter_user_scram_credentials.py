@@ -17,7 +17,8 @@ class ScramCredentialUpsertion(Struct):
     iterations: int = int32()
     salt: bytes = binary()
     salted_password: bytes = binary()
-    # Kavka's own: the password, salted like the stored credential, which stays if it matches.
+    # Kavka's own: the password, salted like the stored credential, which stays if it matches
+    # and has the same iterations and length of salt.
     with_stored_salt: bytes = binary(tag=554)
 
 

@@ -124,8 +124,13 @@ def test_the_manuals_command_ends_the_old_password(broker: BrokerProcess) -> Non
     assert Browser(broker.console).send("POST", f"{API}/session", old).status == 401
 
 
-def test_a_script_may_set_the_same_password_again(broker: BrokerProcess) -> None:
+def test_a_script_may_set_the_same_password_again(broker: BrokerProcess, monkeypatch) -> None:
     credential, users = f"SCRAM-SHA-512=[password={PASSWORD}]", {}
+    with monkeypatch.context() as patch:
+        patch.setattr("kavka.client.admin.users._SALT_BYTES", 25)  # as in Kafka's tools
+        run_admin(broker, lambda cluster: set_password(cluster, "imported", PASSWORD))
+    imported = User(broker, "imported", PASSWORD)
+    configure(broker, "imported", credential)
     for name in ("same", "restored", "stronger", "standard"):
         configure(broker, name, credential)
         users[name] = User(broker, name, PASSWORD)
@@ -136,7 +141,7 @@ def test_a_script_may_set_the_same_password_again(broker: BrokerProcess) -> None
     run_admin(broker, lambda cluster: set_password(cluster, "standard", PASSWORD))  # as Kafka's do
     same = users.pop("same")
     wait_for("the revocations", lambda: all(each.statuses() == {401} for each in users.values()))
-    assert same.statuses() == {200}
+    assert same.statuses() == imported.statuses() == {200}
 
 
 def test_only_those_who_may_alter_credentials_get_salts(broker: BrokerProcess) -> None:

@@ -106,8 +106,9 @@ async def ensure_passwords(
     for sasl_name, (iterations, password) in passwords.items():  # Kafka takes one per request
         check_password(name, password, any_password=True)
         mechanism = MECHANISMS[sasl_name]
-        change = await _credential(name, mechanism, password, iterations)
-        if salt := salts.pop(mechanism.code, None):
+        salt = salts.pop(mechanism.code, b"")
+        change = await _credential(name, mechanism, password, iterations, len(salt))
+        if salt:
             change.with_stored_salt = await asyncio.to_thread(
                 salted_password, mechanism, password, salt, iterations
             )
@@ -128,9 +129,9 @@ def check_password(name: str, password: str, *, any_password: bool = False) -> N
 
 
 async def _credential(
-    name: str, mechanism: ScramMechanism, password: str, iterations: int
+    name: str, mechanism: ScramMechanism, password: str, iterations: int, salt_bytes: int = 0
 ) -> ScramCredentialUpsertion:
-    salt = secrets.token_bytes(_SALT_BYTES)
+    salt = secrets.token_bytes(max(salt_bytes, _SALT_BYTES))
     salted = await asyncio.to_thread(salted_password, mechanism, password, salt, iterations)
     return ScramCredentialUpsertion(
         name=name,

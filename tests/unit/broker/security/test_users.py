@@ -14,6 +14,7 @@ from kavka.protocol.sasl import scram
 from kavka.protocol.sasl.scram import ScramMechanism
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.registration import prepare_store
+from kavka.replication.store.base import TooLarge
 from kavka.replication.store.local import LocalStore
 from kavka.runtime.clock import ManualClock
 
@@ -75,6 +76,26 @@ def test_users_are_created_described_and_removed(tmp_path: Path) -> None:
         assert await described(configs, odd) == {odd: {SHA_256: 4096}}
         assert await altered(configs, delete("alice"), delete(odd)) == {"alice": 0, odd: 0}
         assert await described(configs) == {"alice": {SHA_512: 8192}}
+
+    with_store(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("salt", [b"s", b"same", bytes(2000)], ids=len)
+def test_a_rejected_write_does_not_tell_whether_the_password_is_the_same(
+    tmp_path: Path, salt: bytes
+) -> None:
+    async def too_large(operations: list) -> None:
+        raise TooLarge(f"The request takes {len(operations[0].data)} bytes")
+
+    async def scenario(configs: OverrideStore, store: LocalStore) -> None:
+        async def error(password: str) -> str:
+            hashed = scram.salted_password(SHA_256, password, b"salt", 4096)
+            change = CredentialChange("alice", SHA_256.code, Upsertion(4096, salt, SECRET, hashed))
+            return (await user_admin.alter(configs, [change]))["alice"].message
+
+        await altered(configs, upsert("alice"))
+        store.multi = too_large
+        assert await error("pw") == await error("another")
 
     with_store(tmp_path, scenario)
 
