@@ -27,10 +27,8 @@ if TYPE_CHECKING:
 log = get_logger("kavka.tls")
 
 _ZOOKEEPER_TLS: Final = "zookeeper.ssl.client.enable"
-_STORES: Final = (
-    "ssl.keystore.location", "ssl.keystore.key", "ssl.keystore.certificate.chain",
-    "ssl.truststore.location", "ssl.truststore.certificates",
-)  # fmt: skip
+_KEYS: Final = ("ssl.keystore.location", "ssl.keystore.key", "ssl.keystore.certificate.chain")
+_STORES: Final = (*_KEYS, "ssl.truststore.location", "ssl.truststore.certificates")
 _CONSOLE: Final = Endpoint(MANAGEMENT, "SASL_SSL", "", 0)  # it asks for no client certificate
 
 
@@ -197,7 +195,8 @@ class TlsReloader:
             for live in (*self._settings.values(), *self._clients.values()):
                 is_current = live.uses(live.options(self._config))
                 if _sets_store(self._explicit, live.listener):
-                    await self._refresh(live, partial(self._load_anyway, live))
+                    sets_keys = _sets_store(self._explicit, live.listener, _KEYS)
+                    await self._refresh(live, partial(self._load_anyway, live, sets_keys))
                 elif not is_current or _overrides(self._config, live.listener):
                     await self._refresh(live, live.load_renewal)
         finally:
@@ -208,10 +207,13 @@ class TlsReloader:
             else:
                 self._explicit.clear()
 
-    def _load_anyway(self, live: "LiveContext", options: "Options") -> "Snapshot":
+    def _load_anyway(self, live: "LiveContext", sets_keys: bool, options: "Options") -> "Snapshot":
         """Load stores that were set explicitly, with a warning if they are unfit. *Blocks*."""
         snapshot = live.load(options)
         if self.is_serving and (reason := live.why_unfit(snapshot)):
+            keeps_keys = not sets_keys and snapshot.loaded.keys != live.loaded.keys
+            if keeps_keys and (kept := live.with_present_keys(snapshot)):
+                return kept
             log.warning("Loading the stores as set, although %s listener=%s", reason, live.listener)
             if live.uses(options):  # the console sees no new setting, and would reject the files
                 self._loop.call_soon_threadsafe(self.on_overridden)
@@ -309,8 +311,8 @@ def _overrides(config: "BrokerConfig", listener: str) -> list[str]:
     return sorted(name for name in config.dynamic_broker if name.startswith(prefix))
 
 
-def _sets_store(names: Collection[str], listener: str) -> bool:
-    return any(each.removeprefix(f"listener.name.{listener.lower()}.") in _STORES for each in names)
+def _sets_store(names: Collection[str], listener: str, stores: Collection[str] = _STORES) -> bool:
+    return any(each.removeprefix(f"listener.name.{listener.lower()}.") in stores for each in names)
 
 
 def _load_mirrors(config: "BrokerConfig") -> "list[LiveContext]":

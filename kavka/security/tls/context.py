@@ -80,6 +80,7 @@ class Options(NamedTuple):
     # The locations in the configuration file, if uploads override them.
     static_key_store: str | None = None
     static_trust_store: str | None = None
+    loaded_keys: tuple[KeyEntry, ...] = ()  # to use instead of reading the key store
 
     def __repr__(self) -> str:
         return f"<Options key_store={self.key_store} trust_store={self.trust_store}>"
@@ -325,6 +326,8 @@ def _set_versions_and_suites(context: ssl.SSLContext, options: Options) -> None:
 
 
 def _key_store(options: Options) -> Store | None:
+    if options.loaded_keys:
+        return Store(options.loaded_keys)
     if options.key_text is not None or options.chain_text is not None:
         if options.key_text is None or options.chain_text is None:
             missing = "key" if options.key_text is None else "certificate.chain"

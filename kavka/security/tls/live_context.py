@@ -116,6 +116,13 @@ class LiveContext:
             raise ConfigError("", f"Listener {self.listener}: {reason}")
         return snapshot
 
+    def with_present_keys(self, snapshot: Snapshot) -> Snapshot | None:
+        """Return ``snapshot`` with the keys in use, or None if that is unfit. *Blocks*."""
+        loaded = self._build(snapshot.options._replace(loaded_keys=self.loaded.keys))
+        if renewal.why_unfit(self.config, self.listener, self.loaded, loaded):
+            return None
+        return Snapshot(snapshot.options, self.versions, loaded)  # polling still sees a renewal
+
     def use(self, snapshot: Snapshot) -> None:
         """Use ``snapshot`` for new connections."""
         self._current = snapshot

@@ -38,6 +38,7 @@ class Subject:
         self.config = BrokerConfig({**own, **cluster, **STORES, **settings})
         self.tls = TlsReloader(self.config, runner.get_loop(), SystemClock())
         self.run(self.tls.prepare(self.config))
+        self.tls.is_serving = True
         self.contexts = self.tls.settings(self.config.listeners[0]), self.tls.client("SSL")
 
     def override(self, settings: dict[str, str]) -> None:
@@ -125,6 +126,26 @@ def test_a_renewal_must_work_where_the_present_pair_does(
     subject.override({LOCATION: str(KEYS), "log.retention.ms": "1000000"})
     assert subject.settles_on(FIRST if reason else renewed)
     assert [reason in each for each in subject.tls.problems()] == [True] * bool(reason)
+
+
+def test_setting_the_trust_store_loads_no_rejected_key(start: Start) -> None:
+    subject, both = start(MUTUAL), Path("both.pem")
+    KEYS.write_text(CA.issue(only=Usage.SERVER_AUTH).text)
+    assert subject.settles_on(FIRST)
+    both.write_text(CA.text + Ca("Other").text)  # the first step of kavka certs replace
+    subject.override({LOCATION.replace("keystore", "truststore"): str(both)})
+    assert subject.settles_on(FIRST) and "clientAuth" in subject.tls.problems()[0]
+    assert [len(each.loaded.trusted) for each in subject.contexts] == [2, 2]
+    KEYS.write_text((renewed := CA.issue()).text)
+    assert subject.settles_on(renewed) and not subject.tls.problems()
+
+
+def test_setting_the_trust_store_loads_the_key_that_it_needs(start: Start) -> None:
+    subject, other = start(MUTUAL), Ca("Other")
+    KEYS.write_text((renewed := other.issue()).text)
+    TRUST.write_text(other.text)
+    subject.override({LOCATION.replace("keystore", "truststore"): str(TRUST)})
+    assert subject.settles_on(renewed)
 
 
 def test_a_renewal_keeps_its_intermediate_ca(start: Start) -> None:
