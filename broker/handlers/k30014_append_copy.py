@@ -1,8 +1,8 @@
 """AppendCopy (private API): append copied batches at their own offsets, for ``kavka copy``.
 
 The batches must continue the log without a gap, because log recovery takes a gap between segments
-for lost data. The client covers unused offsets with empty batches, like those that compaction
-leaves. No batch may have a producer id, which would belong to another cluster.
+for lost data. The client extends batches over unused offsets. No batch may have a producer id,
+which would belong to another cluster, so a copied commit marker ends no transaction.
 
 The topic's rules for new records (size, timestamps, codec, keys) do not apply, since the source has
 already accepted these. That is why the API needs Alter on the cluster besides Write on the topic.
@@ -33,6 +33,7 @@ from kavka.protocol.records.batch import (
     read_header,
 )
 from kavka.protocol.records.compression import ZSTD
+from kavka.protocol.records.control import ControlType, read_end_txn_marker
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import INTERNAL_TOPICS
 from kavka.replication.partition import ACKS_ALL, Partition
@@ -45,6 +46,7 @@ if TYPE_CHECKING:
 _STEP_BATCHES: Final = 64
 _STEP_BYTES: Final = 256 << 10
 _AUDIT_SECONDS: Final = 3600
+_MARKER: Final = CONTROL_MASK | TRANSACTIONAL_MASK
 
 
 def handle(
@@ -52,7 +54,7 @@ def handle(
 ) -> SlicedWork[AppendCopyResponse | Pending]:
     require_cluster(broker, request, Operation.ALTER)
     if not body.topic:
-        return AppendCopyResponse()
+        return AppendCopyResponse(accepts_markers=True)
     require(broker, request, Operation.WRITE, Resource.TOPIC, body.topic)
     if body.log_start_offset > 0:
         require(broker, request, Operation.DELETE, Resource.TOPIC, body.topic)
@@ -106,7 +108,9 @@ def _append(
     for batches in _steps(data, offset, min(_STEP_BYTES, log.config.segment_bytes)):
         counted = partition.traffic.messages_in  # the append would count unused offsets too
         offset = broker.replicas.append(partition, batches, ACKS_ALL).last_offset + 1
-        partition.traffic.messages_in = counted + sum(each.records_count for each, _ in batches)
+        partition.traffic.messages_in = counted + sum(
+            each.records_count for each, _ in batches if not each.is_control
+        )
         yield
         require_unchanged()
 
@@ -126,7 +130,7 @@ def _steps(
             or not offset < header.next_offset <= first + OFFSETS_MAX
             or not 0 <= header.records_count <= header.last_offset_delta + 1
             or header.producer_id != NO_PRODUCER_ID
-            or header.attributes & (CONTROL_MASK | TRANSACTIONAL_MASK)
+            or (header.attributes & _MARKER and not _is_commit_marker(data, pos, header))
             or header.codec > ZSTD
         ):
             raise KafkaError(ErrorCode.INVALID_RECORD, f"The batch at offset {offset} is invalid")
@@ -139,6 +143,13 @@ def _steps(
         raise KafkaError(ErrorCode.CORRUPT_MESSAGE, "The last batch is incomplete")
     if step:
         yield step
+
+
+def _is_commit_marker(data: memoryview, pos: int, header: BatchHeader) -> bool:
+    if header.attributes != _MARKER or header.records_count != 1:
+        return False
+    marker = read_end_txn_marker(data, pos, header)
+    return marker is not None and marker.type is ControlType.COMMIT
 
 
 def _audit(broker: "Broker", request: "Request", partition: Partition, code: ErrorCode) -> None:

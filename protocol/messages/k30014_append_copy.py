@@ -2,7 +2,17 @@
 
 from typing import Final
 
-from kavka.protocol.schema import Buffer, Message, int16, int32, int64, record_data, string, uuid
+from kavka.protocol.schema import (
+    Buffer,
+    Message,
+    boolean,
+    int16,
+    int32,
+    int64,
+    record_data,
+    string,
+    uuid,
+)
 
 OFFSETS_MAX: Final = 2**31 - 1
 """The most offsets that the batches of one request may cover, so that they fit into a segment."""
@@ -22,3 +32,4 @@ class AppendCopyResponse(Message, key=30_014, versions=(0, 0), flexible=0):
     throttle_time_ms: int = int32()
     error_code: int = int16()  # INVALID_UPDATE_VERSION if the topic id or the offset differs
     error_message: str | None = string(nullable=True, default=None)
+    accepts_markers: bool = boolean(tag=0)  # set only if the request has no topic

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from kavka.client.copy.cluster import ClusterSide
 from tests.support.broker_process import BrokerProcess, running_broker
 
 SETTINGS = {
@@ -40,3 +41,13 @@ def new(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
 def topic() -> str:
     """An unused name for a topic or a group."""
     return f"t{uuid.uuid4().hex[:8]}"
+
+
+@pytest.fixture
+def without_markers(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Treat the target as version 0.5, whose copies have empty batches."""
+
+    async def require_writable(self: ClusterSide) -> None:
+        self.accepts_markers = False
+
+    monkeypatch.setattr(ClusterSide, "require_writable", require_writable)

@@ -24,6 +24,7 @@ from tests.copying.helpers import (
 from tests.support.broker_process import BrokerProcess, wait_for
 
 
+@pytest.mark.usefixtures("without_markers")
 @pytest.mark.parametrize(("segment_bytes", "fetch_bytes"), [(190, 10_000), (10_000, 100)])
 def test_a_fetch_at_an_empty_batch_returns_the_next_record(
     old: BrokerProcess, new: BrokerProcess, topic: str, segment_bytes: int, fetch_bytes: int

@@ -306,6 +306,7 @@ def test_share_groups_keep_their_start_offsets(
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("without_markers")
 def test_python_clients_read_past_empty_batches(
     old: BrokerProcess, new: BrokerProcess, topic: str
 ) -> None:

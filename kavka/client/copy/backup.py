@@ -41,6 +41,7 @@ class BackupSide:
     """The :class:`Side` of a backup directory. Its methods also raise OSError."""
 
     is_backup = True
+    accepts_markers = True
 
     def __init__(self, directory: Path, content: Manifest, *, is_checked: bool) -> None:
         """Create the side. With ``is_checked``, :meth:`topics` verifies every wanted file."""

@@ -1,7 +1,9 @@
 """The conversion of a source's batches into batches that depend on nothing outside their partition.
 
-A copied batch has no producer id, transaction or leader epoch. Empty batches cover the offsets of
-transaction markers and of aborted, compacted or deleted records.
+A copied batch has no producer id, transaction or leader epoch. The offsets of aborted, compacted or
+deleted records belong to the batch that follows them, which may be a transaction marker. A fetch at
+any offset thereby returns a record at or after it. Several clients need that: they repeat records,
+crash or spin on an empty batch, and need a fetch for each unused offset at a batch's end.
 
 The sequence number means nothing without a producer id, so it carries the batch's *origin*, a hash
 of the source topic's identity. A partition's last batch thereby tells whether a copy of that topic
@@ -9,14 +11,18 @@ or someone else wrote last. This evidence is written, replicated and truncated w
 """
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from struct import Struct
-from typing import Final
+from typing import Final, NamedTuple
 
-from kavka.client.consumer.batches import Batch
+from kavka.client.consumer.batches import Batch, Fetched
 from kavka.client.copy.model import CopyError
+from kavka.config.limits import DECOMPRESSED_BATCH_BYTES_MAX
+from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k30014_append_copy import OFFSETS_MAX
 from kavka.protocol.records.batch import (
     CODEC_MASK,
+    CONTROL_MASK,
     CRC_OFFSET,
     CRC_START,
     HEADER_FORMAT,
@@ -24,18 +30,33 @@ from kavka.protocol.records.batch import (
     NO_LEADER_EPOCH,
     NO_PRODUCER_EPOCH,
     NO_PRODUCER_ID,
+    NO_TIMESTAMP,
     TIMESTAMP_TYPE_MASK,
     TRANSACTIONAL_MASK,
     BatchHeader,
     build_batch,
     crc_ok,
+    iter_batches,
+    iter_records,
     read_header,
 )
 from kavka.protocol.records.crc import Buffer, crc32c
+from kavka.protocol.records.record import Record
 
 _ORIGIN_FLAG: Final = 1 << 30  # producers without an id send the sequence number -1 or 0
 _HEADER: Final = Struct(f">{HEADER_FORMAT}")
 _CRC: Final = Struct(">I")
+_COMMIT: Final = b"\0\0\0\1", bytes(6)  # the key and the value of a commit marker
+
+Parsed = tuple[BatchHeader, Buffer]
+
+
+class Gaps(NamedTuple):
+    """The facts that decide how unused offsets are covered."""
+
+    is_compacted: bool = True  # otherwise a single unused offset was a marker
+    accepts_markers: bool = True  # a target of version 0.5 gets empty batches instead
+    timestamp: int = NO_TIMESTAMP  # for markers that the source does not have
 
 
 def origin_of(cluster_id: str, topic: str, topic_id: str | None) -> int:
@@ -62,6 +83,7 @@ class Chunk:
         """Add a batch, replacing its producer with ``origin``."""
         data, at = self.data, len(self.data)
         data += batch
+        is_marker = header.attributes & CONTROL_MASK
         _HEADER.pack_into(
             data,
             at,
@@ -70,7 +92,7 @@ class Chunk:
             NO_LEADER_EPOCH,
             header.magic,
             0,
-            header.attributes & ~TRANSACTIONAL_MASK,
+            header.attributes if is_marker else header.attributes & ~TRANSACTIONAL_MASK,
             header.last_offset_delta,
             header.first_timestamp,
             header.max_timestamp,
@@ -81,13 +103,36 @@ class Chunk:
         )
         _CRC.pack_into(data, at + CRC_OFFSET, crc32c(memoryview(data)[at + CRC_START :]))
         self.stop = header.next_offset
-        self.records += header.records_count
+        self.records += 0 if is_marker else header.records_count
 
 
-def convert(batches: Iterable[Batch], start: int, stop: int, origin: int) -> Iterator[Chunk]:
-    """Yield chunks that hold ``batches`` and cover all offsets from ``start`` up to ``stop``."""
+def with_markers(fetched: Fetched, start: int) -> list[Batch]:
+    """Return the batches of a read from ``start``, and the transaction markers among them."""
+    batches, data = list(fetched.batches), fetched.data
+    if fetched.markers:
+        for pos, size, magic in iter_batches(data):
+            if magic == 2 and data[pos + CRC_START + 1] & CONTROL_MASK:
+                header = read_header(data, pos)
+                base, stop = header.base_offset, header.next_offset
+                if start < stop <= fetched.next_offset:
+                    batches.append(Batch(data, pos, size, magic, base, stop, base))
+        batches.sort(key=lambda each: each.pos)
+    return batches
+
+
+def convert(
+    batches: Iterable[Batch], start: int, stop: int, origin: int, gaps: Gaps | None = None
+) -> Iterator[Chunk]:
+    """Yield chunks that hold ``batches`` and cover the offsets ``start`` to at least ``stop``."""
+    return chunks(filter(None, map(trimmed, batches)), start, stop, origin, gaps or Gaps())
+
+
+def chunks(
+    batches: Iterable[Parsed], start: int, stop: int, origin: int, gaps: Gaps
+) -> Iterator[Chunk]:
+    """Do what :func:`convert` does, for whole batches of format 2."""
     chunk = Chunk(start)
-    for header, batch in _without_gaps(batches, start, stop):
+    for header, batch in _without_gaps(batches, start, stop, gaps):
         if chunk.data and header.next_offset - chunk.start > OFFSETS_MAX:
             yield chunk
             chunk = Chunk(chunk.stop)
@@ -97,25 +142,63 @@ def convert(batches: Iterable[Batch], start: int, stop: int, origin: int) -> Ite
 
 
 def _without_gaps(
-    batches: Iterable[Batch], offset: int, stop: int
-) -> Iterator[tuple[BatchHeader, Buffer]]:
-    for batch in batches:
-        if found := trimmed(batch):
-            header = found[0]
-            if header.base_offset > offset:
-                yield from _empty_batches(offset, header.base_offset)
+    batches: Iterable[Parsed], offset: int, stop: int, gaps: Gaps
+) -> Iterator[Parsed]:
+    # Adjacent markers become one. Its timestamp may be all that keeps a segment from expiring.
+    marked, timestamp = offset, gaps.timestamp
+    for found in batches:
+        header = found[0]
+        if header.attributes & CONTROL_MASK:
+            marked, timestamp = header.next_offset, header.max_timestamp
+            continue
+        if marked > offset:
+            yield from _markers(offset, marked, timestamp, gaps)
+            offset = marked
+        if header.base_offset > offset:
+            yield from _after_gap(offset, *found, gaps)
+        else:
             yield found
-            offset = header.next_offset
-    yield from _empty_batches(offset, stop)
+        offset = header.next_offset
+    yield from _markers(offset, max(marked, stop), timestamp, gaps)
 
 
-def _empty_batches(start: int, stop: int) -> Iterator[tuple[BatchHeader, Buffer]]:
+def _after_gap(start: int, header: BatchHeader, batch: Buffer, gaps: Gaps) -> list[Parsed]:
+    """Extend a batch back to ``start``. A marker is cheaper, but kafka-go would deliver it."""
+    was_marker = header.base_offset == start + 1 and not gaps.is_compacted
+    if not was_marker and header.next_offset - start <= OFFSETS_MAX:
+        with suppress(KafkaError):  # a batch that cannot be decoded is still copied
+            records = iter_records(batch, 0, header, DECOMPRESSED_BATCH_BYTES_MAX)
+            return [rebuilt(header, records, start, header.last_offset)]
+    return [*_markers(start, header.base_offset, gaps.timestamp, gaps), (header, batch)]
+
+
+def _markers(start: int, stop: int, timestamp: int, gaps: Gaps) -> Iterator[Parsed]:
     for base in range(start, stop, OFFSETS_MAX):
-        batch = build_batch((), base_offset=base, last_offset=min(base + OFFSETS_MAX, stop) - 1)
+        last = min(base + OFFSETS_MAX, stop) - 1
+        if gaps.accepts_markers:
+            record = Record(last, timestamp, *_COMMIT)
+            batch = build_batch([record], base_offset=base, transactional=True, control=True)
+        else:
+            batch = build_batch((), base_offset=base, last_offset=last, max_timestamp=timestamp)
         yield read_header(batch), batch
 
 
-def trimmed(batch: Batch) -> tuple[BatchHeader, Buffer] | None:
+def rebuilt(
+    header: BatchHeader, records: Iterable[Record], base_offset: int, last_offset: int
+) -> Parsed:
+    """Return a batch like that of ``header``, with other records or offsets."""
+    batch = build_batch(
+        records,
+        base_offset=base_offset,
+        codec=header.codec,
+        timestamp_type=header.timestamp_type,
+        last_offset=last_offset,
+        delete_horizon=header.delete_horizon,
+    )
+    return read_header(batch), batch
+
+
+def trimmed(batch: Batch) -> Parsed | None:
     """Return the wanted records as a batch of format 2, or None if there are none.
 
     Records are decoded only if the batch has an older format, or is wanted only in part.
@@ -135,10 +218,10 @@ def trimmed(batch: Batch) -> tuple[BatchHeader, Buffer] | None:
     records, _ = batch.records()
     if not records:
         return None
-    rebuilt = build_batch(
+    part = build_batch(
         records,
-        base_offset=records[0].offset,
+        base_offset=records[0].offset if batch.magic < 2 else batch.start,
         codec=attributes & CODEC_MASK,
         timestamp_type=bool(attributes & TIMESTAMP_TYPE_MASK),
     )
-    return read_header(rebuilt), rebuilt
+    return read_header(part), part

@@ -57,6 +57,7 @@ class ClusterSide:
     def __init__(self, client: ClusterClient, replication_factor: int | None = None) -> None:
         """Create the side. ``replication_factor`` applies to the topics that it creates."""
         self.cluster_id = ""
+        self.accepts_markers = True
         self._client = client
         self._replication_factor = replication_factor
         self._topic_ids: dict[str, str | None] = {}
@@ -87,6 +88,7 @@ class ClusterSide:
                 continue  # other brokers will take over its partitions
             if response.error_code:
                 raise CopyError("Copying needs the Alter permission on the target cluster")
+            self.accepts_markers &= response.accepts_markers
 
     # -- reading ----------------------------------------------------------------------------
 
@@ -167,7 +169,8 @@ class ClusterSide:
             unreadable("Quotas", "configs", error)
         users = ""
         with suppress(KafkaError):  # the note then names nobody
-            users = ", ".join(sorted(await describe_users(client)))
+            # An empty list also means all users. If Kafka denies null, it never responds.
+            users = ", ".join(sorted(await describe_users(client, [])))
         access.notes += [
             f"Passwords{users and f' (of {users})'} and delegation tokens, which brokers do not "
             "give out. Create the users with kavka users set.",

@@ -51,6 +51,12 @@ def has_expired(topic: TopicState, timestamp: int, now_ms: int) -> bool:
     return _exceeds(topic, "retention.ms", now_ms - timestamp)
 
 
+def retention_ms(topic: TopicState) -> int | None:
+    """Return a topic's retention time, or None if its records do not expire."""
+    is_limited = _exceeds(topic, "retention.ms", 2**63 - 1)
+    return int(topic.configs["retention.ms"]) if is_limited else None
+
+
 def _exceeds(topic: TopicState, limit: str, value: int) -> bool:
     deletes = "delete" in topic.configs.get("cleanup.policy", "")
     return deletes and 0 <= int(topic.configs.get(limit, -1)) < value

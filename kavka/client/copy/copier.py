@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from kavka.client.connection import RETRIABLE_ERRORS
 from kavka.client.copy import configs
-from kavka.client.copy.batches import Chunk, convert
+from kavka.client.copy.batches import Chunk, Gaps, convert, with_markers
 from kavka.client.copy.model import (
     FAILURES,
     READ_BYTES,
@@ -88,6 +88,7 @@ class Copier:
         self._failed: set[str] = set()
         self._new_starts: set[TopicPartition] = set()  # the target takes over their start offsets
         self._in_use: set[str] = set()  # by their names on the target
+        self._paused: dict[str, TopicState] = {}  # topics without retention, as they should be
         self._temporary: str | None = None  # a failure that another pass may not have
 
     async def run(self, on_retry: Callable[[str], None]) -> None:
@@ -118,6 +119,7 @@ class Copier:
         options = self._options
         self.report = report = Report(topics=self.report.topics, lost=self.report.lost)
         self._failed, self._new_starts, self._temporary = set(), set(), None
+        self._paused = {}
         groups = await self._source.groups(options.groups)
         topics = await self._select_topics()
         if self._is_first_pass:
@@ -143,6 +145,7 @@ class Copier:
         await for_each(topics, prepare)
         if options.mode != "dry-run":
             await for_each(pairs.values(), process)
+        await for_each(self._paused, self._resume_retention)
         pairs = {tp: each for tp, each in pairs.items() if tp.topic not in self._failed}
         theirs = await self._target.groups(groups.__contains__)
         for name, group in groups.items():
@@ -150,6 +153,11 @@ class Copier:
                 await self._copy_group(name, _or_raise(group), _or_raise(theirs.get(name)), pairs)
         with self._isolated("ACLs and quotas"):  # last, since they may restrict this very user
             await self._copy_access()
+        if not self._target.accepts_markers:
+            self._note(
+                "Transaction markers, because the target runs Kavka 0.5. kafka-go, KafkaJS and "
+                "Sarama may fail on the empty batches that replace them. Upgrade the target first."
+            )
         if options.mode == "copy":
             await self._target.finish({each.target.tp.topic for each in pairs.values()})
         report.errors.sort()
@@ -243,7 +251,10 @@ class Copier:
             wanted = replace(wanted, configs={})
         if found is None and new_name == name and self._is_restore_in_place():
             self._note(f"{name}: its topic id. From now on, back it up to a new directory.")
-        if mode != "verify":
+        if mode == "copy" and await self._would_expire(wanted, found, pairs):
+            await self._target.put_topic(new_name, _unlimited(wanted), found, dry_run=False)
+            self._paused[name] = wanted
+        elif mode != "verify":
             await self._target.put_topic(new_name, wanted, found, dry_run=mode == "dry-run")
         elif found and (changed := configs.changed(wanted, found)):
             key = min(changed)
@@ -262,6 +273,31 @@ class Copier:
                 "have ended; kavka transactions lists them."
             )
         return pairs
+
+    async def _would_expire(
+        self, topic: TopicState, found: TopicState | None, pairs: list[Pair]
+    ) -> bool:
+        """Return whether old records could expire before the newer ones that keep them arrive."""
+        if self._target.is_backup or (retention := configs.retention_ms(topic)) is None:
+            return False
+        was_paused = found is not None and configs.retention_ms(found) is None
+        for pair in pairs:
+            ours, theirs = pair.source.extent, pair.target.extent
+            is_new = was_paused or theirs.end <= max(ours.start, theirs.start)
+            if is_new and max(ours.start, theirs.end) < ours.stable:
+                async with self._memory(_allows_large_batches(pair)):
+                    await pair.find_anchor(retention, _now_ms())
+        return any(each.anchor >= 0 for each in pairs)
+
+    async def _resume_retention(self, name: str) -> None:
+        if name in self._failed:
+            self._note(f"{name}: its retention.ms, which stays unlimited until a copy succeeds.")
+            return
+        topic = self._paused[name]
+        with self._isolated(f"Topic {name}", name):
+            await self._target.put_topic(
+                self._renamed(name), topic, _unlimited(topic), dry_run=False
+            )
 
     def _report_lost(self, tp: TopicPartition, start: int, stop: int) -> None:
         """Report expired records, in one line per partition however long the run lasts."""
@@ -364,25 +400,44 @@ class Copier:
 
     async def _transfer(self, pair: Pair) -> None:
         tp, ours, theirs = pair.source.tp, pair.source.extent, pair.target.extent
-        for chunk in convert((), theirs.end, ours.start, pair.topic.origin):
-            await self._target.append(pair.target.tp, chunk.start, chunk.data)
-        offset = max(theirs.end, ours.start)
+        end = theirs.end
         if tp in self._new_starts:
-            await self._target.start_at(pair.target.tp, ours.start, offset)
-        is_large = _allows_large_batches(pair)  # until a read tells
-        while offset < ours.stable:
-            async with self._memory(is_large):
-                offset, is_large = await self._transfer_some(pair, offset)
-        self._checked[tp] = pair.topic.origin, offset
+            await self._cover(pair, end, ours.start, pair.anchor)
+            end = max(end, ours.start)
+            await self._target.start_at(pair.target.tp, ours.start, end)
+        await self._copy_range(pair, end, ours.stable)
+        self._checked[tp] = pair.topic.origin, ours.stable
 
-    async def _transfer_some(self, pair: Pair, offset: int) -> tuple[int, bool]:
-        """Copy one read. Return the next offset, and whether a batch exceeded the read size."""
+    def _gaps(self, pair: Pair) -> Gaps:
+        return Gaps(configs.is_compacted(pair.topic), self._target.accepts_markers)
+
+    async def _copy_range(self, pair: Pair, end: int, stop: int) -> None:
+        """Extend a copy from ``end`` to ``stop``."""
+        tp, origin, gaps = pair.source.tp, pair.topic.origin, self._gaps(pair)
         rate = self._options.bytes_per_second
         size = READ_BYTES if rate is None else min(READ_BYTES, int(rate / 4) + 1)
-        fetched = await self._source.read(pair.source.tp, offset, pair.source.extent.stable, size)
-        for chunk in convert(fetched.batches, offset, fetched.next_offset, pair.topic.origin):
-            await self._write(pair.target.tp, chunk)
-        return fetched.next_offset, len(fetched.data) > _LARGE_BYTES
+
+        async def copy_one_read(offset: int) -> tuple[int, bool]:
+            nonlocal end  # it stays behind if the read ends with unused offsets
+            fetched = await self._source.read(tp, offset, stop, size)
+            for chunk in convert(with_markers(fetched, offset), end, end, origin, gaps):
+                await self._write(pair.target.tp, chunk)
+                end = chunk.stop
+            self.report.topics[pair.target.tp.topic].lag -= fetched.next_offset - offset
+            return fetched.next_offset, len(fetched.data) > _LARGE_BYTES
+
+        offset = max(end, pair.source.extent.start)
+        is_large = _allows_large_batches(pair)  # until a read tells
+        while offset < stop:
+            async with self._memory(is_large):
+                offset, is_large = await copy_one_read(offset)
+        await self._cover(pair, end, stop)
+
+    async def _cover(self, pair: Pair, start: int, stop: int, timestamp: int = -1) -> None:
+        """Extend a copy over offsets that have no records."""
+        gaps = self._gaps(pair)._replace(timestamp=timestamp)
+        for chunk in convert((), start, stop, pair.topic.origin, gaps):
+            await self._target.append(pair.target.tp, chunk.start, chunk.data)
 
     async def _write(self, tp: TopicPartition, chunk: Chunk) -> None:
         if rate := self._options.bytes_per_second:
@@ -393,7 +448,6 @@ class Copier:
         progress = self.report.topics[tp.topic]
         progress.records += chunk.records
         progress.bytes += len(chunk.data)
-        progress.lag -= chunk.stop - chunk.start
 
     # -- groups, ACLs and quotas ------------------------------------------------------------
 
@@ -478,6 +532,10 @@ class Copier:
         elif self._options.mode == "verify" and (lacking := missing.acls or missing.quotas):
             raise CopyError(f"the target lacks {lacking[0]}")
         self.report.acls, self.report.quotas = len(acls), len(quotas)
+
+
+def _unlimited(topic: TopicState) -> TopicState:
+    return replace(topic, configs=topic.configs | {"retention.ms": "-1"})
 
 
 def _allows_large_batches(pair: Pair) -> bool:

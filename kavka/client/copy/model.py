@@ -76,6 +76,7 @@ class Side(Protocol):
     """A cluster or a backup directory, as the source or the target of a copy."""
 
     is_backup: bool
+    accepts_markers: bool
     cluster_id: str  # for a backup, that of the cluster that it was taken from
 
     async def topics(self, wanted: Selector) -> Mapping[str, TopicState | Exception]:

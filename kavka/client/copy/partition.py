@@ -6,11 +6,12 @@ from typing import Final
 
 from kavka.client.consumer.batches import Batch
 from kavka.client.copy import configs
-from kavka.client.copy.batches import origin_in, trimmed
+from kavka.client.copy.batches import origin_in, trimmed, with_markers
 from kavka.client.copy.model import READ_BYTES, CopyError, Extent, Side, TopicState
 from kavka.config.limits import DECOMPRESSED_BATCH_BYTES_MAX
 from kavka.protocol.records.batch import (
     HEADER_SIZE,
+    NO_TIMESTAMP,
     TRANSACTIONAL_MASK,
     BatchHeader,
     iter_records,
@@ -34,17 +35,26 @@ class Replica:
     extent: Extent
 
     async def header_before(self, offset: int) -> BatchHeader | None:
-        """Return the header of the committed batch of format 2 that covers ``offset - 1``."""
-        batches = (await self.side.read(self.tp, offset - 1, offset, _ONE_BATCH)).batches
+        """Return the header of the marker or committed batch of format 2 at ``offset - 1``."""
+        fetched = await self.side.read(self.tp, offset - 1, offset, _ONE_BATCH)
+        batches = with_markers(fetched, offset - 1)
         if not batches or batches[0].magic < 2:
             return None
         return read_header(batches[0].data, batches[0].pos)
 
     async def has_records_below(self, offset: int) -> bool:
-        """Return whether the partition holds more than empty batches below an offset."""
+        """Return whether the partition holds records below an offset."""
         reader = _Reader(self, self.extent.start, min(offset, self.extent.stable))
         await reader.advance()
         return reader.batch is not None
+
+    async def retained_by(self, expiry_ms: int) -> tuple[int, int] | None:
+        """Return the offset and timestamp of the first batch that is not older than a time."""
+        offset = await self.side.offset_at(self.tp, max(expiry_ms, 0))
+        if offset is None or offset >= self.extent.stable:
+            return None
+        header = await self.header_before(offset + 1)
+        return None if header is None else (header.base_offset, header.max_timestamp)
 
 
 @dataclass
@@ -55,6 +65,17 @@ class Pair:
     source: Replica
     target: Replica
     has_untracked_keys: bool = False  # whether verify() reached its limit of keys
+    anchor: int = NO_TIMESTAMP  # see find_anchor()
+
+    async def find_anchor(self, retention_ms: int, now_ms: int) -> None:
+        """Find the timestamp that keeps the source's first records, if their own have expired.
+
+        Retention judges a segment by its newest timestamp, which may even be that of a deleted
+        record. The marker that covers the copy's deleted offsets gets this timestamp.
+        """
+        found = await self.source.retained_by(now_ms - retention_ms)
+        if found is None or found[0] > self.source.extent.start:
+            self.anchor = now_ms if found is None else min(found[1], now_ms)
 
     async def require_continuable(self, now_ms: int) -> BatchHeader | None:
         """Raise CopyError unless the target is empty or an earlier copy of the source.
@@ -93,7 +114,7 @@ class Pair:
                 raise CopyError(_FOREIGN)
             if origin_in(header) != self.topic.origin:
                 raise CopyError("the source was recreated, or the target is another topic's copy")
-            if header.records_count:
+            if header.records_count and not header.is_control:
                 return header
             offset = header.base_offset
         return None
