@@ -22,6 +22,7 @@ _CONTEXT = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
 _MODULES: Final = {
     "acls": "acls",
     "audit": "audit",
+    "backup": "backup",
     "capacity": "capacity",
     "certs": "certs",
     "check": "log_tools",

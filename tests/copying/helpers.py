@@ -10,7 +10,11 @@ from typing import Any
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 
-from tests.support.broker_process import wait_for
+from kavka.cli.connection import ConnectionOptions
+from kavka.client.consumer.fetcher import fetch
+from kavka.protocol.records.batch import BatchHeader, iter_batches, read_header
+from kavka.protocol.topics import TopicPartition as KavkaPartition
+from tests.support.broker_process import BrokerProcess, wait_for
 from tests.support.cli import HasAddress, kavka, run
 
 Side = HasAddress | Path
@@ -125,3 +129,47 @@ def committed(broker: HasAddress, group: str, topic: str) -> tuple[int, str | No
     with consumer(broker, group) as client:
         [found] = client.committed([TopicPartition(topic, 0)], 60)
         return found.offset, found.metadata
+
+
+def fill(broker: HasAddress, topic: str, *configs: str) -> None:
+    create(broker, topic, *configs)
+    send(producer(broker), topic, range(20))
+
+
+def purge(broker: HasAddress, topic: str, offset: int) -> None:
+    must(broker, f"records delete --topic {topic} --before-offset {offset} --execute")
+
+
+def transact(
+    writer: Producer, topic: str, count: int, *, aborts: bool = False, **fields: Any
+) -> None:
+    writer.begin_transaction()
+    send(writer, topic, range(count), **fields)
+    (writer.abort_transaction if aborts else writer.commit_transaction)(60)
+
+
+def transactional(broker: HasAddress, name: str, **settings: Any) -> Producer:
+    writer = producer(broker, transactional_id=name, **settings)
+    writer.list_topics(timeout=60)
+    writer.init_transactions(60)
+    return writer
+
+
+def backup(action: str, directory: Path, *options: str, code: int = 0) -> Any:
+    """Run ``kavka backup`` with and without ``--json``, and return its result."""
+    done = run("backup", action, str(directory), *options, "--json")
+    assert done.returncode == code, done.stdout + done.stderr
+    assert run("backup", action, str(directory), *options).returncode == code
+    return json.loads(done.stdout)
+
+
+def finished_files(directory: Path) -> dict[Path, bytes]:
+    return {each: each.read_bytes() for each in directory.glob("*/[!.]*")}
+
+
+def headers(broker: BrokerProcess, topic: str) -> list[BatchHeader]:
+    """Return the headers of the batches in one Fetch response from the start of partition 0."""
+    start = {(tp := KavkaPartition(topic, 0)): bounds(broker, topic)[0]}
+    options = ConnectionOptions(broker.bootstrap, None, {})
+    data = options.run(lambda client: fetch(client, start, wait_ms=0))[tp].data
+    return [read_header(data, pos) for pos, _, _ in iter_batches(data)]

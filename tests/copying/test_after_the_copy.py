@@ -1,5 +1,6 @@
 """The use of a copy: consumers on the target, later runs, and backups after a restore."""
 
+import time
 from pathlib import Path
 
 import pytest
@@ -15,11 +16,16 @@ from tests.copying.helpers import (
     consumer,
     copy,
     create,
+    fill,
+    headers,
     must,
     producer,
+    purge,
     read,
     refusal,
     send,
+    transact,
+    transactional,
 )
 from tests.support.broker_process import BrokerProcess, wait_for
 
@@ -44,6 +50,44 @@ def test_a_fetch_at_an_empty_batch_returns_the_next_record(
         lambda client: fetch(client, {tp: 1}, wait_ms=0, partition_bytes=fetch_bytes)
     )[tp]
     assert [each.offset for batch in fetched.batches for each in batch.records()[0]] == [4]
+
+
+def test_unused_offsets_belong_to_the_next_batch_or_marker(
+    old: BrokerProcess, new: BrokerProcess, topic: str
+) -> None:
+    create(old, topic)
+    writer = transactional(old, topic, linger_ms=1000)
+    writer.begin_transaction()
+    send(writer, topic, range(3))
+    send(producer(old, compression_type="gzip"), topic, [1])
+    writer.abort_transaction(60)
+    transact(writer, topic, 3, aborts=True)
+    await_end(old, topic, 9)
+    for _ in range(2):
+        copy(old, new, "--topic", topic)
+    shapes = [(h.base_offset, h.records_count, h.is_control) for h in headers(new, topic)]
+    assert shapes == [(0, 1, False), (4, 1, True)]
+    assert read(new, topic) == read(old, topic)
+
+
+@pytest.mark.parametrize("keeper", ["marker", "deleted record"])
+def test_old_records_that_the_source_retains_do_not_expire(
+    old: BrokerProcess, new: BrokerProcess, topic: str, keeper: str
+) -> None:
+    yesterday = int(time.time() * 1000) - 86_400_000
+    create(old, topic, "retention.ms=3600000")
+    if keeper == "marker":
+        transact(transactional(old, topic, batch_size=500), topic, 50, timestamp=yesterday)
+    else:
+        send(producer(old), topic, [0])
+        send(producer(old), topic, range(50), timestamp=yesterday)
+        purge(old, topic, 1)
+    await_end(old, topic, 51)
+    copy(old, new, "--topic", topic, "--max-rate", "0.01")  # retention runs meanwhile
+    assert "retention.ms=3600000" in must(new, f"topics --describe --topic {topic}")
+    fill(new, f"{topic}-clock", "retention.ms=1")
+    wait_for("retention", lambda: bounds(new, f"{topic}-clock") == (20, 20))
+    assert len(read(new, topic)) == 50
 
 
 def test_a_purge_does_not_reach_a_topic_whose_consumers_have_moved(

@@ -41,6 +41,7 @@ def test_only_valid_batches_at_the_log_end_are_appended(new: BrokerProcess, topi
             (batch(0, producer_id=7), ErrorCode.INVALID_RECORD),
             (batch(0, transactional=True), ErrorCode.INVALID_RECORD),
             (batch(0, last_offset=2**31 - 1), ErrorCode.INVALID_RECORD),
+            (batch(0, transactional=True, control=True), ErrorCode.INVALID_RECORD),
             (batch(0)[:-1], ErrorCode.CORRUPT_MESSAGE),
             (batch(0)[:-1] + b"x", ErrorCode.CORRUPT_MESSAGE),
             (batch(0), ErrorCode.NONE),

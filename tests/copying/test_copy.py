@@ -24,9 +24,11 @@ from tests.copying.helpers import (
     copying,
     create,
     drain,
+    fill,
     line,
     must,
     producer,
+    purge,
     read,
     refusal,
     send,
@@ -35,15 +37,6 @@ from tests.support.broker_process import BrokerProcess, free_port, running_broke
 from tests.support.cli import run
 
 DAY_MS = 86_400_000
-
-
-def fill(broker: BrokerProcess, topic: str, *configs: str) -> None:
-    create(broker, topic, *configs)
-    send(producer(broker), topic, range(20))
-
-
-def purge(broker: BrokerProcess, topic: str, offset: int) -> None:
-    must(broker, f"records delete --topic {topic} --before-offset {offset} --execute")
 
 
 def test_committed_records_and_groups_keep_their_offsets(
@@ -136,8 +129,8 @@ def test_a_recreated_source_is_refused(
     must(old, f"topics --delete --topic {topic}")
     fill(old, topic)
     purge(old, topic, 20)  # no record is left to compare
-    for target in (new, tmp_path):
-        assert "was recreated" in refusal(old, target, "--topic", topic)
+    assert "was recreated" in refusal(old, new, "--topic", topic)
+    assert "was recreated" in copy(old, tmp_path, "--topic", topic)["warnings"][0]
 
 
 def test_a_source_without_topic_ids_is_checked_by_its_records(
@@ -228,7 +221,7 @@ def test_a_damaged_backup_is_named_before_anything_is_written(
         (log, b"\1" + records[1:], f"{log} does not match its checksum"),
         (manifest, text[:-9], "manifest.json is damaged"),
         (manifest, text.replace(b'"end":20', b'"end":10'), "manifest.json is damaged"),
-        (manifest, b'{"version": 2}', "backup format 2"),
+        (manifest, b'{"version": 3}', "backup format 3"),
     ):
         path.write_bytes(damaged)
         assert message in refusal(tmp_path, new)

@@ -47,6 +47,16 @@ class Selection(NamedTuple):
     until: str | None
     acls: bool | None
     allow_unencrypted: bool
+    fail_on_loss: bool
+
+
+class Restore(NamedTuple):
+    """The options that need a backup as the source."""
+
+    snapshot: int | None
+    exact: bool
+    skip_damaged: bool
+    offsets_only: bool
 
 
 @click.command()
@@ -84,7 +94,30 @@ class Selection(NamedTuple):
     "--until",
     metavar="TIME",
     help="End each partition before its first record at or after this time, such as "
-    "2020-09-13T12:26:40. The default time zone is UTC.",
+    "2020-09-13T12:26:40. The default time zone is UTC. A restore takes groups and configs from "
+    "the last snapshot before it.",
+)
+@click.option(
+    "--snapshot",
+    type=click.IntRange(1),
+    metavar="ID",
+    help="Restore up to this snapshot instead of the latest. kavka backup list shows the ids.",
+)
+@click.option(
+    "--exact",
+    is_flag=True,
+    help="Restore only what the source held at the snapshot, with the topics' own retention.",
+)
+@click.option("--skip-damaged", is_flag=True, help="Restore the intact rest of a damaged backup.")
+@click.option(
+    "--offsets-only",
+    is_flag=True,
+    help="Restore only the offsets of each --group, onto existing topics, even backwards.",
+)
+@click.option(
+    "--fail-on-loss",
+    is_flag=True,
+    help="Exit with 1 if records were missed, or a restored backup has defects.",
 )
 @click.option(
     "--acls/--no-acls",
@@ -118,10 +151,11 @@ class Selection(NamedTuple):
 @click.option("--dry-run", is_flag=True, help="Show the plan, and write nothing.")
 @click.option("--verify", is_flag=True, help="Compare both sides, and write nothing.")
 @JSON
-@grouped_options(sides=Sides, selection=Selection)
+@grouped_options(sides=Sides, selection=Selection, restore=Restore)
 def copy(
     sides: Sides,
     selection: Selection,
+    restore: Restore,
     max_rate: float | None,
     follow: bool,
     dry_run: bool,
@@ -148,6 +182,7 @@ def copy(
     if _is_directory(sides.target):
         unused = {"to-config": sides.to_config, "replication-factor": sides.replication_factor}
         reject_options("to DIRECTORY", unused)
+    _validate_restore(restore, sides, selection)
     if max_rate is not None and not math.isfinite(max_rate * _MB):
         raise click.UsageError(f"--max-rate {max_rate} is out of range")
     name = selection.new_name
@@ -167,16 +202,33 @@ def copy(
         with_access=selection.acls,
         allow_unencrypted=selection.allow_unencrypted,
         bytes_per_second=max_rate and max_rate * _MB,
+        is_exact=restore.exact,
+        fails_on_loss=selection.fail_on_loss,
     )
     try:
-        report = asyncio.run(_run(sides, options, follow=follow, as_json=as_json))
+        report = asyncio.run(_run(sides, restore, options, follow=follow, as_json=as_json))
     except (*FAILURES, MalformedFrame, OSError, TooSlow) as error:
         raise click.ClickException(sanitize(str(error))) from error
     if not as_json:
-        _print_report(report, options.mode)
+        _print_report(report, options.mode, is_restore=_is_directory(sides.source))
     elif not follow:
         print_json(report)
     return 1 if report.errors else 0
+
+
+def _validate_restore(restore: Restore, sides: Sides, selection: Selection) -> None:
+    if not _is_directory(sides.source):
+        given = {name.replace("_", "-"): value for name, value in restore._asdict().items()}
+        reject_options("from HOST:PORT", given)
+    if restore.offsets_only:
+        unused = {
+            "to DIRECTORY": _is_directory(sides.target),
+            "acls": selection.acls,
+            "replication-factor": sides.replication_factor,
+        }
+        reject_options("offsets-only", unused)
+        if not selection.group:
+            raise click.UsageError("--offsets-only needs --group")
 
 
 def _is_directory(text: str) -> bool:
@@ -201,11 +253,16 @@ def _selector(included: tuple[str, ...], excluded: tuple[str, ...]) -> "Selector
     )
 
 
-async def _open(stack: AsyncExitStack, sides: Sides, mode: str) -> "tuple[Side, Side]":
-    """Return the source and the target."""
-    from kavka.client.copy.backup import read_backup, write_backup
+async def _open(
+    stack: AsyncExitStack, sides: Sides, restore: Restore, options: "Options"
+) -> "Copier":
+    """Open the source and the target, and return the copier for them."""
+    from kavka.client.copy.backup import write_backup
+    from kavka.client.copy.backup_run import BackupRun
     from kavka.client.copy.cluster import ClusterSide
+    from kavka.client.copy.copier import Copier
     from kavka.client.copy.model import FAILURES
+    from kavka.client.copy.restore import Choice, OffsetRestore, SnapshotSide
     from kavka.client.settings import ClientSettings, open_cluster, parse_settings
 
     async def connect(option: str, servers: str, settings: ClientSettings) -> ClusterSide:
@@ -221,9 +278,12 @@ async def _open(stack: AsyncExitStack, sides: Sides, mode: str) -> "tuple[Side, 
         return side
 
     same = click.ClickException("The source and the target are the same")
+    mode = options.mode
     source: Side
     if _is_directory(sides.source):
-        source = read_backup(Path(sides.source))
+        choice = Choice(options.until_ms, **restore._asdict())
+        source = SnapshotSide(Path(sides.source), choice)
+        options = options._replace(until_ms=None)  # the side applies it
     elif sides.from_config or _is_directory(sides.target):
         settings = ConnectionOptions(sides.source, sides.from_config, {}).settings()
         source = await connect("--from", sides.source, settings)
@@ -232,45 +292,47 @@ async def _open(stack: AsyncExitStack, sides: Sides, mode: str) -> "tuple[Side, 
     if _is_directory(sides.target):
         path = Path(sides.target)
         if mode == "verify":
-            return source, read_backup(path)
+            return BackupRun(source, SnapshotSide(path, Choice()), options)
         if source.is_backup and path.resolve().is_relative_to(Path(sides.source).resolve()):
             raise same
         backup = write_backup(path, source.cluster_id, dry_run=mode == "dry-run")
-        return source, stack.enter_context(backup)
+        return BackupRun(source, stack.enter_context(backup), options)
     settings = ConnectionOptions(sides.target, sides.to_config, {}).settings()
     target = await connect("--to", sides.target, settings)
+    if restore.offsets_only:
+        return OffsetRestore(source, target, options)
     if mode != "verify":
         if isinstance(source, ClusterSide) and source.is_same(target):
             raise same
         await target.require_writable()
-    return source, target
+    return Copier(source, target, options)
 
 
-async def _run(sides: Sides, options: "Options", *, follow: bool, as_json: bool) -> "Report":
-    from kavka.client.copy.copier import Copier
-
+async def _run(
+    sides: Sides, restore: Restore, options: "Options", *, follow: bool, as_json: bool
+) -> "Report":
     async with AsyncExitStack() as stack:
-        copier = Copier(*await _open(stack, sides, options.mode), options)
+        copier = await _open(stack, sides, restore, options)
         display = _Display(copier)
         stack.callback(display.line.end)
         if options.mode == "copy":
             stack.callback(asyncio.create_task(display.show_progress()).cancel)
 
-        async def run_once() -> None:
-            await copier.run(lambda reason: display.say(f"{reason} Retrying."))
+        async def run_once(*, is_last: bool) -> None:
+            await copier.run(lambda reason: display.say(f"{reason} Retrying."), is_last=is_last)
             if follow:
                 display.show_pass(as_json=as_json)
 
         async def keep_up() -> bool:
             while True:
-                await run_once()
+                await run_once(is_last=False)
                 await asyncio.sleep(_FOLLOW_SECONDS)
 
         if follow:
             with stop_event() as stopped:
                 await run_until_stopped(keep_up(), stopped)
             display.say("Copying the rest. Press Ctrl-C to stop at once.")
-        await run_once()
+        await run_once(is_last=True)
         return copier.report
 
 
@@ -308,7 +370,7 @@ class _Display:
             self.line.end()
             click.echo(json_line(msgspec.to_builtins(report)), nl=False)
             return
-        findings = {*report.errors, *report.lost}
+        findings = {*report.errors, *report.lost, *report.warnings}
         for each in sorted(findings - self._findings):
             self.say(each)
         self._findings = findings
@@ -318,7 +380,7 @@ class _Display:
             self.say(f"Lag: {report.lag:,}{', apart from the errors' if report.errors else ''}")
 
 
-def _print_report(report: "Report", mode: str) -> None:
+def _print_report(report: "Report", mode: str, *, is_restore: bool) -> None:
     topics = sorted(report.topics.items())
     if topics and mode == "copy":
         print_table(
@@ -330,8 +392,11 @@ def _print_report(report: "Report", mode: str) -> None:
         print_table(("TOPIC", "PARTITIONS", "OFFSETS-TO-COPY"), rows)
     click.echo(sanitize(f"Groups: {', '.join(report.groups) or 'none'}"))
     click.echo(f"ACLs: {report.acls}, quotas: {report.quotas}")
+    if report.snapshot:
+        click.echo(f"Snapshot: {report.snapshot}")
     for title, lines, is_error in (
         ("Not copied", report.lost + report.not_copied, False),
+        ("Warnings", report.warnings, False),
         ("Differences" if mode == "verify" else "Refused or failed", report.errors, True),
     ):
         if lines:
@@ -340,5 +405,7 @@ def _print_report(report: "Report", mode: str) -> None:
                 click.echo(f"  {sanitize(line)}", err=is_error)
     if mode == "dry-run":
         click.echo("\nThis was a dry run: nothing was written.")
+    elif not report.errors and report.lost and is_restore and mode == "copy":
+        click.echo('\nRestored, but the backup has the defects listed under "Not copied".')
     elif not report.errors:
         click.echo("\nNo differences." if mode == "verify" else "\nDone.")

@@ -1,21 +1,17 @@
-"""A backup directory as one side of a copy: a manifest, and segment files for each partition.
-
-Files only grow, so a backup can be read while another process extends it. File operations block,
-which is acceptable because the command's event loop has no other work.
-"""
+"""A backup directory as the target of a copy."""
 
 import asyncio
-import os
-import time
-from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final
+from typing import Final, Literal
 
-from kavka.client.consumer.batches import Fetched, split_batches
+import msgspec
+from msgspec.structs import replace
+
+from kavka.client.consumer.batches import Fetched
 from kavka.client.copy import manifest
-from kavka.client.copy.manifest import Manifest, Partition, Segment
+from kavka.client.copy.manifest import Generation, Manifest, Partition, Segment, Snapshot
 from kavka.client.copy.model import (
     READ_BYTES,
     Access,
@@ -24,87 +20,54 @@ from kavka.client.copy.model import (
     GroupState,
     Selector,
     TopicState,
+    now_ms,
 )
-from kavka.protocol.messages.k01_fetch import PartitionData
-from kavka.protocol.records.batch import HEADER_SIZE, iter_batches, read_header
-from kavka.protocol.records.crc import crc32c
+from kavka.client.copy.report import Report
+from kavka.client.copy.store import PRIVATE_DIRECTORY, Store, is_backup, locked
+from kavka.protocol.records.batch import read_header
 from kavka.protocol.topics import TopicPartition, require_topic_name
-from kavka.runtime import platform
-from kavka.runtime.atomic_file import PRIVATE
 
 SEGMENT_BYTES: Final = 128 << 20
 _SAVE_SECONDS: Final = 5.0  # the most work that a killed run loses
-_PRIVATE_DIRECTORY: Final = 0o700
 
 
 class BackupSide:
-    """The :class:`Side` of a backup directory. Its methods also raise OSError."""
+    """The :class:`Side` of a backup, with all that any run has written. It also raises OSError."""
 
     is_backup = True
     accepts_markers = True
 
-    def __init__(self, directory: Path, content: Manifest, *, is_checked: bool) -> None:
-        """Create the side. With ``is_checked``, :meth:`topics` verifies every wanted file."""
-        self.cluster_id = content.cluster_id
-        self._directory = directory
-        self._manifest = content
-        self._is_checked = is_checked
-        self._intact: set[str] = set()  # topics
-        self._unsynced: set[Path] = set()
-        self._saved_at = time.monotonic()
-        # The segment, offset and position of the last batch that was read from each partition.
-        self._cursors: dict[TopicPartition, tuple[Segment, int, int]] = {}
+    def __init__(self, store: Store) -> None:
+        self.cluster_id = store.manifest.cluster_id
+        self.store = store
+        self.snapshot = store.manifest.latest or Snapshot()  # holds the groups and the ACLs
+        self.generations = {each.name: n for n, each in store.manifest.generations.items()}
+        self._patches: dict[TopicPartition, list[Segment]] = {}
 
-    def _partition(self, tp: TopicPartition) -> Partition:
-        return self._manifest.topics[tp.topic].partitions[tp.partition]
+    def generation(self, topic: str) -> Generation:
+        """Return the generation of a topic that this side reads and writes."""
+        return self.store.manifest.generations[self.generations[topic]]
 
-    def _path(self, tp: TopicPartition, segment: Segment) -> Path:
-        return self._directory / str(tp) / f"{segment.base_offset:020}.log"
+    def partition(self, tp: TopicPartition) -> Partition:
+        """Return a partition of that generation."""
+        return self.generation(tp.topic).partitions[tp.partition]
 
     # -- reading ----------------------------------------------------------------------------
 
     async def topics(self, wanted: Selector) -> Mapping[str, TopicState | Exception]:
-        """Return the wanted topics. Raises CopyError if one is damaged or incomplete."""
-        found = {name: each for name, each in self._manifest.topics.items() if wanted(name)}
-        for name in sorted(found.keys() - self._intact):
-            if self._is_checked and not found[name].is_complete:
-                raise CopyError(
-                    f"The backup of {name} is incomplete. Run the backup again, or leave the topic "
-                    "out with --exclude-topic"
-                )
-            for index, partition in enumerate(found[name].partitions):
-                for segment in partition.segments:
-                    path = self._path(TopicPartition(name, index), segment)
-                    if damage := await asyncio.to_thread(self._damage, path, segment):
-                        raise CopyError(
-                            f"The backup is damaged: {path} {damage}. Use another directory, or "
-                            "leave the topic out with --exclude-topic"
-                        )
-            self._intact.add(name)
+        found = map(self.generation, filter(wanted, self.generations))
         return {
-            name: TopicState(
-                topic.origin,
-                topic.replication_factor,
-                topic.configs,
-                [Extent(each.start, each.end, each.end) for each in topic.partitions],
-                topic.oldest_timestamp,
-                max(sum(s.size for s in each.segments) for each in topic.partitions),
+            each.name: TopicState(
+                each.origin, 1, {}, [Extent(p.start, p.end, p.end) for p in each.partitions]
             )
-            for name, topic in found.items()
+            for each in found
         }
 
-    def _damage(self, path: Path, segment: Segment) -> str | None:
-        if not path.exists():
-            return "is missing"
-        if (size := path.stat().st_size) < segment.size:
-            return f"has only {size} of {segment.size} bytes"
-        if not self._is_checked:
-            return None
-        crc = 0
-        with path.open("rb") as file:
-            for at in range(0, segment.size, READ_BYTES):
-                crc = crc32c(file.read(min(READ_BYTES, segment.size - at)), crc)
-        return None if crc == segment.crc else "does not match its checksum"
+    async def absent(self, names: Iterable[str]) -> dict[str, Literal["deleted", "denied"]]:
+        return {name: "deleted" for name in names if name not in self.generations}
+
+    def annotate(self, report: Report, wanted: Selector) -> None:
+        """Add nothing, since this side is not a source."""
 
     async def groups(self, wanted: Selector) -> Mapping[str, GroupState | Exception]:
         return {
@@ -116,44 +79,25 @@ class BackupSide:
                     for index, commit in commits.items()
                 },
             )
-            for name, group in self._manifest.groups.items()
+            for name, group in self.snapshot.groups.items()
             if wanted(name)
         }
 
     async def access(self) -> Access:
-        return self._manifest.access
+        return self.snapshot.access
 
     async def read(self, tp: TopicPartition, start: int, stop: int, size: int) -> Fetched:
         await asyncio.sleep(0)  # for the progress line and Ctrl-C
-        segments = self._partition(tp).segments
-        segment = segments[bisect_right(segments, start, key=lambda each: each.base_offset) - 1]
-        known = [(0, 0), segment.last_append]
-        if (cursor := self._cursors.get(tp)) and cursor[0] is segment:
-            known.append(cursor[1:])
-        position = max(position for offset, position in known if offset <= start)
-        with self._path(tp, segment).open("rb") as file:
-            while True:
-                file.seek(position)
-                header = read_header(file.read(HEADER_SIZE))
-                if not HEADER_SIZE <= header.size <= segment.size - position:
-                    raise CopyError(f"{file.name} is damaged at byte {position}")
-                if header.next_offset > start:
-                    break
-                position += header.size
-            file.seek(position)
-            data = file.read(min(max(size, header.size), segment.size - position))
-        fetched = split_batches(PartitionData(records=data), start, stop)
-        if not fetched.batches:
-            raise CopyError(f"{file.name} is damaged at byte {position}")
-        last = fetched.batches[-1]
-        self._cursors[tp] = segment, last.base, position + last.pos
-        return fetched
+        return self.store.read(tp, self.partition(tp).segments, start, stop, size)
 
     async def offset_at(self, tp: TopicPartition, timestamp: int) -> int | None:
-        partition = self._partition(tp)
-        offset = partition.start
-        while offset < partition.end:
-            fetched = await self.read(tp, offset, partition.end, READ_BYTES)
+        return await self._search(tp, timestamp, self.partition(tp).start, self.partition(tp).end)
+
+    async def _search(
+        self, tp: TopicPartition, timestamp: int, offset: int, stop: int
+    ) -> int | None:
+        while offset < stop:
+            fetched = await self.read(tp, offset, stop, READ_BYTES)
             for batch in fetched.batches:
                 if read_header(batch.data, batch.pos).max_timestamp >= timestamp:
                     for record in batch.records()[0]:
@@ -164,119 +108,104 @@ class BackupSide:
 
     # -- writing ----------------------------------------------------------------------------
 
+    def begin(self) -> None:
+        """Start the snapshot of a pass as a copy of the latest one."""
+        latest = msgspec.json.encode(self.store.manifest.latest or Snapshot())
+        self.snapshot = replace(msgspec.json.decode(latest, type=Snapshot), time_ms=now_ms())
+
     async def put_topic(
         self, name: str, topic: TopicState, existing: TopicState | None, *, dry_run: bool
     ) -> None:
+        """Continue a topic, or start a generation of it if ``existing`` is None."""
         require_topic_name(name)
-        topics = self._manifest.topics
-        ignores_case = existing is None and (self._directory / manifest.FILE.upper()).exists()
-        if ignores_case and name.lower() in map(str.lower, topics):
+        content, is_new = self.store.manifest, name not in self.generations
+        ignores_case = is_new and (self.store.directory / manifest.FILE.upper()).exists()
+        if ignores_case and name.lower() in map(str.lower, self.generations):
             raise CopyError("this file system cannot tell its name from another topic's")
-        if not dry_run:
-            stored = topics.setdefault(name, manifest.Topic(topic.origin, topic.replication_factor))
-            stored.origin, stored.configs = topic.origin, topic.configs
-            stored.partitions += [Partition() for _ in topic.partitions[len(stored.partitions) :]]
+        if dry_run:
+            return
+        if existing is None:
+            if not is_new and content.next_snapshot in content.times:
+                self.store.seal()  # the old generation's last state is in no other snapshot
+            content.serial += 1
+            content.generations[content.serial] = Generation(name, topic.origin, time_ms=now_ms())
+            self.generations[name] = content.serial
+        stored = self.generation(name)
+        stored.snapshot = content.next_snapshot
+        stored.partitions += [Partition() for _ in topic.partitions[len(stored.partitions) :]]
 
     async def append(self, tp: TopicPartition, offset: int, data: bytearray) -> None:
-        topic, partition = self._manifest.topics[tp.topic], self._partition(tp)
+        if tp in self._patches:
+            self.store.write(tp, self._patches[tp], data, SEGMENT_BYTES)
+            return
+        partition = self.partition(tp)
         assert offset == partition.end
-        segments = partition.segments
-        rolls = not segments or segments[-1].size >= SEGMENT_BYTES
-        segment = Segment(offset) if rolls else segments[-1]
-        path = self._path(tp, segment)
-        if rolls:
-            path.parent.mkdir(_PRIVATE_DIRECTORY, exist_ok=True)
-            for leftover in set(path.parent.glob("*.log")) - {self._path(tp, s) for s in segments}:
-                leftover.unlink()
-            path.touch(PRIVATE)
-        with path.open("r+b") as file:
-            file.seek(segment.size)
-            file.write(data)
-            file.truncate()
-        self._unsynced.add(path)
-        if rolls:
-            segments.append(segment)
-        segment.last_append = offset, segment.size
-        segment.size += len(data)
-        segment.crc = crc32c(data, segment.crc)
-        headers = [read_header(data, pos) for pos, _, _ in iter_batches(data)]
-        partition.end = headers[-1].next_offset
-        times = [each.max_timestamp for each in headers if each.max_timestamp >= 0]
-        if topic.oldest_timestamp is not None:
-            times.append(topic.oldest_timestamp)
-        topic.oldest_timestamp = min(times, default=None)
-        if time.monotonic() - self._saved_at > _SAVE_SECONDS:
-            self._save()
+        self.store.write(tp, partition.segments, data, SEGMENT_BYTES)
+        partition.end = partition.segments[-1].end
+        self.store.save_after(_SAVE_SECONDS)
+
+    @contextmanager
+    def replacing(self, tp: TopicPartition, start: int, stop: int) -> Iterator[None]:
+        """Replace a range of offsets with what the block appends, if it succeeds."""
+        patch = self._patches[tp] = []
+        try:
+            yield
+        finally:
+            del self._patches[tp]
+        partition = self.partition(tp)
+        before = [replace(s, end=min(s.end, start)) for s in partition.segments if s.start < start]
+        after = [replace(s, start=max(s.start, stop)) for s in partition.segments if s.end > stop]
+        partition.segments = before + patch + after
 
     async def start_at(self, tp: TopicPartition, start: int, end: int) -> None:
-        self._partition(tp).start = start
+        if not self.partition(tp).segments:  # otherwise only pruning raises it
+            self.partition(tp).start = start
 
     async def put_group(self, name: str, group: GroupState) -> None:
-        stored = self._manifest.groups.setdefault(name, manifest.Group(group.is_share))
+        stored = self.snapshot.groups.setdefault(name, manifest.Group(group.is_share))
         stored.is_share = group.is_share
         for tp, commit in group.offsets.items():
             stored.offsets.setdefault(tp.topic, {})[tp.partition] = commit
 
     async def put_access(self, access: Access) -> None:
-        old = self._manifest.access
-        self._manifest.access = Access(
+        old = self.snapshot.access
+        self.snapshot.access = Access(
             old.acls if access.acls is None else access.acls,
             old.quotas if access.quotas is None else access.quotas,
             access.notes,
         )
 
-    async def finish(self, complete: Iterable[str]) -> None:
-        self._manifest.is_complete = True
-        for name in complete:
-            self._manifest.topics[name].is_complete = True
-        self._save()
-
-    def _save(self) -> None:
-        for path in self._unsynced:
-            with path.open("r+b") as file:
-                platform.sync_data(file.fileno())
-        for directory in {self._directory, *(path.parent for path in self._unsynced)}:
-            platform.sync_directory(str(directory))
-        self._unsynced.clear()
-        manifest.save(self._directory, self._manifest)
-        self._saved_at = time.monotonic()
-
-
-def read_backup(directory: Path) -> BackupSide:
-    """Open a backup to restore or verify it. Raises CopyError and OSError."""
-    if not (directory / manifest.FILE).exists():
-        raise CopyError(f"{directory} is not a backup: it has no {manifest.FILE}")
-    content = manifest.load(directory)
-    if not content.is_complete:
-        raise CopyError(f"The backup in {directory} is incomplete. Run the backup again")
-    return BackupSide(directory, content, is_checked=True)
+    def finish(self, failed_topics: Iterable[str], errors: Iterable[str]) -> None:
+        """Make the snapshot of the pass the latest one."""
+        content, snapshot = self.store.manifest, self.snapshot
+        snapshot.id = content.next_snapshot
+        snapshot.failed_topics, snapshot.errors = sorted(failed_topics), list(errors)
+        for topic in snapshot.topics.values():
+            content.generations[topic.generation].finished = topic
+        content.latest = snapshot
+        self.store.save_after(0)
 
 
 @contextmanager
 def write_backup(directory: Path, cluster_id: str, *, dry_run: bool) -> Iterator[BackupSide]:
     """Create or continue a cluster's backup, and lock it. Raises CopyError and OSError."""
     if dry_run:
-        yield BackupSide(directory, _continued(directory, cluster_id), is_checked=False)
+        yield BackupSide(_continued(directory, cluster_id))
         return
-    directory.mkdir(_PRIVATE_DIRECTORY, parents=True, exist_ok=True)
+    directory.mkdir(PRIVATE_DIRECTORY, parents=True, exist_ok=True)
     _continued(directory, cluster_id)  # leave no lock file in a directory that is not ours
-    lock = os.open(directory / ".lock", os.O_RDWR | os.O_CREAT, PRIVATE)
-    try:
-        if not platform.lock_file(lock):
-            raise CopyError(f"Another kavka copy is writing to {directory}")
-        content = _continued(directory, cluster_id)
-        manifest.save(directory, content)
-        yield BackupSide(directory, content, is_checked=False)
-    finally:
-        os.close(lock)
+    with locked(directory):
+        store = _continued(directory, cluster_id)
+        store.seal()  # what a killed run or version 0.5 has left
+        yield BackupSide(store)
 
 
-def _continued(directory: Path, cluster_id: str) -> Manifest:
-    if not (directory / manifest.FILE).exists():
+def _continued(directory: Path, cluster_id: str) -> Store:
+    if not is_backup(directory):
         if any(each.name != "lost+found" for each in directory.glob("[!.]*")):
             raise CopyError(f"{directory} is neither empty nor a backup")
-        return Manifest(cluster_id)
-    content = manifest.load(directory)
-    if content.cluster_id != cluster_id:
+        return Store(directory, Manifest(cluster_id))
+    store = Store(directory)
+    if store.manifest.cluster_id != cluster_id:
         raise CopyError(f"{directory} is the backup of another cluster. Use a new directory")
-    return content
+    return store

@@ -120,6 +120,22 @@ def with_markers(fetched: Fetched, start: int) -> list[Batch]:
     return batches
 
 
+def cleaned_offset(fetched: Fetched, start: int) -> int | None:
+    """Return an offset that compaction has reached, if a read from ``start`` shows it."""
+    found = None
+    for pos, _, magic in iter_batches(fetched.data):
+        base = int.from_bytes(fetched.data[pos : pos + 8])
+        stop, count = base + 1, 1  # a compressed legacy message looks compacted, which is harmless
+        if magic == 2:
+            header = read_header(fetched.data, pos)
+            stop = header.next_offset
+            count = stop - base if header.is_control else header.records_count  # a copy's marker
+        if count < stop - min(start, base):
+            found = min(base, fetched.next_offset)
+        start = stop
+    return found
+
+
 def convert(
     batches: Iterable[Batch], start: int, stop: int, origin: int, gaps: Gaps | None = None
 ) -> Iterator[Chunk]:

@@ -4,7 +4,7 @@ from base64 import urlsafe_b64decode
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from kavka.client.admin import acls, groups, quotas, topics
 from kavka.client.admin.configs import (
@@ -31,6 +31,7 @@ from kavka.client.copy.model import (
     Selector,
     TopicState,
 )
+from kavka.client.copy.report import Report
 from kavka.client.errors import raise_on_error, unwrap
 from kavka.client.routing import PRODUCE_RETRIES, send_to_coordinators, send_to_leaders
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -47,6 +48,10 @@ from kavka.wire_client import BrokerUnavailable
 
 _REPLICATION_TIMEOUT_MS: Final = 20_000
 _FETCH_WAIT_MS: Final = 500  # reads from tiered storage need some time
+_ABSENT: Final[dict[ErrorCode, Literal["deleted", "denied"]]] = {
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "deleted",
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED: "denied",
+}
 
 
 class ClusterSide:
@@ -119,10 +124,22 @@ class ClusterSide:
                     topic.replication_factor,
                     configs.portable(unwrap(settings, name)),
                     [extent(TopicPartition(name, i)) for i in range(len(topic.partitions))],
+                    topic.id,
                 )
             except KafkaError as error:
                 states[name] = error
         return states
+
+    async def absent(self, names: Iterable[str]) -> dict[str, Literal["deleted", "denied"]]:
+        found = await topics.describe_topics(self._client, names)
+        return {
+            name: _ABSENT[each.code]
+            for name, each in found.items()
+            if isinstance(each, KafkaError) and each.code in _ABSENT
+        }
+
+    def annotate(self, report: Report, wanted: Selector) -> None:
+        """Add nothing."""
 
     async def groups(self, wanted: Selector) -> Mapping[str, GroupState | Exception]:
         client = self._client
@@ -288,9 +305,6 @@ class ClusterSide:
             _raise_first(await quotas.alter_quotas(self._client, values))
         if access.acls:
             _raise_first(await acls.create_acls(self._client, access.acls))
-
-    async def finish(self, complete: Iterable[str]) -> None:
-        """Do nothing, because the brokers have acknowledged every write."""
 
 
 def _raise_first(results: Mapping[Any, object]) -> None:

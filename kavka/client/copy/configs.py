@@ -62,8 +62,13 @@ def _exceeds(topic: TopicState, limit: str, value: int) -> bool:
     return deletes and 0 <= int(topic.configs.get(limit, -1)) < value
 
 
-def for_cluster(name: str, topic: TopicState, now_ms: int) -> tuple[dict[str, str], list[str]]:
-    """Return the configs for a topic's copy on Kavka, and notes on those that are not kept."""
+def for_cluster(
+    name: str, topic: TopicState, now_ms: int, *, lifts: bool
+) -> tuple[dict[str, str], list[str]]:
+    """Return the configs for a topic's copy on Kavka, and notes on those that are not kept.
+
+    With ``lifts``, retention is turned off if it would delete restored records.
+    """
     if name == SCHEMAS_TOPIC:  # the registry's guards reject most other configs
         return {"cleanup.policy": "compact"}, []
     configs, notes = {}, []
@@ -79,6 +84,12 @@ def for_cluster(name: str, topic: TopicState, now_ms: int) -> tuple[dict[str, st
         lifted.append("retention.ms")
     if _exceeds(topic, "retention.bytes", topic.largest_partition_bytes):
         lifted.append("retention.bytes")
+    if lifted and not lifts:
+        notes.append(
+            f"{name}: records beyond its {' and '.join(lifted)}, which the target may delete at "
+            "once. To keep them, restore without --exact."
+        )
+        return configs, notes
     if lifted:
         original = ",".join(f"{key}={topic.configs[key]}" for key in lifted)
         notes.append(

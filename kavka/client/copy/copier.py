@@ -8,25 +8,30 @@ import asyncio
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
-from typing import Final, Literal, NamedTuple, TypeVar
+from typing import Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
 from kavka.client.connection import RETRIABLE_ERRORS
+from kavka.client.consumer.batches import Fetched
 from kavka.client.copy import configs
+from kavka.client.copy.access import copy_access
 from kavka.client.copy.batches import Chunk, Gaps, convert, with_markers
 from kavka.client.copy.model import (
     FAILURES,
     READ_BYTES,
-    Access,
     Commit,
     CopyError,
+    Defect,
+    Diverged,
     Extent,
     GroupState,
     Selector,
     Side,
     TopicState,
     for_each,
+    now_ms,
+    or_raise,
 )
 from kavka.client.copy.partition import Pair, Replica
 from kavka.client.copy.report import Report, TopicReport
@@ -35,8 +40,6 @@ from kavka.protocol.messages.k30012_append_schemas import TOPIC as SCHEMAS_TOPIC
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.backoff import backoff
 from kavka.wire_client import BrokerUnavailable
-
-T = TypeVar("T")
 
 ATTEMPTS: Final = 10  # passes in a row with a temporary failure; the pauses add up to about 45 s
 _LONG_PASS_SECONDS: Final = 300  # a failure after so much copying starts a new count
@@ -69,10 +72,14 @@ class Options(NamedTuple):
     with_access: bool | None  # copy ACLs and quotas; None if the user has not chosen
     allow_unencrypted: bool
     bytes_per_second: float | None
+    is_exact: bool  # a restore keeps the retention of its topics
+    fails_on_loss: bool
 
 
 class Copier:
-    """One run of ``kavka copy``."""
+    """One run of ``kavka copy`` to a cluster. Subclasses write backups, or only offsets."""
+
+    _rewinds_groups = False
 
     def __init__(self, source: Side, target: Side, options: Options) -> None:
         self.report = Report()
@@ -81,7 +88,7 @@ class Copier:
         # This run's knowledge of the target: each partition's origin and end, and group offsets.
         self._checked: dict[TopicPartition, tuple[int, int]] = {}
         self._committed: dict[str, dict[TopicPartition, Commit]] = {}
-        self._lost: dict[TopicPartition, tuple[int, str]] = {}  # the first offset, and a message
+        self._lost: dict[TopicPartition, Defect] = {}
         self._next_write = 0.0  # monotonic time, for the rate limit
         self._large_reads = asyncio.Lock()
         # The state of the current pass. Topics have their names at the source.
@@ -91,12 +98,13 @@ class Copier:
         self._paused: dict[str, TopicState] = {}  # topics without retention, as they should be
         self._temporary: str | None = None  # a failure that another pass may not have
 
-    async def run(self, on_retry: Callable[[str], None]) -> None:
+    async def run(self, on_retry: Callable[[str], None], *, is_last: bool = True) -> None:
         """Make a pass, and repeat it after temporary failures. The result is in :attr:`report`.
 
-        Raises CopyError if nothing can be copied, and OSError for a backup's files.
+        ``is_last`` is false while ``--follow`` goes on. Raises CopyError if nothing can be copied,
+        and OSError for a backup's files.
         """
-        attempts = 0
+        attempts, self.report.warnings = 0, []
         while True:
             began, copied = time.monotonic(), self.copied_bytes
             try:
@@ -106,9 +114,11 @@ class Copier:
             was_long = time.monotonic() - began > _LONG_PASS_SECONDS and self.copied_bytes > copied
             attempts = 1 if was_long else attempts + 1
             if self._temporary is None or attempts >= ATTEMPTS:
-                return
+                break
             on_retry(self._temporary)
             await asyncio.sleep(backoff(attempts, 0.25, 10))
+        if self._options.fails_on_loss and self.report.lost:
+            self.report.errors.append("Records are missing, and --fail-on-loss is set.")
 
     @property
     def copied_bytes(self) -> int:
@@ -117,23 +127,26 @@ class Copier:
 
     async def _pass(self) -> None:
         options = self._options
-        self.report = report = Report(topics=self.report.topics, lost=self.report.lost)
+        self.report = report = Report(
+            topics=self.report.topics, lost=self.report.lost, warnings=self.report.warnings
+        )
         self._failed, self._new_starts, self._temporary = set(), set(), None
         self._paused = {}
         groups = await self._source.groups(options.groups)
         topics = await self._select_topics()
         if self._is_first_pass:
-            _require_matches("topic", options.topic_patterns, topics)
-            _require_matches("group", options.group_patterns, groups)
+            self._require_matches("topic", options.topic_patterns, topics)
+            self._require_matches("group", options.group_patterns, groups)
             self._is_first_pass = False
+        self._source.annotate(report, options.topics)
         existing = await self._target.topics({*map(self._renamed, topics)}.__contains__)
         self._in_use = await self._topics_in_use(groups) if existing else set()
         pairs: dict[TopicPartition, Pair] = {}
 
         async def prepare(name: str) -> None:
             with self._isolated(f"Topic {name}", name):
-                found = _or_raise(existing.get(self._renamed(name)))
-                prepared = await self._prepare(name, _or_raise(topics[name]), found)
+                found = or_raise(existing.get(self._renamed(name)))
+                prepared = await self._prepare(name, or_raise(topics[name]), found)
                 pairs.update((each.source.tp, each) for each in prepared)
 
         async def process(pair: Pair) -> None:
@@ -147,19 +160,16 @@ class Copier:
             await for_each(pairs.values(), process)
         await for_each(self._paused, self._resume_retention)
         pairs = {tp: each for tp, each in pairs.items() if tp.topic not in self._failed}
-        theirs = await self._target.groups(groups.__contains__)
-        for name, group in groups.items():
-            with self._isolated(f"Group {name}"):
-                await self._copy_group(name, _or_raise(group), _or_raise(theirs.get(name)), pairs)
+        await self._copy_groups(groups, pairs)
         with self._isolated("ACLs and quotas"):  # last, since they may restrict this very user
-            await self._copy_access()
+            await copy_access(
+                self._source, self._target, options.mode, report, is_wanted=self._wants_access()
+            )
         if not self._target.accepts_markers:
             self._note(
                 "Transaction markers, because the target runs Kavka 0.5. kafka-go, KafkaJS and "
                 "Sarama may fail on the empty batches that replace them. Upgrade the target first."
             )
-        if options.mode == "copy":
-            await self._target.finish({each.target.tp.topic for each in pairs.values()})
         report.errors.sort()
 
     @contextmanager
@@ -178,6 +188,13 @@ class Copier:
         is_temporary = isinstance(error, KafkaError) and error.code in _TEMPORARY
         if is_temporary or isinstance(error, BrokerUnavailable):
             self._temporary = message
+
+    def _require_matches(
+        self, kind: str, patterns: Mapping[str, Selector], names: Collection[str]
+    ) -> None:
+        for pattern, matches in patterns.items():
+            if not any(map(matches, names)):
+                raise CopyError(f"No {kind} of the source matches {pattern}")
 
     def _note(self, text: str) -> None:
         self.report.not_copied.append(text)
@@ -231,7 +248,7 @@ class Copier:
         if len(extents) > count or (mode == "verify" and len(extents) < count):
             advice = "" if mode == "verify" else self._advice(name)
             problem = f"the source has {count} partitions, and the target {len(extents)}"
-            raise CopyError(f"{problem}. {advice}".rstrip())
+            raise Diverged(f"{problem}. {advice}".rstrip())
         pairs = []
         for index, extent in enumerate(topic.partitions):
             tp = TopicPartition(name, index)
@@ -250,7 +267,9 @@ class Copier:
                 )
             wanted = replace(wanted, configs={})
         if found is None and new_name == name and self._is_restore_in_place():
-            self._note(f"{name}: its topic id. From now on, back it up to a new directory.")
+            self._note(
+                f"{name}: its topic id. The next backup copies it again, with no new directory."
+            )
         if mode == "copy" and await self._would_expire(wanted, found, pairs):
             await self._target.put_topic(new_name, _unlimited(wanted), found, dry_run=False)
             self._paused[name] = wanted
@@ -266,6 +285,8 @@ class Copier:
             progress.lag += max(ours.end - max(end, ours.start), 0)
             if tp.partition in extents and end < ours.start:
                 self._report_lost(tp, end, ours.start)
+            for defect in pair.defects():
+                self.report.add_lost(defect.describe(tp))
         self.report.lag += progress.lag
         if held := sum(each.source.extent.end - each.source.extent.stable for each in pairs):
             self._note(
@@ -286,7 +307,7 @@ class Copier:
             is_new = was_paused or theirs.end <= max(ours.start, theirs.start)
             if is_new and max(ours.start, theirs.end) < ours.stable:
                 async with self._memory(_allows_large_batches(pair)):
-                    await pair.find_anchor(retention, _now_ms())
+                    await pair.find_anchor(retention, now_ms())
         return any(each.anchor >= 0 for each in pairs)
 
     async def _resume_retention(self, name: str) -> None:
@@ -301,15 +322,11 @@ class Copier:
 
     def _report_lost(self, tp: TopicPartition, start: int, stop: int) -> None:
         """Report expired records, in one line per partition however long the run lasts."""
-        first = self._lost.get(tp, (start, ""))[0]
-        self._lost[tp] = (
-            first,
-            (
-                f"{tp}: records between offsets {first} and {stop - 1}, which the source deleted "
-                "before they were copied. Copy more often, or raise its retention."
-            ),
-        )
-        self.report.lost = [text for _, text in self._lost.values()]
+        advice = " Copy more often, or raise its retention."
+        if earlier := self._lost.get(tp):
+            self.report.lost.remove(earlier.describe(tp) + advice)
+        self._lost[tp] = Defect("missed", earlier.start if earlier else start, stop)
+        self.report.lost.append(self._lost[tp].describe(tp) + advice)
 
     async def _limited(self, tp: TopicPartition, extent: Extent) -> Extent:
         """Return the part of a source partition that ``--until`` selects."""
@@ -330,7 +347,7 @@ class Copier:
                     "leave it out with --exclude-topic"
                 )
             return topic
-        values, notes = configs.for_cluster(name, topic, _now_ms())
+        values, notes = configs.for_cluster(name, topic, now_ms(), lifts=not options.is_exact)
         self.report.not_copied += notes
         if name == SCHEMAS_TOPIC and self._source.cluster_id != self._target.cluster_id:
             self._note(
@@ -358,10 +375,10 @@ class Copier:
             return
         try:
             async with self._memory(_allows_large_batches(pair)):
-                last = await pair.require_continuable(_now_ms())
+                last = await pair.require_continuable(now_ms())
         except CopyError as error:
             advice = self._advice(tp.topic)
-            raise CopyError(f"in partition {tp.partition}, {error}. {advice}") from None
+            raise type(error)(f"in partition {tp.partition}, {error}. {advice}") from None
         if (
             ours.start > theirs.start
             and (last is None or self._source.is_backup)  # a killed broker may forget its start
@@ -376,7 +393,7 @@ class Copier:
             and not self._source.is_backup
             and theirs.end < ours.stable
             and configs.is_compacted(pair.topic)
-            and _now_ms() - last.max_timestamp > int(pair.topic.configs["delete.retention.ms"])
+            and now_ms() - last.max_timestamp > int(pair.topic.configs["delete.retention.ms"])
         ):
             self._note(
                 f"{tp}: tombstones that compaction may have removed since the last copy. "
@@ -404,6 +421,9 @@ class Copier:
         if tp in self._new_starts:
             await self._cover(pair, end, ours.start, pair.anchor)
             end = max(end, ours.start)
+            if pair.anchor >= 0:  # a segment with nothing but the anchor would be deleted
+                await self._copy_range(pair, end, ours.stable)
+                end = ours.stable
             await self._target.start_at(pair.target.tp, ours.start, end)
         await self._copy_range(pair, end, ours.stable)
         self._checked[tp] = pair.topic.origin, ours.stable
@@ -413,13 +433,13 @@ class Copier:
 
     async def _copy_range(self, pair: Pair, end: int, stop: int) -> None:
         """Extend a copy from ``end`` to ``stop``."""
-        tp, origin, gaps = pair.source.tp, pair.topic.origin, self._gaps(pair)
+        origin, gaps = pair.topic.origin, self._gaps(pair)
         rate = self._options.bytes_per_second
         size = READ_BYTES if rate is None else min(READ_BYTES, int(rate / 4) + 1)
 
         async def copy_one_read(offset: int) -> tuple[int, bool]:
             nonlocal end  # it stays behind if the read ends with unused offsets
-            fetched = await self._source.read(tp, offset, stop, size)
+            fetched = await self._read(pair, offset, stop, size)
             for chunk in convert(with_markers(fetched, offset), end, end, origin, gaps):
                 await self._write(pair.target.tp, chunk)
                 end = chunk.stop
@@ -432,6 +452,9 @@ class Copier:
             async with self._memory(is_large):
                 offset, is_large = await copy_one_read(offset)
         await self._cover(pair, end, stop)
+
+    async def _read(self, pair: Pair, start: int, stop: int, size: int) -> Fetched:
+        return await self._source.read(pair.source.tp, start, stop, size)
 
     async def _cover(self, pair: Pair, start: int, stop: int, timestamp: int = -1) -> None:
         """Extend a copy over offsets that have no records."""
@@ -450,6 +473,14 @@ class Copier:
         progress.bytes += len(chunk.data)
 
     # -- groups, ACLs and quotas ------------------------------------------------------------
+
+    async def _copy_groups(
+        self, groups: Mapping[str, GroupState | Exception], pairs: Mapping[TopicPartition, Pair]
+    ) -> None:
+        theirs = await self._target.groups(groups.__contains__)
+        for name, group in groups.items():
+            with self._isolated(f"Group {name}"):
+                await self._copy_group(name, or_raise(group), or_raise(theirs.get(name)), pairs)
 
     async def _copy_group(
         self,
@@ -484,7 +515,7 @@ class Copier:
             if self._options.mode == "verify":
                 raise CopyError(difference)
             is_ahead = old is not None and old.offset > commit.offset and old != written.get(tp)
-            if is_ahead and not self._target.is_backup:
+            if is_ahead and not self._rewinds_groups:
                 raise CopyError(
                     f"{difference}. To move it back, delete its offsets on the target and copy "
                     "again. Otherwise leave it out with --exclude-group"
@@ -501,38 +532,6 @@ class Copier:
             return False  # this would grant again what has been revoked since the backup
         return not self._options.topic_patterns
 
-    async def _copy_access(self) -> None:
-        ours, theirs = await self._source.access(), await self._target.access()
-        self.report.not_copied += ours.notes
-        if not self._wants_access():
-            if ours.acls or ours.quotas:
-                self._note("ACLs and quotas. To copy them, pass --acls.")
-            return
-        acls, quotas = ours.acls or [], ours.quotas or []
-        present = set(theirs.acls or ())
-        if not self._target.is_backup:
-            if acls and theirs.acls is None:
-                self._note(
-                    f"{len(acls)} ACLs, because the target has no authorizer. Set "
-                    "authorizer.class.name there and copy again."
-                )
-                acls = []
-            if acls and (extra := present.difference(acls)):
-                self._note(
-                    f"Deletions of ACLs: the target keeps {len(extra)} that the source lacks. "
-                    "Review them with kavka acls --list."
-                )
-        limits = {each.entity: each.values for each in theirs.quotas or ()}
-        missing = Access(
-            [each for each in acls if each not in present],
-            [q for q in quotas if not q.values.items() <= limits.get(q.entity, {}).items()],
-        )
-        if self._options.mode == "copy":
-            await self._target.put_access(ours if self._target.is_backup else missing)
-        elif self._options.mode == "verify" and (lacking := missing.acls or missing.quotas):
-            raise CopyError(f"the target lacks {lacking[0]}")
-        self.report.acls, self.report.quotas = len(acls), len(quotas)
-
 
 def _unlimited(topic: TopicState) -> TopicState:
     return replace(topic, configs=topic.configs | {"retention.ms": "-1"})
@@ -540,19 +539,3 @@ def _unlimited(topic: TopicState) -> TopicState:
 
 def _allows_large_batches(pair: Pair) -> bool:
     return int(pair.topic.configs.get("max.message.bytes", 0)) > _LARGE_BYTES
-
-
-def _require_matches(kind: str, patterns: Mapping[str, Selector], names: Collection[str]) -> None:
-    for pattern, matches in patterns.items():
-        if not any(map(matches, names)):
-            raise CopyError(f"No {kind} of the source matches {pattern}")
-
-
-def _or_raise(result: T | Exception) -> T:
-    if isinstance(result, Exception):
-        raise result
-    return result
-
-
-def _now_ms() -> int:
-    return time.time_ns() // 1_000_000

@@ -1,14 +1,16 @@
 """The description of a source or a target, and the interface that clusters and backups share."""
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Final, Protocol, TypeVar
+from typing import Final, Literal, Protocol, TypeVar
 
 import msgspec
 
 from kavka.client.admin.acls import Acl
 from kavka.client.admin.quotas import Quota
 from kavka.client.consumer.batches import Fetched
+from kavka.client.copy.report import Report
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.wire_client import BrokerUnavailable
@@ -25,6 +27,10 @@ class CopyError(Exception):
     """A refusal or a difference, with a message for the user. A retry would not help."""
 
 
+class Diverged(CopyError):
+    """A refusal because the target is not an earlier copy of the source."""
+
+
 FAILURES: Final = (CopyError, KafkaError, BrokerUnavailable)
 """The errors that may concern only one topic or group, so that the others are still copied."""
 
@@ -37,6 +43,30 @@ class Extent(msgspec.Struct):
     end: int = 0  # the high watermark
 
 
+_DEFECTS: Final = {
+    "missed": "records between offsets {} and {}, which the source deleted before they were copied",
+    "tombstones": "tombstones between offsets {} and {} that compaction may have removed before "
+    "they were copied, so deleted keys may reappear",
+    "compacted": "earlier values and tombstones between offsets {} and {}, which are compacted",
+    "damaged": "records between offsets {} and {}, which are damaged in the backup",
+}
+
+
+class Defect(msgspec.Struct, frozen=True):
+    """A range of offsets in which a backup lacks something.
+
+    A ``compacted`` range matters only to a restore that starts or stops inside it.
+    """
+
+    kind: Literal["missed", "tombstones", "compacted", "damaged"]
+    start: int
+    stop: int
+
+    def describe(self, tp: TopicPartition) -> str:
+        """Return a line for a list of what is missing."""
+        return f"{tp}: {_DEFECTS[self.kind].format(self.start, self.stop - 1)}."
+
+
 class TopicState(msgspec.Struct):
     """A topic on one side."""
 
@@ -44,9 +74,11 @@ class TopicState(msgspec.Struct):
     replication_factor: int
     configs: dict[str, str]
     partitions: list[Extent]
-    # Only a backup knows these two.
+    topic_id: str | None = None
+    # Only a backup knows the rest.
     oldest_timestamp: int | None = None
     largest_partition_bytes: int = 0
+    defects: dict[int, list[Defect]] = {}  # by partition
 
 
 class Commit(msgspec.Struct, frozen=True):
@@ -111,8 +143,23 @@ class Side(Protocol):
     async def put_access(self, access: Access) -> None:
         """Store ACLs and quotas."""
 
-    async def finish(self, complete: Iterable[str]) -> None:
-        """End a pass, in which the topics ``complete`` were copied whole."""
+    async def absent(self, names: Iterable[str]) -> dict[str, Literal["deleted", "denied"]]:
+        """Return those of the topics that the side does not show, each with the reason."""
+
+    def annotate(self, report: Report, wanted: Selector) -> None:
+        """Add what a source knows to be missing from it, apart from the defects of partitions."""
+
+
+def now_ms() -> int:
+    """Return the time in milliseconds since the epoch."""
+    return time.time_ns() // 1_000_000
+
+
+def or_raise(result: T | Exception) -> T:
+    """Return a side's result for a topic or a group, or raise it if it is an error."""
+    if isinstance(result, Exception):
+        raise result
+    return result
 
 
 async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[None]]) -> None:

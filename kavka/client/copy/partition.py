@@ -7,7 +7,15 @@ from typing import Final
 from kavka.client.consumer.batches import Batch
 from kavka.client.copy import configs
 from kavka.client.copy.batches import origin_in, trimmed, with_markers
-from kavka.client.copy.model import READ_BYTES, CopyError, Extent, Side, TopicState
+from kavka.client.copy.model import (
+    READ_BYTES,
+    CopyError,
+    Defect,
+    Diverged,
+    Extent,
+    Side,
+    TopicState,
+)
 from kavka.config.limits import DECOMPRESSED_BATCH_BYTES_MAX
 from kavka.protocol.records.batch import (
     HEADER_SIZE,
@@ -23,6 +31,7 @@ from kavka.protocol.topics import TopicPartition
 
 _ONE_BATCH: Final = 1  # a read returns its first batch, however large that is
 _UNMATCHED_KEYS_MAX: Final = 100_000
+_SAMPLE_OFFSETS: Final = 100
 _FOREIGN: Final = "the target holds records that a producer wrote"
 
 
@@ -67,6 +76,15 @@ class Pair:
     has_untracked_keys: bool = False  # whether verify() reached its limit of keys
     anchor: int = NO_TIMESTAMP  # see find_anchor()
 
+    def defects(self) -> list[Defect]:
+        """Return the defects of a source backup that affect this copy."""
+        ends = self.source.extent.stable, self.target.extent.end
+        return [
+            each
+            for each in self.topic.defects.get(self.source.tp.partition, ())
+            if each.kind != "compacted" or any(each.start < end < each.stop for end in ends)
+        ]
+
     async def find_anchor(self, retention_ms: int, now_ms: int) -> None:
         """Find the timestamp that keeps the source's first records, if their own have expired.
 
@@ -78,46 +96,54 @@ class Pair:
             self.anchor = now_ms if found is None else min(found[1], now_ms)
 
     async def require_continuable(self, now_ms: int) -> BatchHeader | None:
-        """Raise CopyError unless the target is empty or an earlier copy of the source.
+        """Raise Diverged unless the target is empty or an earlier copy of the source.
 
         Return the header of the target's last batch that has records, if it was found.
         """
         ours, theirs = self.source.extent, self.target.extent
         if theirs.stable < theirs.end:
-            raise CopyError(_FOREIGN)
+            raise Diverged(_FOREIGN)
         last = await self._last_copied()
         if theirs.end > ours.stable:
-            raise CopyError(
+            raise Diverged(
                 f"the target ends at offset {theirs.end}, but the source at {ours.stable}: the "
                 "source was truncated or recreated, or is an earlier state"
             )
         if last is not None:
             start = max(last.base_offset, ours.start, theirs.start)
             if difference := await self._difference(start, theirs.end, is_whole=False):
-                raise CopyError(f"the source was truncated or recreated: {difference}")
+                raise Diverged(f"the source was truncated or recreated: {difference}")
         elif theirs.start > ours.start:
             # No record shows who wrote to the target. Only retention is a harmless explanation.
             deleted = await self.source.header_before(theirs.start)
             timestamp = deleted.max_timestamp if deleted else -1
             is_restore = self.source.side.is_backup
             if is_restore or not configs.has_expired(self.topic, timestamp, now_ms):
-                raise CopyError(f"the target has deleted its offsets below {theirs.start}")
+                raise Diverged(f"the target has deleted its offsets below {theirs.start}")
         return last
 
     async def _last_copied(self) -> BatchHeader | None:
         offset = self.target.extent.end
         while offset > self.target.extent.start:
             header = await self.target.header_before(offset)
-            if header is None and offset < self.target.extent.end:
-                break  # compaction has removed the batch
+            if header is None and (offset < self.target.extent.end or self.target.side.is_backup):
+                break  # compaction has removed the batch, or a backup has none there
             if header is None or origin_in(header) is None:
-                raise CopyError(_FOREIGN)
+                raise Diverged(_FOREIGN)
             if origin_in(header) != self.topic.origin:
-                raise CopyError("the source was recreated, or the target is another topic's copy")
+                raise Diverged("the source was recreated, or the target is another topic's copy")
             if header.records_count and not header.is_control:
                 return header
             offset = header.base_offset
         return None
+
+    async def require_same_records(self) -> None:
+        """Raise CopyError if the last records that both sides have are different."""
+        ours, theirs = self.source.extent, self.target.extent
+        stop = min(ours.stable, theirs.stable)
+        start = max(ours.start, theirs.start, stop - _SAMPLE_OFFSETS)
+        if difference := await self._difference(start, stop, is_whole=False):
+            raise CopyError(f"the target holds other records than the source: {difference}")
 
     async def verify(self) -> None:
         """Compare all records, and raise CopyError for the first difference."""

@@ -21,5 +21,12 @@ class Report(msgspec.Struct):
     quotas: int = 0
     lag: int = 0  # of all topics when the pass began
     not_copied: list[str] = []  # each with what to do about it
-    lost: list[str] = []  # records that the source deleted too early, in any pass
+    lost: list[str] = []  # records that the source deleted too early, and defects of a backup
     errors: list[str] = []  # refusals, failures and differences
+    warnings: list[str] = []
+    snapshot: int | None = None  # the one that was written or restored
+
+    def add_lost(self, text: str) -> None:
+        """Add a line to :attr:`lost`, unless an earlier pass has."""
+        if text not in self.lost:
+            self.lost.append(text)

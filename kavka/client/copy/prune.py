@@ -1,0 +1,192 @@
+"""``kavka backup prune``: removing old snapshots, and the records that only they need.
+
+New files are written first, then the manifest, and only then are files removed. A killed run
+therefore leaves a valid backup, and at most some files that the next run removes.
+"""
+
+from collections.abc import Iterator
+from contextlib import nullcontext
+from hashlib import blake2b
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from kavka.client.consumer.batches import Batch
+from kavka.client.copy.backup import SEGMENT_BYTES
+from kavka.client.copy.batches import Gaps, Parsed, chunks, rebuilt, trimmed
+from kavka.client.copy.manifest import Manifest, Partition, Segment, Snapshot, Topic
+from kavka.client.copy.model import READ_BYTES, Defect, now_ms
+from kavka.client.copy.store import Store, locked
+from kavka.protocol.errors import KafkaError
+from kavka.protocol.records.record import Record
+from kavka.protocol.topics import TopicPartition
+
+KEYS_MAX: Final = 500_000  # about 70 MB; more keys take several rounds of compaction
+
+
+class Pruned(msgspec.Struct):
+    """The result of pruning, which is also the output of ``--json``."""
+
+    kept: list[int]
+    removed: list[int]
+    removed_topics: list[str] = []  # one entry for each generation
+    compacted: list[str] = []  # partitions
+    freed_bytes: int = 0  # in a dry run, without what compaction would free
+    errors: list[str] = []
+
+
+def prune(directory: Path, keep_last: int, keep_ms: int, *, dry_run: bool) -> Pruned:
+    """Keep the last snapshots and the recent ones. Raises CopyError and OSError."""
+    Store(directory)  # leave no lock file in a directory that is not ours
+    with nullcontext() if dry_run else locked(directory):
+        store = Store(directory)
+        content, size = store.manifest, sum(store.sizes().values())
+        times = content.times
+        if not times:
+            return Pruned([], [])
+        # From the latest snapshot, so that the history of a job that has stopped does not run out.
+        since = min(times[max(times)], now_ms()) - keep_ms
+        first = min([*times][-keep_last:] + [n for n in times if keep_ms and times[n] >= since])
+        result = Pruned([n for n in times if n >= first], [n for n in times if n < first])
+        oldest = store.snapshot(first)
+        for number in result.removed:
+            del content.snapshots[number]
+        result.removed_topics = _forget(content, oldest)
+        partitions = [
+            (TopicPartition(name, index), content.generations[topic.generation].partitions[index])
+            for name, topic in oldest.topics.items()
+            if topic.generation in content.generations
+            for index in range(len(topic.partitions))
+        ]
+        for tp, partition in partitions:
+            _trim(partition, oldest.topics[tp.topic].partitions[tp.partition].start)
+        if not dry_run:
+            store.seal()  # compaction may need the space
+        for tp, partition in partitions:
+            compaction = _Compaction(store, tp, partition, oldest.topics[tp.topic])
+            if compaction.is_due():
+                if not dry_run and (problem := compaction.run()):
+                    result.errors.append(f"{tp} was not compacted: {problem}.")
+                else:
+                    result.compacted.append(str(tp))
+        if not dry_run:
+            store.seal()
+        result.freed_bytes = size - sum(store.sizes().values())
+        return result
+
+
+def _forget(content: Manifest, oldest: Snapshot) -> list[str]:
+    """Forget the topics and offsets that were gone by the oldest snapshot. Return the topics."""
+    latest = content.latest
+    assert latest is not None
+    live = {each.generation for each in oldest.topics.values() if each.state != "deleted"}
+    gone = [n for n, g in content.generations.items() if n not in live and g.snapshot < oldest.id]
+    names = [content.generations.pop(number).name for number in gone]
+    latest.topics = {n: t for n, t in latest.topics.items() if t.generation in content.generations}
+    for group in latest.groups.values():
+        for name in list(group.offsets):
+            if name not in latest.topics or 0 < group.deleted.get(name, 0) <= oldest.id:
+                group.forget(name)
+    latest.groups = {name: group for name, group in latest.groups.items() if group.offsets}
+    return sorted(names)
+
+
+def _trim(partition: Partition, start: int) -> None:
+    """Remove the segments below an offset."""
+    partition.segments = [each for each in partition.segments if each.end > start]
+    first = min([start, *(each.start for each in partition.segments)])
+    partition.start = max(partition.start, first)
+    partition.defects = [each for each in partition.defects if each.stop > partition.start]
+
+
+class _Compaction:
+    """The compaction of a partition, as far as the source had compacted at the oldest snapshot."""
+
+    def __init__(
+        self, store: Store, tp: TopicPartition, partition: Partition, topic: Topic
+    ) -> None:
+        self._store, self._tp, self._partition = store, tp, partition
+        self._origin = store.manifest.generations[topic.generation].origin
+        cleaned = topic.partitions[tp.partition].cleaned
+        self._stop = max((s.end for s in partition.segments if s.end <= cleaned), default=0)
+        self._tombstone_ms = topic.time_ms - int(topic.configs.get("delete.retention.ms", 0))
+
+    def _segments(self, stop: int) -> list[Segment]:
+        return [each for each in self._partition.segments if each.start < stop]
+
+    def is_due(self) -> bool:
+        """Return whether a third of the bytes are new, which limits rewrites and uploads."""
+        segments = self._segments(self._stop)
+        dirty = sum(each.size for each in segments if each.end > self._partition.compacted)
+        return 3 * dirty > sum(each.size for each in segments)
+
+    def run(self) -> str | None:
+        """Compact the partition, or return what prevents it."""
+        if any(self._store.check(self._tp, each) for each in self._segments(self._stop)):
+            return "it is damaged. Run kavka backup check"
+        earlier = self._partition.compacted
+        try:
+            while self._partition.compacted < self._stop:
+                self._round(earlier)
+        except KafkaError as error:
+            return str(error)
+        return None
+
+    def _reads(self, offset: int, stop: int) -> Iterator[list[Batch]]:
+        while offset < stop:
+            fetched = self._store.read(self._tp, self._partition.segments, offset, stop, READ_BYTES)
+            yield list(fetched.batches)
+            offset = fetched.next_offset
+
+    def _map_keys(self) -> tuple[dict[bytes, int], int]:
+        """Return the latest offsets of the next keys, and the offset up to which they were read."""
+        latest: dict[bytes, int] = {}
+        for batches in self._reads(self._partition.compacted, self._stop):
+            for batch in batches:
+                latest.update(
+                    (_digest(r.key), r.offset) for r in batch.records()[0] if r.key is not None
+                )
+                if len(latest) >= KEYS_MAX:
+                    return latest, batch.stop
+        return latest, self._stop
+
+    def _round(self, earlier: int) -> None:
+        """Remove overwritten records, and old tombstones that an earlier pruning has seen."""
+        partition, (latest, mapped) = self._partition, self._map_keys()
+
+        def is_needed(record: Record) -> bool:
+            if record.key is None:
+                return True
+            if (
+                record.value is None
+                and record.offset < earlier
+                and record.timestamp < self._tombstone_ms
+            ):
+                return False
+            return latest.get(_digest(record.key), 0) <= record.offset
+
+        def filtered(batches: list[Batch]) -> Iterator[Parsed]:
+            for batch in batches:
+                kept = list(filter(is_needed, batch.records()[0]))
+                if kept and (found := trimmed(batch)):
+                    is_whole = len(kept) == found[0].records_count
+                    yield (
+                        found if is_whole else rebuilt(found[0], kept, batch.start, kept[-1].offset)
+                    )
+
+        old = self._segments(mapped)
+        new: list[Segment] = []
+        end = partition.start
+        for batches in self._reads(end, old[-1].end if old else end):
+            for chunk in chunks(filtered(batches), end, end, self._origin, Gaps()):
+                self._store.write(self._tp, new, chunk.data, SEGMENT_BYTES)
+                end = chunk.stop
+        partition.segments[: len(old)] = new
+        partition.compacted = mapped
+        partition.add_defect(Defect("compacted", partition.start, mapped))
+        self._store.save_after(0)
+
+
+def _digest(key: bytes) -> bytes:
+    return blake2b(key, digest_size=15).digest()

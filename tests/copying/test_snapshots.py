@@ -1,0 +1,311 @@
+"""Snapshots, generations, damage and the ``kavka backup`` commands."""
+
+import shutil
+import signal
+import tarfile
+import time
+from pathlib import Path
+
+import pytest
+
+from kavka.client.copy import backup as backup_side
+from kavka.client.copy import backup_run, history, prune
+from kavka.client.copy.store import Store
+from tests.copying.helpers import (
+    backup,
+    bounds,
+    commit,
+    committed,
+    copy,
+    copying,
+    create,
+    fill,
+    finished_files,
+    headers,
+    line,
+    must,
+    producer,
+    purge,
+    read,
+    refusal,
+    send,
+)
+from tests.support import secured
+from tests.support.broker_process import BrokerProcess, running_broker, wait_for
+from tests.support.cli import run
+
+COMPACTED = "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0"
+
+
+def offsets(broker: BrokerProcess, topic: str) -> list[int]:
+    return [each[0] for each in read(broker, topic)]
+
+
+def flip(path: Path, position: int) -> None:
+    data = bytearray(path.read_bytes())
+    data[position] ^= 1
+    path.write_bytes(data)
+
+
+def test_a_restore_names_a_hole_and_can_leave_out_what_was_deleted(
+    old: BrokerProcess, new: BrokerProcess, topic: str, tmp_path: Path
+) -> None:
+    fill(old, topic, "retention.bytes=2000")
+    commit(old, topic, topic, 5)
+    copy(old, tmp_path, "--topic", topic, "--fail-on-loss")
+    send(producer(old), topic, range(10))
+    purge(old, topic, 25)
+    must(old, f"groups --delete --group {topic}")
+    assert "--fail-on-loss" in refusal(old, tmp_path, "--topic", topic, "--fail-on-loss")
+    assert [len(each["defects"]) for each in backup("list", tmp_path)] == [0, 1]
+    output = run(*line(tmp_path, new, "--as", f"{topic}-all")).stdout
+    assert "offsets 20 and 24" in output and "Done" not in output and f"Groups: {topic}" in output
+    assert not any(each.is_control for each in headers(new, f"{topic}-all"))
+    assert not copy(tmp_path, new, "--exact", "--fail-on-loss")["groups"]
+    assert read(new, topic) == read(old, topic)
+    assert "retention.bytes=2000" in must(new, f"topics --describe --topic {topic}")
+    assert "no snapshot 9" in refusal(tmp_path, new, "--snapshot", "9")
+    assert run(*line(old, new, "--exact")).returncode
+
+
+def test_a_restore_ends_at_the_last_finished_run(
+    old: BrokerProcess,
+    new: BrokerProcess,
+    topic: str,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def fail(*_: object) -> None:
+        raise OSError("interrupted")
+
+    fill(old, topic)
+    copy(old, tmp_path, "--topic", topic)
+    send(producer(old), topic, range(10))
+    fill(old, f"{topic}z")
+    monkeypatch.setattr(backup_side.BackupSide, "finish", lambda self, *_: fail(self.store.save()))
+    refusal(old, tmp_path, "--topic", f"{topic}z?")
+    report = copy(tmp_path, new)
+    assert sum("did not finish" in each for each in report["not_copied"]) == 2
+    assert ([*report["topics"]], bounds(new, topic)) == ([topic], (0, 20))
+
+
+def test_until_takes_the_state_from_the_snapshot_before_it(
+    old: BrokerProcess, new: BrokerProcess, topic: str, tmp_path: Path
+) -> None:
+    fill(old, topic)
+    commit(old, topic, topic, 4)
+    copy(old, tmp_path, "--topic", topic)
+    send(producer(old), topic, range(5))
+    fill(old, f"{topic}-before")
+    until = int(time.time() * 1000) + 1
+    must(old, f"topics --alter --topic {topic} --partitions 2")
+    fill(old, f"{topic}-after")
+    send(producer(old), topic, range(5), partition=0)
+    commit(old, topic, topic, 30)
+    copy(old, tmp_path, "--topic", f"{topic}.*")
+    topics = copy(tmp_path, new, "--until", str(until))["topics"]
+    assert {n: (t["partitions"], t["records"]) for n, t in topics.items()} == {
+        topic: (1, 25),
+        f"{topic}-before": (1, 20),
+    }
+    assert committed(new, topic, topic)[0] == 4
+    assert "earlier state" in refusal(old, tmp_path, "--topic", topic, "--until", str(until))
+
+
+def test_offsets_are_restored_alone_unless_the_topic_was_recreated(
+    old: BrokerProcess, new: BrokerProcess, topic: str, tmp_path: Path
+) -> None:
+    fill(old, topic)
+    commit(old, topic, topic, 4)
+    copy(old, tmp_path, "--topic", topic)
+    records = read(old, topic)
+    send(producer(old), topic, range(5))
+    commit(old, topic, topic, 25)
+    copy(tmp_path, old, "--offsets-only", "--group", topic)
+    assert committed(old, topic, topic) == (4, "note")
+
+    must(old, f"topics --delete --topic {topic}")
+    fill(old, topic)
+    assert "other records" in refusal(tmp_path, old, "--offsets-only", "--group", topic)
+    assert "new generation" in copy(old, tmp_path, "--topic", topic)["warnings"][0]
+    report = copy(tmp_path, new)
+    assert "--snapshot 1 " in report["not_copied"][0] and not report["groups"]
+    copy(tmp_path, new, "--snapshot", "1", "--as", f"{topic}-1")
+    assert (read(new, topic), read(new, f"{topic}-1")) == (read(old, topic), records)
+
+
+def test_a_denied_topic_fails_the_job_and_a_deleted_one_does_not(tmp_path: Path) -> None:
+    settings = {
+        "authorizer.class.name": secured.AUTHORIZER,
+        "allow.everyone.if.no.acl.found": "true",
+    }
+    directory = tmp_path / "b"
+    with running_broker(tmp_path / "data", settings) as broker:
+        for name in ("denied", "deleted", "other"):
+            fill(broker, name)
+        copy(broker, directory)
+        must(broker, "topics --delete --topic deleted")
+        assert "deleted was deleted" in copy(broker, directory)["warnings"][0]
+        must(broker, "acls --add --allow-principal User:shop --operation All --topic denied")
+        send(producer(broker), "other", [1])
+        for options in ((), (), ("--verify",)):
+            assert "--exclude-topic" in refusal(broker, directory, *options)
+        assert backup("prune", directory, "--keep-last", "1")["removed_topics"] == ["deleted"]
+        assert "too old" in backup("check", directory, "--max-age", "1d", code=1)["errors"][0]
+        report = copy(directory, tmp_path / "c")
+        assert {n: t["records"] for n, t in report["topics"].items()} == {"denied": 20, "other": 21}
+        assert "denied: changes since snapshot 2" in report["lost"][0]
+        copy(broker, directory, "--exclude-topic", "denied")
+
+
+def test_damage_is_skipped_on_request_and_repaired(
+    old: BrokerProcess,
+    new: BrokerProcess,
+    topic: str,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(backup_run, "SCRUB_BYTES", 0)  # as in a large backup
+    create(old, topic)
+    for _ in range(3):
+        send(producer(old, batch_num_messages=1), topic, range(5))
+        copy(old, tmp_path, "--topic", topic)
+    first, second, third = sorted(tmp_path.rglob("*.log"))
+    flip(first, 100)
+    second.unlink()
+    flip(third, -5)
+    assert "--skip-damaged" in refusal(tmp_path, new)
+    assert len(copy(tmp_path, new, "--skip-damaged", "--as", f"{topic}-rest")["lost"]) == 3
+    assert offsets(new, f"{topic}-rest") == [1, 2, 3, 4, 10, 11, 12, 13]
+    warnings = copy(old, tmp_path, "--topic", topic)["warnings"]
+    assert ["copied again" in each for each in warnings] == [True, True]
+    assert len(backup("check", tmp_path, code=1)["errors"]) == 1
+    copy(old, tmp_path, "--topic", topic)
+    copy(old, tmp_path, "--topic", topic, "--verify")
+    assert not first.exists()
+
+    purge(old, topic, 3)
+    min(tmp_path.rglob("*.log")).unlink()
+    assert "offsets 0 and 2" in refusal(old, tmp_path, "--topic", topic)
+    copy(old, tmp_path, "--topic", topic)
+    copy(tmp_path, new, "--exact")
+    assert read(new, topic) == read(old, topic)
+    (tmp_path / "snapshots" / "000001.json").unlink()
+    assert "Snapshot 1" in backup("check", tmp_path, code=1)["errors"][0]
+    backup("prune", tmp_path, "--keep-last", "1")
+    (tmp_path / "manifest.json").unlink()
+    assert "manifest.spare.json" in refusal(old, tmp_path)
+    shutil.copy(tmp_path / "manifest.spare.json", tmp_path / "manifest.json")
+    backup("check", tmp_path, "--max-age", "1h")
+    monkeypatch.setattr(history, "now_ms", lambda: time.time() * 1000 + 3_600_001)
+    backup("check", tmp_path, "--max-age", "1h", code=1)
+
+
+def test_no_bad_bit_yields_a_wrong_record(old: BrokerProcess, topic: str, tmp_path: Path) -> None:
+    create(old, topic)
+    send(producer(old, batch_num_messages=1), topic, range(4), value="v")
+    copy(old, tmp_path, "--topic", topic)
+    [log] = tmp_path.rglob("*.log")
+    for position in range(log.stat().st_size):
+        flip(log, position)
+        store = Store(tmp_path)
+        [(tp, partition)] = store.partitions()
+        lost = [n for d in store.check(tp, partition.segments[0]) for n in range(d.start, d.stop)]
+        reads = [store.read(tp, partition.segments, n, n + 1, 1) for n in range(4)]
+        found = [(r.offset, int(r.key)) for f in reads for b in f.batches for r in b.records()[0]]
+        assert lost and found == [(n, n) for n in range(4) if n not in lost]
+        flip(log, position)
+
+
+def test_pruning_compacts_only_what_the_source_had_compacted(
+    old: BrokerProcess,
+    new: BrokerProcess,
+    topic: str,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(prune, "KEYS_MAX", 3)
+    for broker, directory in ((old, tmp_path / "dirty"), (new, tmp_path / "clean")):
+        create(broker, topic, *COMPACTED)
+        send(producer(broker), topic, [0], key="once")
+        for _ in range(4):
+            send(producer(broker, linger_ms=1000), topic, range(19))
+            send(producer(broker), topic, [0], key="last")  # in a segment of its own
+            if broker is new:
+                wait_for("compaction", lambda: len(read(new, topic)) <= 13)
+            assert not copy(broker, directory, "--topic", topic)["lost"]
+        files = finished_files(directory)
+        plan = backup("prune", directory, "--keep-last", "1", "--dry-run")
+        assert not backup("prune", directory, "--keep-last", "1", "--keep-within", "1h")["removed"]
+        assert (plan["removed"], finished_files(directory)) == ([1, 2, 3], files)
+        assert backup("prune", directory, "--keep-last", "1")["compacted"] == plan["compacted"]
+        assert not copy(directory, old, "--as", f"{topic}-{directory.name}")["lost"]
+    assert offsets(old, f"{topic}-dirty") == [*range(81)]
+    assert offsets(old, f"{topic}-clean") == [0, *range(50, 61), *range(70, 81)]
+
+
+def test_a_restore_names_missed_tombstones(
+    old: BrokerProcess, new: BrokerProcess, topic: str, tmp_path: Path
+) -> None:
+    fill(new, topic, *COMPACTED, "delete.retention.ms=1")
+    assert not copy(new, tmp_path, "--topic", topic)["lost"]
+    send(producer(new), topic, [1], value=None)
+
+    def is_removed() -> bool:
+        send(producer(new), topic, [2])
+        return 20 not in offsets(new, topic)
+
+    wait_for("the tombstone's removal", is_removed)
+    copy(new, tmp_path, "--topic", topic)
+    assert "deleted keys may reappear" in copy(tmp_path, old)["lost"][0]
+
+
+def test_a_backup_of_0_5_is_restored_continued_and_pruned(
+    old: BrokerProcess, tmp_path: Path
+) -> None:
+    """The archive has a broker's data, and its backup after each of four transactions."""
+    with tarfile.open(Path(__file__).with_name("backup-0.5.0.tar.gz")) as archive:
+        archive.extractall(tmp_path, filter="data")
+    directory = tmp_path / "backup"
+    files = finished_files(directory)
+    with running_broker(tmp_path / "data") as broker:
+        backup("check", directory)
+        copy(directory, old)
+        assert read(old, "orders") == read(broker, "orders")
+        assert (bounds(old, "orders"), committed(old, "billing", "orders")) == (
+            (3, 30),
+            (12, "note"),
+        )
+        assert all(each.records_count for each in headers(old, "orders"))
+        must(broker, "topics --delete --topic gone")
+        send(producer(broker), "orders", range(5))
+        assert copy(broker, directory)["topics"]["orders"]["records"] == 5
+        copy(broker, directory, "--verify")
+        assert files.items() < finished_files(directory).items()
+        purge(broker, "orders", 30)
+        copy(broker, directory)
+        backup("prune", directory, "--keep-last", "1")
+        assert not any(each.exists() for each in files)
+        copy(directory, old, "--as", "pruned")
+        assert read(old, "pruned") == read(broker, "orders")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGKILL])
+def test_follow_leaves_few_snapshots_and_loses_no_pass(
+    old: BrokerProcess, new: BrokerProcess, topic: str, tmp_path: Path, stop: int
+) -> None:
+    def end() -> int:
+        latest = (tmp_path / "manifest.json").exists() and Store(tmp_path).manifest.latest
+        return latest.topics[topic].partitions[0].end if latest else 0
+
+    create(old, topic)
+    with copying(old, tmp_path, "--topic", topic, "--follow") as process:
+        for count in range(1, 5):
+            send(producer(old), topic, [count])
+            wait_for("a pass", lambda count=count: end() == count)
+        process.send_signal(stop)
+        process.wait(120)
+    assert len(backup("list", tmp_path)) == 2 >= len([*tmp_path.rglob("*.log")])
+    copy(tmp_path, new)
+    assert read(new, topic) == read(old, topic)
