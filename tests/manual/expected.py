@@ -146,6 +146,7 @@ EXPECTED = {
             " --until 2040-01-31T09:00": "Groups: billing"
         },
     ),
+    "docs/copy.md": Expected(RUNNING, shows={"(": "No damage."}),
     "docs/cluster.md": Expected(
         RUNNING,
         by_hand={
