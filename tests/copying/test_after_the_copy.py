@@ -136,6 +136,7 @@ def test_verify_says_when_it_cannot_track_all_keys(
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("without_markers")
 def test_a_later_backup_keeps_restored_records_behind_compacted_empty_batches(
     old: BrokerProcess, new: BrokerProcess, topic: str, tmp_path: Path
 ) -> None:
