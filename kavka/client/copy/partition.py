@@ -17,6 +17,7 @@ from kavka.client.copy.model import (
     TopicState,
 )
 from kavka.config.limits import DECOMPRESSED_BATCH_BYTES_MAX
+from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import (
     HEADER_SIZE,
     NO_TIMESTAMP,
@@ -57,14 +58,6 @@ class Replica:
         await reader.advance()
         return reader.batch is not None
 
-    async def retained_by(self, expiry_ms: int) -> tuple[int, int] | None:
-        """Return the offset and timestamp of the first batch that is not older than a time."""
-        offset = await self.side.offset_at(self.tp, max(expiry_ms, 0))
-        if offset is None or offset >= self.extent.stable:
-            return None
-        header = await self.header_before(offset + 1)
-        return None if header is None else (header.base_offset, header.max_timestamp)
-
 
 @dataclass
 class Pair:
@@ -91,9 +84,19 @@ class Pair:
         Retention judges a segment by its newest timestamp, which may even be that of a deleted
         record. The marker that covers the copy's deleted offsets gets this timestamp.
         """
-        found = await self.source.retained_by(now_ms - retention_ms)
-        if found is None or found[0] > self.source.extent.start:
-            self.anchor = now_ms if found is None else min(found[1], now_ms)
+        source = self.source
+        try:
+            offset = await source.side.offset_at(source.tp, max(now_ms - retention_ms, 0))
+        except KafkaError as error:
+            if error.code is ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT:
+                return  # the records have no timestamps
+            raise
+        if offset is None or offset >= source.extent.stable:
+            self.anchor = now_ms
+        elif offset > source.extent.start:
+            header = await source.header_before(offset + 1)
+            if header is None or header.base_offset > source.extent.start:
+                self.anchor = min(header.max_timestamp, now_ms) if header else now_ms
 
     async def require_continuable(self, now_ms: int) -> BatchHeader | None:
         """Raise Diverged unless the target is empty or an earlier copy of the source.
