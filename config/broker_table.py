@@ -599,7 +599,7 @@ _OWN_ROWS: Final[tuple[_Row, ...]] = (
      "high watermark; 0 keeps none."),
     ("log.scrub.interval.ms", LONG, 604_800_000, Range(-1), LOW, CLUSTER,
      "Time between the passes that verify all records on disk; -1 turns them off."),
-    ("log.scrub.bytes.per.second", LONG, 8_388_608, Range(65_536), LOW, CLUSTER,
+    ("log.scrub.bytes.per.second", LONG, 4_194_304, Range(65_536), LOW, CLUSTER,
      "Rate of those passes in each log directory. Each batch counts 2 KB extra, for its CPU time."),
     ("log.verify.old.reads", BOOLEAN, True, None, LOW, CLUSTER,
      "Verify all fetched records that are over a minute or two old. Otherwise only those that are "

@@ -322,6 +322,10 @@ def written_end(fd: int, start: int, end: int) -> int:
     return end
 
 
+_DIRECT_BUFFER_MAX: Final = 2 << 20
+_direct_buffer: dict[str, memoryview] = {}
+
+
 def read_direct(path: str, size: int, offset: int) -> bytes | None:
     """Read a range with O_DIRECT, or return None if the system or the volume lacks that."""
     if not hasattr(os, "O_DIRECT") or not hasattr(os, "preadv"):
@@ -329,14 +333,19 @@ def read_direct(path: str, size: int, offset: int) -> bytes | None:
     import mmap
 
     skipped = offset % mmap.PAGESIZE
+    length = (skipped + size + mmap.PAGESIZE - 1) & -mmap.PAGESIZE
+    aligned = _direct_buffer.pop("spare", None)  # new pages would cost more than the read
+    if aligned is None or len(aligned) < length:
+        aligned = memoryview(mmap.mmap(-1, length, flags=mmap.MAP_PRIVATE))
     try:
         fd = os.open(path, os.O_RDONLY | os.O_DIRECT)
         try:
-            with mmap.mmap(-1, (skipped + size + mmap.PAGESIZE - 1) & -mmap.PAGESIZE) as aligned:
-                count = os.preadv(fd, [aligned], offset - skipped)
-                return aligned[skipped : min(count, skipped + size)]
+            count = os.preadv(fd, [aligned[:length]], offset - skipped)
+            return bytes(aligned[skipped : min(count, skipped + size)])
         finally:
             os.close(fd)
+            if length <= _DIRECT_BUFFER_MAX:
+                _direct_buffer["spare"] = aligned
     except OSError as error:
         if error.errno == errno.EINVAL:
             return None

@@ -32,10 +32,10 @@ RATE: Final = "log.scrub.bytes.per.second"
 VERIFIES_READS: Final = "log.verify.old.reads"
 STATE_FILE: Final = ".kavka_scrub"
 TICK_SECONDS: Final = 60.0
-_CHUNK: Final = 1 << 19
+_CHUNK: Final = 1 << 20
 _FIRST_PASS_SECONDS: Final = 600.0  # after a start, which has more urgent work
 _READ_CREDIT_MAX: Final = 512 << 20  # for reads of new records; about a quarter of a CPU second
-_READ_CREDIT_PER_SECOND: Final = 4 << 20
+_READ_CREDIT_PER_SECOND: Final = 1 << 20
 _READ_COST: Final = 256 << 10  # a task and a thread take as much CPU as verifying this many bytes
 _TAIL_SHARE: Final = 16  # readers at the log end get this part of it
 
