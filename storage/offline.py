@@ -27,11 +27,14 @@ class RewriteError(Exception):
 @contextmanager
 def locked(fs: FileSystem, log_dir: str, keys: Keyring) -> Iterator[meta.Meta]:
     """Lock a cleanly closed log directory. Raises RewriteError and LogDirectoryError."""
-    lock = meta.DirectoryLock(fs, log_dir)
+    found = meta.read_meta(fs, log_dir)  # first, because the lock leaves a file behind
+    if found is None:
+        raise RewriteError(f"{log_dir} is not a broker's log directory (an entry of log.dirs)")
     try:
-        found = meta.read_meta(fs, log_dir)
-        if found is None:
-            raise RewriteError(f"{log_dir} is not a broker's log directory (an entry of log.dirs)")
+        lock = meta.DirectoryLock(fs, log_dir)
+    except meta.LogDirectoryError as error:  # its advice is for a starting broker
+        raise meta.LogDirectoryError(f"{str(error).rpartition(': ')[0]}: stop it first") from None
+    try:
         if not meta.was_clean_shutdown(fs, log_dir):
             raise RewriteError(
                 f"{log_dir} was not shut down cleanly: start a broker on it, then stop the broker"
@@ -41,7 +44,7 @@ def locked(fs: FileSystem, log_dir: str, keys: Keyring) -> Iterator[meta.Meta]:
                 raise RewriteError(
                     f"{use.example} is encrypted with key {use.key_id}, which was not provided"
                 )
-        yield found
+        yield meta.read_meta(fs, log_dir) or found  # the last holder may have changed it
     finally:
         lock.release()
 

@@ -1,6 +1,7 @@
 """The search for all that one partition has lost. Unlike log recovery, it changes no file."""
 
 import os
+from bisect import bisect_left
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -69,6 +70,7 @@ class StoredLog:
         limit = named if named == recovery_point > max(bases, default=0) else None
         for segment, following in zip(self.segments, [*bases[1:], limit], strict=False):
             segment.next_base = following
+        self._neighbours: list[BatchPosition] = []  # the intact batches around each loss
         self.producers: dict[int, ProducerEntry] | None = None  # as of the log end offset
         with suppress(CorruptSnapshot):
             entries = decode_snapshot(self._read(self.end_offset, SNAPSHOT_SUFFIX))
@@ -84,12 +86,14 @@ class StoredLog:
         gaps: list[Loss] = []  # valid if the log was ever compacted
         indexes = [base for base, suffix in self._files if suffix in INDEX_SUFFIXES]
         orphans = set(indexes) - {each.base_offset for each in self.segments}
+        stretches: dict[int, list[BatchPosition]] = {}  # the first and last batch between losses
         for segment in self.segments:
             reader, expected = segment.reader(), segment.base_offset
             end = segment.next_base or self.end_offset
             for each in reader.survey(0, expected):
                 if not isinstance(each, Damage):
                     is_compacted |= each.base_offset > expected and each.header is not None
+                    stretches.setdefault(len(losses) + len(gaps), [each, each])[1] = each
                 elif each.position + each.size < segment.size:
                     losses.append(self._loss(segment, each))
                 elif expected < end or reader.data_end(each.position) > each.position:
@@ -106,7 +110,14 @@ class StoredLog:
                 elif self._read(end, GAP_SUFFIX) != b"%d" % expected:
                     gaps.append(gap)
             segment.release()
+        self._neighbours = [batch for ends in stretches.values() for batch in ends]
         return sorted(losses if is_compacted else losses + gaps, key=lambda one: one.offsets.start)
+
+    def timestamps_around(self, loss: Loss) -> tuple[int, int]:
+        """Return the timestamps of the intact batches before and after a found loss, or -1."""
+        at = bisect_left(self._neighbours, loss.offsets.start, key=lambda each: each.base_offset)
+        before = self._neighbours[at - 1].max_timestamp if at else -1
+        return before, self._neighbours[at].max_timestamp if at < len(self._neighbours) else -1
 
     def _loss(self, segment: Segment, found: Damage) -> Loss:
         first, last = found.base_offset, found.last_offset

@@ -16,12 +16,14 @@ KEYS = str(Path(__file__).parents[1] / "encryption" / "one.keys")
 
 
 def flip_batches(path, *numbers):
-    data, ends = bytearray(path.read_bytes()), [0]
-    while ends[-1] < len(data):
-        ends.append(ends[-1] + 12 + int.from_bytes(data[ends[-1] + 8 : ends[-1] + 12]))
-    for number in numbers:
-        data[ends[number + 1] - 3] ^= 1
-    path.write_bytes(data)
+    """Flip a bit in these batches in place, since a broker may have the file mapped."""
+    with path.open("r+b") as file:
+        data, end = file.read(1 << 16), 0
+        for number in range(max(numbers) + 1):
+            end += 12 + int.from_bytes(data[end + 8 : end + 12])
+            if number in numbers:
+                file.seek(end - 3)
+                file.write(bytes([data[end - 3] ^ 1]))
 
 
 def consumer_of(broker):
@@ -81,7 +83,7 @@ def test_damage_is_found_shown_and_salvaged(tmp_path, read):
             consumer.commit(offsets=[TopicPartition("t", 0, offset)], asynchronous=False)
         consumer.close()
         assert "never" in kavka(broker, "scrub").stdout
-        assert run("salvage", *offline).returncode == 1
+        assert run("salvage", *offline).stderr.endswith("stop it first\n")
         broker.stop()
         flip_batches(next(data.glob("t-0/*.log")), 1, 3, 6, 10)
         broker.settings["management.listener"] = f"127.0.0.1:{free_port()}"
@@ -90,7 +92,9 @@ def test_damage_is_found_shown_and_salvaged(tmp_path, read):
         assert (scrubbed.returncode, "never" in scrubbed.stdout) == (1, False)
         place = "t-0 offsets 1 to 1, 3 to 3, 6 to 6, 10 to 10 (no other replica)"
         assert place in scrubbed.stderr
-        assert place in kavka(broker, "doctor").stdout
+        diagnosis = kavka(broker, "doctor").stdout
+        assert place in diagnosis
+        assert "None has failed, but records are damaged" in diagnosis
 
         def has_metric():
             with urlopen(f"{broker.console.rstrip('/')}/metrics") as response:

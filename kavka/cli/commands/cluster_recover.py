@@ -95,11 +95,11 @@ def _broker_config(path: str | None, assignments: tuple[str, ...]) -> BrokerConf
         raise click.ClickException(
             "zookeeper.connect is not set: pass the settings of a broker of the cluster in --config"
         )
-    _require_own_directories(config.log_dirs)
+    require_own_directories(config.log_dirs)
     return config
 
 
-def _require_own_directories(paths: Collection[str]) -> None:
+def require_own_directories(paths: Collection[str]) -> None:
     """Reject a missing log directory, and root, whose new files the broker could not write."""
     for path in paths:
         if not Path(path).is_dir():

@@ -7,12 +7,15 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from kavka.cli.commands.cluster_recover import require_own_directories
 from kavka.cli.commands.log_tools import KEYS, keyring
+from kavka.cli.output import format_time
 
 if TYPE_CHECKING:
     from kavka.protocol.topics import TopicPartition
     from kavka.storage.encryption.keys import Keyring
     from kavka.storage.salvage.rewrite import Salvage
+    from kavka.storage.salvage.stored_log import StoredLog
 
 _RISKS: Final = {
     "__consumer_offsets": "A committed offset may be among them: its group then resumes from an "
@@ -43,6 +46,8 @@ def salvage(
     lost. With --execute, it sets the damaged bytes aside and makes consumers skip their offsets.
     All other records keep theirs. It needs free space for those bytes and one segment. You can
     interrupt it and run it again.
+
+    In a cluster, salvage the replica that loses least. The others then repair themselves from it.
     """
     import logging
 
@@ -51,6 +56,8 @@ def salvage(
     from kavka.storage.offline import RewriteError, locked
 
     logging.getLogger("kavka").addHandler(logging.NullHandler())
+    if execute:
+        require_own_directories([directory])
     keys = keyring(encryption_keys)
     try:
         with locked(FileSystem(), directory, keys):
@@ -90,7 +97,7 @@ def _salvage_all(directory: str, names: tuple[str, ...], keys: "Keyring", execut
             log = StoredLog(fs, os.path.join(directory, name), keys, ends.get(partition, 0))
             if losses := log.find_losses(is_compacted=partition in cleaned):
                 job = Salvage(partition, log, losses)
-                _describe(job, is_compacted=partition in cleaned)
+                _describe(job, log, is_compacted=partition in cleaned)
                 if execute and (path := job.execute(SystemClock(), Random())):
                     click.echo(f"  The bytes are kept for log.truncated.retention.ms in {path}")
                 damaged += 1
@@ -106,11 +113,13 @@ def _salvage_all(directory: str, names: tuple[str, ...], keys: "Keyring", execut
     return status
 
 
-def _describe(job: "Salvage", *, is_compacted: bool) -> None:
+def _describe(job: "Salvage", log: "StoredLog", *, is_compacted: bool) -> None:
     click.echo(f"{job.partition} loses:")
     for loss in job.losses:
         place = f"{loss.damage.size} bytes of {os.path.basename(loss.segment.path)}"
         click.echo(f"  {_span(loss.offsets)} ({place}): {loss.damage.reason}")
+        before, after = (format_time(at) if at >= 0 else "-" for at in log.timestamps_around(loss))
+        click.echo(f"    timestamp before: {before}, after: {after}")
     if risk := _RISKS.get(job.partition.topic):
         click.echo(f"  {risk}")
     condition = "" if is_compacted or risk else " if the topic is compacted"
@@ -124,6 +133,12 @@ def _describe(job: "Salvage", *, is_compacted: bool) -> None:
         if marker.guessed:
             outcome = f"its records in {_span(marker.guessed)} get ABORTED; the outcome is unknown"
         click.echo(f"  Producer {marker.producer_id}: {outcome}.")
+    if any(marker.guessed for marker in job.plan.markers.values()):
+        # A repair copies no marker that displaced an intact batch, and a patch keeps its indexes.
+        click.echo(
+            "  A repair cannot pass such an abort on. If the partition is replicated, stop all its "
+            "replicas, and salvage each before you start any."
+        )
 
 
 def _span(offsets: range) -> str:

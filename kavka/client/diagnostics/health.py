@@ -112,7 +112,9 @@ _DAMAGED: Final = msgspec.structs.replace(
     _FAILED_DIRECTORY,
     affects=lambda report: report.damaged_partitions,
     reasons=lambda report: report.damaged_places,
-    problem=lambda names: tr("Records are damaged on %(brokers)s", brokers=names),
+    problem=lambda names: tr(
+        "None has failed, but records are damaged on %(brokers)s", brokers=names
+    ),
     advice=tr(
         "Start all replicas, so that the broker can repair the records. If none has them, stop "
         "the broker and run kavka salvage. Check the disk."

@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import os
 import random
 import re
 import tarfile
@@ -257,3 +258,43 @@ def test_no_checkpoint_keeps_the_old_producer_state(tmp_path):
     flip(min(tmp_path.glob("*/*.log")), -3)
     assert run("salvage", str(tmp_path), "--execute").returncode == 0
     assert with_log(tmp_path, committed) == {2}
+
+
+def test_the_preview_dates_a_loss_by_its_neighbours(tmp_path):
+    def work(log):
+        for second in range(1, 6):
+            put(log, (b"k", b"v"), timestamp=4_102_444_800_000 + second * 1000)
+
+    with_log(tmp_path, work)
+    flip(next(tmp_path.glob("*/*.log")), 205)
+    shown = run("salvage", str(tmp_path)).stdout
+    assert "before: 2100-01-01T00:00:02.000Z, after: 2100-01-01T00:00:04.000Z" in shown
+
+
+@pytest.mark.parametrize("is_known", [True, False])
+def test_a_guessed_outcome_needs_salvage_on_every_replica(tmp_path, is_known):
+    def work(log):
+        write(log, 1)
+        end_transaction(log, 1, commit=True)
+
+    with_log(tmp_path, work)
+    flip(next(tmp_path.glob("*/*.log")), -3)
+    if not is_known:
+        next(tmp_path.glob("*/*.snapshot")).unlink()
+    assert ("stop all its replicas" in run("salvage", str(tmp_path)).stdout) != is_known
+
+
+def test_a_wrong_directory_is_left_alone(tmp_path):
+    assert "not a broker's log directory" in run("salvage", str(tmp_path)).stderr
+    assert not [*tmp_path.iterdir()]
+
+
+def test_root_leaves_no_files_that_the_broker_cannot_write(tmp_path, monkeypatch):
+    with_log(tmp_path, lambda log: write(log, 0))
+    flip(next(tmp_path.glob("*/*.log")), -3)
+    os.chown(tmp_path, os.geteuid() or 1000, -1)
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    files = contents(tmp_path)
+    assert "loses" in run("salvage", str(tmp_path)).stdout
+    assert "as that user" in run("salvage", str(tmp_path), "--execute").stderr
+    assert contents(tmp_path) == files
