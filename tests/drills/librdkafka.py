@@ -88,7 +88,7 @@ def transact(bootstrap: str, topic: str, transactional_id: str) -> None:
 
 def consume(bootstrap: str, topics: list[str], group: str) -> None:
     settings = {"bootstrap.servers": bootstrap, "group.id": group, "auto.offset.reset": "earliest"}
-    consumer = Consumer(settings)
+    consumer = Consumer({**settings, "check.crcs": True})
     consumer.subscribe(topics, on_assign=lambda *_: event("assigned", group))
     while True:
         message = consumer.poll()
