@@ -127,8 +127,7 @@ class _DirectoryCheck:
                 deep=self._deep,
                 keys=self._keys,
             ).run()
-            if not found.kind:
-                extents[found.topic_partition] = extent
+            extents[found.topic_partition] = extent
         self._compare(checkpoints.RECOVERY_POINTS, recovery_points, extents)
         self._compare(checkpoints.LOG_START_OFFSETS, starts, extents)
         if self._clean:  # after a crash, these checkpoints may be ahead of the synced log
@@ -202,7 +201,7 @@ class _DirectoryCheck:
             found = parse_directory(name)
             if found is None:
                 self.report.note(name, None, "the directory is not named like a partition")
-            elif found.kind not in ("delete", "stray"):
+            elif not found.kind:
                 partitions.append((name, found))
         return partitions
 
