@@ -33,6 +33,13 @@ def _expand_abbreviation(token: str) -> str:
     help="Override one setting from the file or the environment. Can be repeated.",
 )
 @click.option(
+    "--port",
+    "-p",
+    type=click.IntRange(0, 65535),
+    metavar="PORT",
+    help="Listen on this port instead of 9092.",
+)
+@click.option(
     "--kafka-env",
     is_flag=True,
     help="Apply KAFKA_*, KAFKA_CFG_* and CLUSTER_ID as the Apache, Confluent and Bitnami images "
@@ -78,6 +85,7 @@ def serve(
     also_at: str | None,
     chaos: bool,
     chaos_seed: int | None,
+    port: int | None,
 ) -> int:
     """Run a broker until it receives SIGTERM or SIGINT.
 
@@ -97,7 +105,11 @@ def serve(
     chaos = chaos or chaos_seed is not None
     if chaos and not ephemeral:
         raise click.UsageError("--chaos and --chaos-seed require --ephemeral")
+    if port is not None:
+        assignments += (f"port={port}",)
     loaded = load.read(path, os.environ, assignments, kafka_env=kafka_env)
+    if port is not None and (ephemeral or loaded.config.get_optional_str("listeners")):
+        raise click.UsageError("--port cannot be used with --ephemeral or the listeners setting")
     if schema_registry and not loaded.config.get_str(SCHEMA_REGISTRY_SETTING):
         console = "" if ephemeral else loaded.config.get_str("management.listener")
         host = console.rpartition(":")[0] if console else "127.0.0.1"
