@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 import click
 
 from kavka.cli.output import ignore_broken_pipe
+from kavka.cli.script_mode import is_script
 
 if TYPE_CHECKING:
     from kavka.client.connection import ClusterClient
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
+BOOTSTRAP_SERVER_ENV: Final = "KAVKA_BOOTSTRAP_SERVER"
+"""Environment variable that names the cluster if neither an option nor a client property does."""
 COMMAND_CONFIG_ENV: Final = "KAVKA_COMMAND_CONFIG"
 """Environment variable that provides the default for ``--command-config``."""
 BOOTSTRAP_SERVER: Final = click.option(
@@ -57,7 +60,10 @@ class ConnectionOptions(NamedTuple):
 
             if variables.kafka_env_enabled(os.environ):
                 values["sasl.jaas.config"] = images.client_login(os.environ) or ""
-        return parse_settings(values, self.servers)
+        servers = self.servers
+        if not (servers or values.get("bootstrap.servers", "").strip() or is_script()):
+            servers = with_default_port(os.environ.get(BOOTSTRAP_SERVER_ENV, ""))
+        return parse_settings(values, servers)
 
     def run(
         self, work: "Callable[[ClusterClient], Awaitable[T]]", *, timeout: float | None = None
@@ -87,6 +93,14 @@ class ConnectionOptions(NamedTuple):
             raise click.ClickException(_unreachable_message(settings, error)) from error
         except MalformedFrame as error:
             raise click.ClickException(f"Cannot read the broker's response: {error}") from error
+
+
+def with_default_port(servers: str) -> str:
+    """Add Kafka's port to each address in a list that has none."""
+    return ",".join(
+        f"{each}:9092" if each and ":" not in each.rpartition("]")[2] else each
+        for each in map(str.strip, servers.split(","))
+    )
 
 
 def unknown_topic_error(message: str) -> click.ClickException:

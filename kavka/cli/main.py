@@ -15,6 +15,8 @@ from typing import Final, NoReturn
 import click
 
 from kavka import __version__
+from kavka.cli import grammar, help_pages
+from kavka.cli.script_mode import is_script
 from kavka.config.option import ConfigError
 
 _PROGRAM = "kavka"
@@ -71,13 +73,31 @@ class _LazyGroup(click.Group):
         command: click.Command = getattr(module, name)
         return command
 
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if ctx.resilient_parsing:  # the shell asks for completions
+            from kavka.cli.completion import translate_unfinished
+
+            args = translate_unfinished(ctx, args)
+        elif not is_script():
+            args = grammar.translate(ctx, args)
+        return super().parse_args(ctx, args)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        commands = {name: each for name in _MODULES if (each := self.get_command(ctx, name))}
+        help_pages.write_sections(formatter, commands)
+
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name, command, rest = super().resolve_command(ctx, args)
-        if command is not None:
-            _warn_of_repeated_options(command, rest)
-        return name, command, rest
+        if name is None or command is None:
+            return name, command, rest
+        if ctx.resilient_parsing:
+            from kavka.cli.completion import with_completion
+
+            return name, with_completion(command), rest
+        _warn_of_repeated_options(command, rest)
+        return name, command if is_script() else help_pages.with_help(command, name), rest
 
 
 def _warn_of_repeated_options(command: click.Command, words: Sequence[str]) -> None:
@@ -96,7 +116,13 @@ def _warn_of_repeated_options(command: click.Command, words: Sequence[str]) -> N
 @click.group(cls=_LazyGroup, context_settings=_CONTEXT)
 @click.version_option(__version__, message="%(prog)s %(version)s")
 def cli() -> None:
-    """A Kafka-compatible broker."""
+    """A Kafka-compatible broker.
+
+    Commands have the form NOUN VERB [NAME], as in: kavka topics create orders
+
+    Name the cluster with -b HOST:PORT or $KAVKA_BOOTSTRAP_SERVER. For examples, run: kavka help
+    COMMAND
+    """
 
 
 Reporter = Callable[[click.ClickException], tuple[int, str]]
