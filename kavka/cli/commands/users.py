@@ -1,25 +1,29 @@
-"""The ``kavka users`` commands: manage SCRAM credentials directly in the metadata store.
+"""The ``kavka users`` commands: manage SCRAM credentials.
 
 A broker that requires authentication on all listeners needs a first user. Like ``kafka-configs.sh
 --zookeeper``, these commands bypass the broker and write to the store: the metadata file of a
-stopped standalone broker, or a cluster's ZooKeeper. Passwords are read from a prompt or a file,
-because command-line arguments are visible to every user of the machine.
+stopped standalone broker, or a cluster's ZooKeeper. They act as a client only with
+``--bootstrap-server``, or if a standalone broker has locked its store. Passwords are read from a
+prompt or a file, because command-line arguments are visible to every user of the machine.
 """
 
 import os
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager, suppress
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 import click
 
-from kavka.cli.options import read_password
+from kavka.cli.connection import BOOTSTRAP_SERVER_ENV, COMMAND_CONFIG, ConnectionOptions
+from kavka.cli.options import grouped_options, read_password, reject_options
+from kavka.cli.output import sanitize as printable
 from kavka.config import load
 from kavka.config.option import ConfigError
 
 if TYPE_CHECKING:
     from kavka.broker.security.user_admin import CredentialChange
+    from kavka.client.connection import ClusterClient
     from kavka.config.broker import BrokerConfig
     from kavka.protocol.sasl.scram import ScramMechanism
     from kavka.replication.controller.override_store import OverrideStore
@@ -51,39 +55,92 @@ _MECHANISMS: Final = click.option(
 )
 
 
+class _StoreLockedError(ConfigError):
+    """The error for a metadata file whose standalone broker is running."""
+
+
+class _Target(NamedTuple):
+    """The options that say whose users a command manages."""
+
+    path: str | None
+    assignments: tuple[str, ...]
+    servers: str | None
+    file: str | None
+
+    def run(
+        self,
+        on_store: "Callable[[OverrideStore], Awaitable[T]]",
+        on_broker: "Callable[[ClusterClient], Awaitable[T]]",
+    ) -> T:
+        """Run whichever of the two functions can reach the users."""
+        if self.servers is not None:
+            reject_options("bootstrap-server", {"config": self.path, "set": self.assignments})
+            return ConnectionOptions(self.servers, self.file, {}).run(on_broker)
+        if self.file is not None:
+            raise click.UsageError("--command-config requires --bootstrap-server")
+        if os.environ.get(BOOTSTRAP_SERVER_ENV) and not (self.path or self.assignments):
+            click.echo(
+                f"Warning: kavka users ignores {BOOTSTRAP_SERVER_ENV} and acts on the local "
+                "broker. For that cluster, use --bootstrap-server",
+                err=True,
+            )
+        try:
+            return run_on_store(self.path, self.assignments, on_store)
+        except _StoreLockedError:
+            from kavka.cli import local_broker
+
+            config = load.read(self.path, os.environ, self.assignments).config
+            return local_broker.run(config, on_broker)
+
+
+def _target_options(command: Callable[..., int]) -> Callable[..., int]:
+    servers = click.option(
+        "--bootstrap-server",
+        "servers",
+        metavar="HOST:PORT,...",
+        help="Act through these brokers instead of on the local broker's metadata store.",
+    )
+    return CONFIG(SET(servers(COMMAND_CONFIG(grouped_options(target=_Target)(command)))))
+
+
 @click.group()
 def users() -> None:
-    """Manage SCRAM and PLAIN users directly in the metadata store.
+    """Manage SCRAM and PLAIN users.
 
-    Use these commands to create the first user of a broker that requires authentication. A
-    standalone broker must be stopped; a cluster with ZooKeeper can keep running. To manage users
-    through a running broker, use kavka configs or kafka-configs.sh:
-
-    \b
-    kavka configs --bootstrap-server HOST:PORT --alter \\
-    --entity-type users --entity-name NAME --add-config-file FILE
+    Without --bootstrap-server, these commands use the metadata store that the broker's settings
+    name, so they can create the first user. If a standalone broker is running there, they connect
+    to it, with the login in $KAVKA_COMMAND_CONFIG if it needs one.
     """
 
 
 @users.command("list")
-@CONFIG
-@SET
-def list_users(path: str | None, assignments: tuple[str, ...]) -> int:
+@_target_options
+def list_users(target: _Target) -> int:
     """List users and their SCRAM mechanisms."""
     from kavka.broker.security import user_admin
+    from kavka.client.admin.users import describe_users
 
-    by_name = run_on_store(path, assignments, lambda store: user_admin.describe(store, ()))
-    for name, credentials in sorted(by_name.items()):
-        assert isinstance(credentials, dict)
-        shown = ", ".join(f"{m.sasl_name} ({count})" for m, count in credentials.items())
-        click.echo(f"{name}: {shown}")
+    async def on_store(store: "OverrideStore") -> None:
+        for name, credentials in sorted((await user_admin.describe(store, ())).items()):
+            assert isinstance(credentials, dict)
+            shown = ", ".join(f"{m.sasl_name} ({count})" for m, count in credentials.items())
+            lines.append(f"{name}: {shown}")
+
+    async def on_broker(cluster: "ClusterClient") -> None:
+        for name, credentials in (await describe_users(cluster)).items():
+            shown = ", ".join(f"{each.mechanism} ({each.iterations})" for each in credentials)
+            lines.append(f"{printable(name)}: {shown}")
+
+    lines: list[str] = []
+    target.run(on_store, on_broker)
+    for line in lines:
+        click.echo(line)
     return 0
 
 
 @users.command("set")
 @click.argument("name")
-@CONFIG
-@SET
+@_target_options
 @_MECHANISMS
 @click.option(
     "--iterations",
@@ -103,8 +160,7 @@ def list_users(path: str | None, assignments: tuple[str, ...]) -> int:
 )
 def set_password(
     name: str,
-    path: str | None,
-    assignments: tuple[str, ...],
+    target: _Target,
     mechanism_names: tuple[str, ...],
     iterations: int,
     password_file: str | None,
@@ -121,10 +177,17 @@ def set_password(
     elif not password:
         raise ConfigError("", "The password is empty")
     passwords = dict.fromkeys(_mechanisms(mechanism_names), (iterations, password))
-    replaced = run_on_store(
-        path, assignments, lambda store: write_passwords(store, name, passwords)
-    )
-    _warn_if_used_by_brokers(path, assignments, name, replaced)
+
+    async def on_store(store: "OverrideStore") -> None:
+        _warn_if_used_by_brokers(target, name, await write_passwords(store, name, passwords))
+
+    async def on_broker(cluster: "ClusterClient") -> None:
+        from kavka.client.admin.users import ensure_passwords
+
+        by_name = {each.sasl_name: value for each, value in passwords.items()}
+        warn_of_other_mechanisms(await ensure_passwords(cluster, name, by_name))
+
+    target.run(on_store, on_broker)
     click.echo(
         f"Saved the {', '.join(mechanism_names or _MECHANISM_NAMES)} credentials for user {name}"
     )
@@ -133,37 +196,43 @@ def set_password(
 
 @users.command("delete")
 @click.argument("name")
-@CONFIG
-@SET
+@_target_options
 @_MECHANISMS
-def delete_user(
-    name: str, path: str | None, assignments: tuple[str, ...], mechanism_names: tuple[str, ...]
-) -> int:
+def delete_user(name: str, target: _Target, mechanism_names: tuple[str, ...]) -> int:
     """Delete the credentials of the user NAME."""
     from kavka.broker.security import user_admin
     from kavka.broker.security.user_admin import CredentialChange
 
     mechanisms = _mechanisms(mechanism_names)
 
-    async def delete(store: "OverrideStore") -> None:
+    async def on_store(store: "OverrideStore") -> None:
         credentials = (await user_admin.describe(store, [name]))[name]
         existing = credentials if isinstance(credentials, dict) else {}
         changes = [CredentialChange(name, each.code) for each in mechanisms if each in existing]
         if not changes:
             raise ConfigError("", f"User {name} does not exist")
         await write_changes(store, changes)
+        _warn_if_used_by_brokers(target, name, mechanisms)
 
-    run_on_store(path, assignments, delete)
-    _warn_if_used_by_brokers(path, assignments, name, mechanisms)
+    async def on_broker(cluster: "ClusterClient") -> None:
+        from kavka.client.admin import users as admin
+
+        credentials = (await admin.describe_users(cluster, [name])).get(name, [])
+        found = {each.mechanism for each in credentials} & {each.sasl_name for each in mechanisms}
+        if not found:
+            raise ConfigError("", f"User {name} does not exist")
+        for each in sorted(found):  # Kafka takes one per request
+            await admin.delete_user(cluster, name, mechanisms=[each])
+
+    target.run(on_store, on_broker)
     click.echo(f"Deleted the credentials of user {name}")
     return 0
 
 
-def _warn_if_used_by_brokers(
-    path: str | None, assignments: tuple[str, ...], name: str, revoked: "list[ScramMechanism]"
-) -> None:
+def _warn_if_used_by_brokers(target: _Target, name: str, revoked: "list[ScramMechanism]") -> None:
     from kavka.security.credentials import PASSWORD_ADVICE, inter_broker_login
 
+    path, assignments = target.path, target.assignments
     login = inter_broker_login(load.read(path, os.environ, assignments).config) if revoked else None
     if login is None or login[1].username != name:
         return
@@ -303,7 +372,9 @@ async def opened_store(config: "BrokerConfig") -> "AsyncIterator[MetadataStore]"
             yield store
         finally:
             await store.close()
-    except (StoreError, LogDirectoryError) as error:
+    except LogDirectoryError as error:
+        raise _StoreLockedError("", str(error)) from None
+    except StoreError as error:
         raise ConfigError("", str(error)) from None
     except OSError as error:
         raise ConfigError(
