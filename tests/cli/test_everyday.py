@@ -1,0 +1,101 @@
+"""Verbs, shell completion and ``kavka users`` with a running broker."""
+
+import socket
+from pathlib import Path
+
+import pytest
+from click.shell_completion import ShellComplete
+
+from kavka.cli import completion
+from kavka.cli.main import cli
+from tests.support.broker_process import BrokerProcess, free_port, running_broker
+from tests.support.cli import run
+
+PASSWORD = "Nests-in-9-chimneys"
+
+
+@pytest.fixture(autouse=True)
+def environment(broker: BrokerProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("KAVKA_BOOTSTRAP_SERVER", broker.bootstrap)
+    monkeypatch.chdir(tmp_path)
+    Path("password").write_text(PASSWORD)
+
+
+def output(line: str, code: int = 0) -> str:
+    done = run(*line.split())
+    assert done.returncode == code, done.stderr
+    return done.stderr if code else done.stdout
+
+
+def completed(line: str) -> list[str]:
+    *words, start = line.split(" ")
+    return [
+        each.value for each in ShellComplete(cli, {}, "kavka", "").get_completions(words, start)
+    ]
+
+
+def test_the_name_to_delete_is_not_a_pattern() -> None:
+    output("topics create a-b")
+    output("topics create a.b")
+    output("topics delete a.b")
+    assert "does not exist" in output("topics delete a.b", 1)
+    assert output("topics list --topic a.*") == "a-b\n"
+
+
+def test_completion(
+    broker: BrokerProcess, closed_address: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(completion, "_TIMEOUT_SECONDS", 60)
+    output("topics create orders")
+    for group in ("billing", "bill;ing"):
+        output(f"groups reset-offsets {group} -t orders --to-earliest --execute")
+    assert completed("top") == ["topics"]
+    assert completed("topic de") == ["describe", "delete"]
+    assert completed("configs a") == ["alter"]
+    assert completed("topics describe or") == ["orders"]
+    monkeypatch.setenv("KAVKA_BOOTSTRAP_SERVER", closed_address)
+    assert completed(f"consume orders -b 127.0.0.1 : {broker.port} -g b") == ["billing"]
+
+
+def test_completion_gives_up_on_a_silent_broker() -> None:
+    with socket.create_server(("127.0.0.1", free_port())) as silent:
+        assert completed(f"consume -b 127.0.0.1:{silent.getsockname()[1]} ") == []
+
+
+def test_users_through_a_bootstrap_server(broker: BrokerProcess) -> None:
+    target = f"-b {broker.bootstrap}"
+    output(f"users set bob --password-file password --iterations 5000 {target}")
+    output(f"users delete bob --mechanism SCRAM-SHA-256 {target}")
+    assert "bob: SCRAM-SHA-512 (5000)\n" in output(f"users list {target}")
+    local = run("users", "list")
+    assert local.stdout == "" and "ignores KAVKA_BOOTSTRAP_SERVER" in local.stderr
+    output(f"users delete bob {target}")
+    assert "does not exist" in output(f"users delete bob {target}", 1)
+
+
+def test_users_of_a_running_standalone_broker(
+    broker: BrokerProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    plain, sasl = (f"{each}://127.0.0.1:{free_port()}" for each in ("PLAINTEXT", "SASL_PLAINTEXT"))
+    other = f"PLAINTEXT://{broker.bootstrap}"
+    settings = {
+        "listeners": f"{plain},{sasl}",
+        "advertised.listeners": f"{other},{sasl}",
+        "sasl.enabled.mechanisms": "SCRAM-SHA-512",
+    }
+    at = f"--set log.dirs={tmp_path}/data --set listeners="
+    secured = f"--set inter.broker.listener.name=SASL_PLAINTEXT {at}{sasl}"
+    with running_broker(tmp_path / "data", settings):
+        set_user = "users set eve --password-file password"
+        assert "another broker listens" in output(f"{set_user} {at}{other}", 1)
+        assert "--command-config" in output(f"{set_user} {secured}", 1)
+        output(f"{set_user} {at}{plain}")
+        assert "eve" not in output(f"users list -b {broker.bootstrap}")
+        Path("login").write_text(
+            "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\nsasl.jaas.config="
+            "org.apache.kafka.common.security.scram.ScramLoginModule required "
+            f'username="eve" password="{PASSWORD}";'
+        )
+        monkeypatch.setenv("KAVKA_COMMAND_CONFIG", "login")
+        listed = output(f"users list {secured}")
+    assert "eve" in listed and listed == output(f"users list {secured}")
