@@ -155,6 +155,8 @@ def load_log(
         min(log_start_offset, confirmed_start, end_offset), segments.first.base_offset
     )
     repair.complete_epochs(segments, min(start_offset, confirmed_start), end_offset)
+    for segment in segments:
+        segment.last_batch = None
     repair.checkpoints.truncate_to(end_offset)
     _load_producers(repair, segments, start_offset, end_offset, clean, checkpoint)
     found_id = ZERO_TOPIC_ID

@@ -335,6 +335,11 @@ class LogRepair:
         if self._known or not self.epochs:  # only the batches can confirm or replace those
             self.checkpoints.truncate_to(0)
             return None
+        if (
+            found is not None
+            and (segment := segments.floor(found.offset - 1)).size == found.mark.size
+        ):
+            segment.last_batch = next(segment.batches(found.last_batch, skip_damage=True), None)
         return found
 
     def recover_from(self, segments: Segments, first: Segment, start: Checkpoint | None) -> None:
@@ -351,7 +356,8 @@ class LogRepair:
             self._check_gap(segment, max(self.producers.end_offset, segment.base_offset), indexed)
             segment.write_indexes()
             segment.shrink_indexes()
-            self.producers.take_snapshot()
+            if start is None or segment is not segments.last:
+                self.producers.take_snapshot()
         segments.recount()
 
     def _indexed_beyond_file(self, segment: Segment) -> int:

@@ -105,7 +105,7 @@ class Segment(SegmentReader):
         self.time_index = TimeIndex(fs, base + TIME_INDEX_SUFFIX, base_offset, index_bytes)
         self.txn_index = TransactionIndex(fs, base + TXN_INDEX_SUFFIX, base_offset)
         self.damage = ()
-        self.next_base = self.on_damage = None
+        self.last_batch = self.next_base = self.on_damage = None
         self.is_active = False
         self.is_full = False  # one of the indexes is full, or the segment is damaged
         self.largest_append = _UNKNOWN_SIZE

@@ -26,9 +26,10 @@ MISSING_FILE: Final = "the segment file is missing"
 class SegmentReader(SegmentFile):
     """A ``.log`` file with its offset index and its known damage. ``Segment`` initializes it."""
 
-    __slots__ = ("damage", "next_base", "offset_index", "on_damage")
+    __slots__ = ("damage", "last_batch", "next_base", "offset_index", "on_damage")
 
     damage: tuple[Damage, ...]  # in file order
+    last_batch: BatchPosition | None  # if known while the log is loaded, which saves three scans
     next_base: int | None  # the base offset of the next segment
     offset_index: OffsetIndex
     on_damage: Callable[[str, Damage], None] | None  # gets the file's path
@@ -202,6 +203,8 @@ class SegmentReader(SegmentFile):
 
     def batches_from(self, offset: int) -> Iterator[BatchPosition]:
         """Iterate over the undamaged batches, from the one with ``offset`` or an earlier one."""
+        if (last := self.last_batch) and offset >= last.base_offset and not self.damage:
+            return iter((last,))
         return self.batches(self._start_for(offset), skip_damage=True)
 
     def read_batch(self, batch: BatchPosition) -> bytes:

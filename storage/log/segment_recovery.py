@@ -64,6 +64,7 @@ class SegmentRecovery:
             self._epochs.replay(batch.leader_epoch, base_offset)
             segment.account(position, size, base_offset, last_offset, timestamp, last_offset)
             self._producers.end_offset = expected
+            segment.last_batch = batch
         self.recovered.add(segment.base_offset)
         if segment.size < end:
             segment.cut_file()

@@ -22,7 +22,7 @@ class Checkpointer:
     """The scheduler of segment checkpoints. Its limits apply to ``Checkpoints.backlog``."""
 
     broker_limit = 1 << 30  # about two seconds of CPU
-    log_limit = 1 << 28  # a truncation replays this in a fifth of a second
+    log_limit = 1 << 26  # a truncation replays this in a tenth of a second
 
     def __init__(self, logs: Iterable[Log], flusher: Flusher, clock: Clock) -> None:
         self._logs = logs

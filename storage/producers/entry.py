@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Iterator, Sequence
 from enum import Enum
+from itertools import starmap
 from operator import attrgetter
 from struct import Struct
 from typing import Final, NamedTuple, Protocol
@@ -121,7 +122,7 @@ class ProducerEntry:
         self.epoch = epoch
         # The batches are packed into bytes, because 30 small objects per producer would use more
         # memory and cause CPU cache misses.
-        self._batches = b"".join([_PACKED.pack(*batch) for batch in batches[-BATCHES_KEPT:]])
+        self._batches = b"".join(starmap(_PACKED.pack, batches[-BATCHES_KEPT:])) if batches else b""
         self.last_sequence = batches[-1].last_sequence if batches else NO_SEQUENCE
         self.last_timestamp = last_timestamp  # of the last batch or marker, ms; for expiry
         self.coordinator_epoch = coordinator_epoch  # of the last marker

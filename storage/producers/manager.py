@@ -77,8 +77,10 @@ class ProducerStateManager(ProducerState):
         else:
             if saved is not None and not log_start_offset <= saved[0] <= log_end_offset:
                 saved = None
-            newest = snapshots.load_newest([each for each in kept if not saved or each >= saved[0]])
+            newest = snapshots.load_newest([each for each in kept if not saved or each > saved[0]])
             self._snapshot_offset = -1 if newest is None else newest[0]
+            if saved and not newest and saved[0] in kept and snapshots.is_intact(saved[0]):
+                self._snapshot_offset = saved[0]
             offset, entries = newest or (log_start_offset, [])
             if saved is not None and saved[0] >= offset:
                 self.restore_saved(*saved)

@@ -156,6 +156,12 @@ class SnapshotFiles:
                 self.delete(offset)
         return None
 
+    def is_intact(self, offset: int) -> bool:
+        """Verify a snapshot's checksum, and delete it if it is corrupt. Raises OSError."""
+        data = self._fs.read_bytes(self.path(offset))
+        header = _HEADER.pack(_VERSION, crc32c(data[_HEADER.size :]))
+        return data.startswith(header) or self.load_newest([offset]) is not None
+
     def set_aside(self, offset: int) -> str:
         """Rename a snapshot to ``.deleted``, and return the new path."""
         path = self.path(offset)

@@ -474,11 +474,8 @@ class ProducerState:
         """
         self._first_sequences.clear()
         self._entries = {entry.producer_id: entry for entry in entries}
-        self._ongoing = {
-            entry.txn_first_offset: entry.producer_id
-            for entry in sorted(self._entries.values(), key=lambda entry: entry.txn_first_offset)
-            if entry.txn_first_offset >= 0
-        }
+        begun = [entry for entry in self._entries.values() if entry.txn_first_offset >= 0]
+        self._ongoing = dict(sorted((each.txn_first_offset, each.producer_id) for each in begun))
         while self._unreplicated and self._unreplicated[-1][1] >= end_offset:
             self._unreplicated.pop()
         self.end_offset = end_offset
