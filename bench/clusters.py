@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
-from confluent_kafka import KafkaException, TopicPartition
+from confluent_kafka import ElectionType, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
 from bench.brokers import Broker, BrokerFactory, Kafka, await_removal
@@ -48,11 +48,15 @@ class Cluster:
         return int(json.loads(state.read_text())["leaderId"])
 
     def create(
-        self, topic: str, partitions: int, config: Mapping[str, str] | None = None, only_on: int = 0
+        self,
+        topic: str,
+        partitions: int,
+        config: Mapping[str, str] | None = None,
+        replicas: Sequence[int] = (),
     ) -> None:
-        """Create a topic with a replica on every broker, or ``only_on`` one, and wait for it."""
-        if only_on:
-            new = NewTopic(topic, partitions, replica_assignment=[[only_on]] * partitions)
+        """Create a topic with a replica on every broker, or on ``replicas``, and wait for it."""
+        if replicas:
+            new = NewTopic(topic, partitions, replica_assignment=[[*replicas]] * partitions)
         else:
             new = NewTopic(topic, partitions, len(self.brokers), config=dict(config or {}))
         admin = self._admin()
@@ -90,6 +94,20 @@ class Cluster:
 
         wait_for("full ISRs", lambda: all(is_complete(self.metadata(at)) for at in self.brokers))
 
+    def elect_preferred(self, topic: str) -> None:
+        """Wait until the first replica of each of the topic's partitions leads it."""
+        self.await_in_sync()
+        admin = self._admin()
+
+        def is_elected() -> bool:
+            with contextlib.suppress(KafkaException):
+                admin.elect_leaders(ElectionType.PREFERRED).result(60)
+            (found,) = (each for each in self.metadata().topics if each.name == topic)
+            return all(each.leader_id == each.replica_nodes[0] for each in found.partitions)
+
+        wait_for("preferred leaders", is_elected)
+        self.await_in_sync()
+
     def erase(self, *topics: str) -> None:
         """Delete topics and wait for their files to go (see :func:`bench.brokers.erase`)."""
         admin = self._admin()
@@ -103,7 +121,9 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def running_cluster(make: BrokerFactory, size: int = SIZE) -> Iterator[Cluster]:
+def running_cluster(
+    make: BrokerFactory, size: int = SIZE, settings: Mapping[str, str] | None = None
+) -> Iterator[Cluster]:
     """Run Kavka brokers with a ZooKeeper of their own, or Kafka nodes that are also controllers."""
     with contextlib.ExitStack() as stack:
         if make is Kafka:
@@ -113,6 +133,7 @@ def running_cluster(make: BrokerFactory, size: int = SIZE) -> Iterator[Cluster]:
             brokers = [make({**shared, "broker.id": str(at + 1)}) for at in range(size)]
         for broker in brokers:
             stack.callback(broker.remove)
+            broker.settings.update(settings or {})
             broker.prepare()
         with ThreadPoolExecutor(size) as starting:
             list(starting.map(lambda broker: broker.start(), brokers))

@@ -55,7 +55,16 @@ def _pin(pids: Iterable[int], cores: list[int]) -> None:
 
 def resident_mb(pid: int) -> float:
     """Return the resident memory of a process in MB."""
-    match = re.search(r"VmRSS:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())
+    return _status_mb(pid, "VmRSS")
+
+
+def private_mb(pid: int) -> float:
+    """Return the resident memory of a process in MB, without mapped files."""
+    return _status_mb(pid, "RssAnon")
+
+
+def _status_mb(pid: int, name: str) -> float:
+    match = re.search(rf"{name}:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())
     assert match
     return int(match[1]) / 1024
 

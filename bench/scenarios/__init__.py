@@ -16,6 +16,7 @@ SCENARIOS: Final = {
     "cores": 3,
     "connections": 0.5,
     "large_state": 1.5,
+    "aged": 12,
     "tls": 1,
     "encryption": 0.5,
     "managed": 1,

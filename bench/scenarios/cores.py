@@ -70,7 +70,7 @@ def _shared(cluster: Cluster, case: Case) -> float:
     leaders = {}
     for broker_id, broker in cluster.brokers.items():
         topic = new_topic_name()
-        cluster.create(topic, case.partitions, only_on=broker_id)
+        cluster.create(topic, case.partitions, replicas=[broker_id])
         leaders[topic] = broker.bootstrap
     rate = _rate(leaders, case)
     for topic in leaders:
