@@ -54,3 +54,8 @@ def install(source: Path, partition: Path, *, hollow: bool = False) -> None:
                 copy.write(whole.read())
         else:
             shutil.copyfile(path, partition / path.name)
+
+
+def end_offset(source: Path) -> int:
+    """Return the end offset of a log from :func:`write_log`."""
+    return int(next(source.glob("*.snapshot")).stem)

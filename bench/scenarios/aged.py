@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
-from bench.aged_logs import install, small_batch, write_log
+from bench.aged_logs import end_offset, install, small_batch, write_log
 from bench.brokers import Broker, BrokerFactory, Kafka, Kavka, running
 from bench.clusters import NO_CONSOLE, Cluster, running_cluster
 from bench.measure import cpu_seconds, private_mb
@@ -93,7 +93,7 @@ def _first_writes(run: Run, make: BrokerFactory, source: Path) -> None:
     with running(make, NO_CONSOLE | unscrubbed) as broker:
         Cluster([broker]).create(TOPIC, WIDE)
         _age([broker], source, hollow=True)
-        _write([broker], 1)
+        Cluster([broker]).await_records(TOPIC, WIDE, WIDE * end_offset(source))
         before, waits = private_mb(broker.pid), []
         frame = produce_many_frame(TOPIC, range(WIDE), batch_of(5_000, 5_000))
         with Client(broker.bootstrap) as client:
