@@ -208,6 +208,7 @@ class Checkpoints:
         try:
             if active.size:
                 active.shrink_indexes()
+                active.windows = 0
             if active.size and not any(each.damage for each in segments):
                 slot = self._free_slot(high_watermark)
                 self._pending = pending = PendingCheckpoint(self._fs, slot, active, producers)

@@ -50,7 +50,12 @@ from kavka.storage.open_files import OpenFiles
 MAPPED_APPEND_LIMIT: Final = 4 << 10  # bytes; larger appends use pwrite
 FILL_STEP: Final = 1 << 16  # bytes; pwrite pads the file with zeros to a multiple of this
 LARGE_FILL_STEP: Final = 1 << 18  # the same, for appends that would fill most of a FILL_STEP
-WINDOW_SIZES: Final = (1 << 16, 1 << 18)  # bytes: the first window, then all later ones
+WINDOW_SIZES: Final = (1 << 16, 1 << 18)  # bytes
+_SMALL_WINDOWS: Final = 32
+"""The number of small windows after the file was opened or checkpointed; later ones are large.
+
+Every sync and write-back also writes the rest of the window, which adds up for a slow partition.
+"""
 APPENDS_BEFORE_WINDOW: Final = 16  # small appends that use pwrite before a window is mapped
 # Preallocation steps, in bytes. After the first, a step is an eighth of the file, so that reserved
 # space does not fill a small disk.
@@ -92,6 +97,7 @@ class SegmentFile:
         "may_be_encrypted",
         "size",
         "suffix",
+        "windows",
     )
 
     def __init__(
@@ -125,6 +131,7 @@ class SegmentFile:
         self._reserve_step = max(FIRST_RESERVE, preallocate)
         self._window: memoryview | None = None
         self._window_start = 0
+        self.windows = 0  # see _SMALL_WINDOWS
         self._window_end = 0  # 0 if there is no window
         self._appends = 0
         self._torn = False  # bytes of a failed write may follow the data
@@ -182,7 +189,7 @@ class SegmentFile:
         """Close the file and its mapping until they are needed again."""
         self._window = None
         self._window_end = 0
-        self._appends = 0
+        self._appends = self.windows = 0
         self._file = None
 
     def pread(self, size: int, position: int) -> bytes:
@@ -315,7 +322,8 @@ class SegmentFile:
         The window starts at the page that contains ``position``. Its disk space is preallocated and
         zero-filled before it is mapped.
         """
-        size = WINDOW_SIZES[self._window_end > 0]
+        size = WINDOW_SIZES[self.windows >= _SMALL_WINDOWS]
+        self.windows += 1
         start = position // PAGE_SIZE * PAGE_SIZE
         self._window = None
         self._window_end = 0
