@@ -175,17 +175,20 @@ class Checkpoints:
         self._offsets[slot] = _NONE
 
     def truncate_to(self, offset: int) -> None:
-        """Delete the checkpoints past ``offset``. The directory must be synced before an append.
+        """Durably delete the checkpoints past ``offset``. *Blocks* if there are any.
 
-        The same batches may be appended again, and would then pass for durable.
+        One could still match after a power loss has torn the truncation, or the same batches have
+        been appended again.
         """
+        slots = [slot for slot, found in enumerate(self._offsets) if found > offset]
         if (pending := self._pending) is not None:
             pending.cancel()
             self._pending = None
-            self._delete(pending.slot)
-        for slot, found in enumerate(self._offsets):
-            if found > offset:
-                self._delete(slot)
+            slots.append(pending.slot)
+        for slot in slots:
+            self._delete(slot)
+        if slots:
+            self._fs.sync_dir(self._directory)
 
     def estimate_backlog(self, active: Segment, end_offset: int) -> None:
         """Set ``backlog`` to its upper bound, if the appends have not been counted."""

@@ -104,9 +104,10 @@ def truncate(log: Log, offset: int) -> bool:
         deletions = log.files.set_aside_from(offset + 1)
     # A failure from here on leaves the log inconsistent, so any error takes it offline.
     with log.health.during("truncate", fatal=True):
+        log.checkpoints.truncate_to(offset)
         offset = log.files.truncate_to(offset, now_ms)
         log.end_at(offset)
-        log.checkpoints.truncate_to(offset)
+        log.checkpoints.truncate_to(offset)  # which damage may have lowered
         start = log.checkpoints.find(log.segments, offset)
         rebuild_producers(
             log.producers, log.segments, log.log_start_offset, offset, log.clock, start

@@ -56,6 +56,16 @@ def test_recovery_starts_at_the_checkpoint_after_a_power_loss():
         check_indexes(loaded.log)
 
 
+def test_a_truncation_that_a_power_loss_tears_leaves_no_damage():
+    home = PartitionDir("/orders-0", PowerLossFileSystem())
+    fill(log := home.open(), 20, 1_000)
+    checkpoint(log)
+    truncate(log, 5)
+    for seed in range(60):
+        log = PartitionDir("/orders-0", home.fs.crash(random.Random(seed))).open(clean=False)
+        assert [*read_values(log)] == [*range(log.log_end_offset)]
+
+
 def test_a_kill_after_a_clean_start_reads_only_the_tail(home):
     fill(log := home.open(), 500, 1_000)
     log.close()
@@ -147,6 +157,7 @@ def test_a_checkpoint_is_ignored_once_another_release_has_rewritten_the_log(home
     stale = path.read_bytes()
     truncate(log, 0)
     append(log, "v", producer_id=8, producer_epoch=0, base_sequence=0)
+    log.flush()
     path.write_bytes(stale)
     assert killed(home, log).producers.ids() == [8]
     assert not path.exists()
