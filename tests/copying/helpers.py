@@ -155,6 +155,16 @@ def transactional(broker: HasAddress, name: str, **settings: Any) -> Producer:
     return writer
 
 
+def send_after_gap(broker: HasAddress, topic: str) -> None:
+    """Append three aborted records, an ordinary one and the abort marker."""
+    writer, end = transactional(broker, topic), bounds(broker, topic)[1]
+    writer.begin_transaction()
+    send(writer, topic, range(3))
+    send(producer(broker), topic, [1])
+    writer.abort_transaction(60)
+    await_end(broker, topic, end + 5)
+
+
 def backup(action: str, directory: Path, *options: str, code: int = 0) -> Any:
     """Run ``kavka backup`` with and without ``--json``, and return its result."""
     done = run("backup", action, str(directory), *options, "--json")

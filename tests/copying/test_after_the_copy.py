@@ -8,6 +8,8 @@ import pytest
 from kavka.cli.connection import ConnectionOptions
 from kavka.client.consumer.fetcher import fetch
 from kavka.client.copy import partition
+from kavka.client.copy.cluster import ClusterSide
+from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 from tests.copying.helpers import (
     await_end,
@@ -88,6 +90,31 @@ def test_old_records_that_the_source_retains_do_not_expire(
     fill(new, f"{topic}-clock", "retention.ms=1")
     wait_for("retention", lambda: bounds(new, f"{topic}-clock") == (20, 20))
     assert len(read(new, topic)) == 50
+
+
+@pytest.mark.parametrize("is_retried", [True, False])
+def test_retention_is_not_forgotten_if_consumers_move_during_an_interrupted_copy(
+    old: BrokerProcess,
+    new: BrokerProcess,
+    topic: str,
+    is_retried: bool,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def interrupt(*_: object) -> None:
+        patch.undo()
+        commit(new, topic, topic, 0)
+        raise KafkaError(ErrorCode.REQUEST_TIMED_OUT) if is_retried else OSError("interrupted")
+
+    create(old, topic, "retention.ms=3600000")
+    send(producer(old), topic, range(5), timestamp=1000)
+    with monkeypatch.context() as patch:
+        patch.setattr(ClusterSide, "append", interrupt)
+        if not is_retried:
+            refusal(old, new, "--topic", topic)
+        notes = " ".join(copy(old, new, "--topic", topic)["not_copied"])
+    described = must(new, f"topics --describe --topic {topic}")
+    assert "retention.ms=3600000" in (described if is_retried else notes)
+    assert ("in use" in notes) != is_retried
 
 
 def test_a_purge_does_not_reach_a_topic_whose_consumers_have_moved(

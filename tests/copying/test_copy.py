@@ -299,13 +299,19 @@ def test_share_groups_keep_their_start_offsets(
 
 
 @pytest.mark.long
-@pytest.mark.usefixtures("without_markers")
+@pytest.mark.parametrize("has_markers", [True, False])
 def test_python_clients_read_past_empty_batches(
-    old: BrokerProcess, new: BrokerProcess, topic: str
+    old: BrokerProcess,
+    new: BrokerProcess,
+    topic: str,
+    has_markers: bool,
+    request: pytest.FixtureRequest,
 ) -> None:
     import aiokafka
     import kafka
 
+    if not has_markers:
+        request.getfixturevalue("without_markers")
     create(old, topic, "segment.bytes=190")  # each empty batch is alone in its Fetch response
     writer = producer(old, transactional_id=topic)
     writer.init_transactions(60)

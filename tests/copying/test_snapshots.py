@@ -29,6 +29,7 @@ from tests.copying.helpers import (
     read,
     refusal,
     send,
+    send_after_gap,
 )
 from tests.support import secured
 from tests.support.broker_process import BrokerProcess, running_broker, wait_for
@@ -242,6 +243,33 @@ def test_pruning_compacts_only_what_the_source_had_compacted(
         assert not copy(directory, old, "--as", f"{topic}-{directory.name}")["lost"]
     assert offsets(old, f"{topic}-dirty") == [*range(81)]
     assert offsets(old, f"{topic}-clean") == [0, *range(50, 61), *range(70, 81)]
+
+
+def test_pruning_does_not_take_the_unused_offsets_of_a_copy_for_compaction(
+    old: BrokerProcess, new: BrokerProcess, topic: str, tmp_path: Path
+) -> None:
+    fill(old, topic, "cleanup.policy=compact")
+    for _ in range(2):
+        send_after_gap(old, topic)
+        copy(old, new, "--topic", topic)
+        copy(new, tmp_path, "--topic", topic)
+    backup("prune", tmp_path, "--keep-last", "1")
+    copy(tmp_path, old, "--exact", "--as", f"{topic}-back")
+    assert read(old, f"{topic}-back") == read(new, topic)
+
+
+def test_a_batch_after_a_gap_is_extended_only_when_it_is_restored(
+    old: BrokerProcess, new: BrokerProcess, topic: str, tmp_path: Path
+) -> None:
+    fill(old, topic)
+    send_after_gap(old, topic)
+    for _ in range(2):
+        assert not copy(old, tmp_path, "--topic", topic)["warnings"]
+    assert "baseOffset: 23 " in run("dump-log", "--files", str(max(tmp_path.rglob("*.log")))).stdout
+    copy(tmp_path, new)
+    shapes = [(h.base_offset, h.records_count, h.is_control) for h in headers(new, topic)]
+    assert shapes[-2:] == [(20, 1, False), (24, 1, True)]
+    assert read(new, topic) == read(old, topic)
 
 
 def test_a_restore_names_missed_tombstones(

@@ -194,7 +194,7 @@ class BackupRun(Copier):
             offset = max(known, stop - max(4 * (stop - offset), 256))
             async with self._large_reads:
                 fetched = await self._source.read(pair.source.tp, offset, stop, _PROBE_BYTES)
-            if (found := cleaned_offset(fetched, offset)) is not None:
+            if (found := cleaned_offset(fetched, offset, needs_proof=True)) is not None:
                 return max(found, known)
         return known
 

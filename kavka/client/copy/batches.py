@@ -56,6 +56,7 @@ class Gaps(NamedTuple):
 
     is_compacted: bool = True  # otherwise a single unused offset was a marker
     accepts_markers: bool = True  # a target of version 0.5 gets empty batches instead
+    is_backup: bool = False  # no client reads it, so batches are extended only by a restore
     timestamp: int = NO_TIMESTAMP  # for markers that the source does not have
 
 
@@ -120,16 +121,22 @@ def with_markers(fetched: Fetched, start: int) -> list[Batch]:
     return batches
 
 
-def cleaned_offset(fetched: Fetched, start: int) -> int | None:
-    """Return an offset that compaction has reached, if a read from ``start`` shows it."""
+def cleaned_offset(fetched: Fetched, start: int, *, needs_proof: bool = False) -> int | None:
+    """Return an offset that compaction may have reached, if a read from ``start`` shows it.
+
+    Copied batches and compressed legacy messages can look compacted, but prove nothing.
+    """
     found = None
     for pos, _, magic in iter_batches(fetched.data):
         base = int.from_bytes(fetched.data[pos : pos + 8])
-        stop, count = base + 1, 1  # a compressed legacy message looks compacted, which is harmless
+        stop, count = base + 1, 1
         if magic == 2:
             header = read_header(fetched.data, pos)
-            stop = header.next_offset
-            count = stop - base if header.is_control else header.records_count  # a copy's marker
+            stop, count = header.next_offset, header.records_count
+            if header.is_control or (needs_proof and origin_in(header)):
+                count = stop - base
+        elif needs_proof and fetched.data[pos + MAGIC_OFFSET + 1] & CODEC_MASK:
+            start = base
         if count < stop - min(start, base):
             found = min(base, fetched.next_offset)
         start = stop
@@ -181,7 +188,9 @@ def _without_gaps(
 def _after_gap(start: int, header: BatchHeader, batch: Buffer, gaps: Gaps) -> list[Parsed]:
     """Extend a batch back to ``start``. A marker is cheaper, but kafka-go would deliver it."""
     was_marker = header.base_offset == start + 1 and not gaps.is_compacted
-    if not was_marker and header.next_offset - start <= OFFSETS_MAX:
+    if gaps.is_backup:
+        gaps = gaps._replace(accepts_markers=False)
+    elif not was_marker and header.next_offset - start <= OFFSETS_MAX:
         with suppress(KafkaError):  # a batch that cannot be decoded is still copied
             records = iter_records(batch, 0, header, DECOMPRESSED_BATCH_BYTES_MAX)
             return [rebuilt(header, records, start, header.last_offset)]

@@ -89,13 +89,13 @@ class Copier:
         self._checked: dict[TopicPartition, tuple[int, int]] = {}
         self._committed: dict[str, dict[TopicPartition, Commit]] = {}
         self._lost: dict[TopicPartition, Defect] = {}
+        self._paused: dict[str, TopicState] = {}  # topics without retention, as they should be
         self._next_write = 0.0  # monotonic time, for the rate limit
         self._large_reads = asyncio.Lock()
         # The state of the current pass. Topics have their names at the source.
         self._failed: set[str] = set()
         self._new_starts: set[TopicPartition] = set()  # the target takes over their start offsets
         self._in_use: set[str] = set()  # by their names on the target
-        self._paused: dict[str, TopicState] = {}  # topics without retention, as they should be
         self._temporary: str | None = None  # a failure that another pass may not have
 
     async def run(self, on_retry: Callable[[str], None], *, is_last: bool = True) -> None:
@@ -131,7 +131,6 @@ class Copier:
             topics=self.report.topics, lost=self.report.lost, warnings=self.report.warnings
         )
         self._failed, self._new_starts, self._temporary = set(), set(), None
-        self._paused = {}
         groups = await self._source.groups(options.groups)
         topics = await self._select_topics()
         if self._is_first_pass:
@@ -140,6 +139,7 @@ class Copier:
             self._is_first_pass = False
         self._source.annotate(report, options.topics)
         existing = await self._target.topics({*map(self._renamed, topics)}.__contains__)
+        self._paused = {n: t for n, t in self._paused.items() if self._renamed(n) in existing}
         self._in_use = await self._topics_in_use(groups) if existing else set()
         pairs: dict[TopicPartition, Pair] = {}
 
@@ -158,7 +158,7 @@ class Copier:
         await for_each(topics, prepare)
         if options.mode != "dry-run":
             await for_each(pairs.values(), process)
-        await for_each(self._paused, self._resume_retention)
+        await for_each(list(self._paused), self._resume_retention)
         pairs = {tp: each for tp, each in pairs.items() if tp.topic not in self._failed}
         await self._copy_groups(groups, pairs)
         with self._isolated("ACLs and quotas"):  # last, since they may restrict this very user
@@ -260,12 +260,16 @@ class Copier:
         wanted = self._adapted(new_name, topic)
         if found and new_name in self._in_use:  # clearing out the old cluster must not reach it
             is_purged = any(p.source.extent.start > p.target.extent.start for p in pairs)
-            if is_purged or configs.changed(wanted, found):
+            changed = configs.changed(wanted, self._paused.get(name, found))
+            if is_purged or changed:  # a killed run may have left retention off
                 self._note(
                     f"{name}: deletions of records and changes of configs, because the topic is "
                     "in use on the target. Repeat them there if you want them."
+                    + "".join(f" It lacks {key}={value}." for key, value in changed.items())
                 )
             wanted = replace(wanted, configs={})
+        elif name in self._paused:
+            self._paused[name] = wanted
         if found is None and new_name == name and self._is_restore_in_place():
             self._note(
                 f"{name}: its topic id. The next backup copies it again, with no new directory."
@@ -319,6 +323,7 @@ class Copier:
             await self._target.put_topic(
                 self._renamed(name), topic, _unlimited(topic), dry_run=False
             )
+            del self._paused[name]
 
     def _report_lost(self, tp: TopicPartition, start: int, stop: int) -> None:
         """Report expired records, in one line per partition however long the run lasts."""
@@ -429,7 +434,8 @@ class Copier:
         self._checked[tp] = pair.topic.origin, ours.stable
 
     def _gaps(self, pair: Pair) -> Gaps:
-        return Gaps(configs.is_compacted(pair.topic), self._target.accepts_markers)
+        target = self._target
+        return Gaps(configs.is_compacted(pair.topic), target.accepts_markers, target.is_backup)
 
     async def _copy_range(self, pair: Pair, end: int, stop: int) -> None:
         """Extend a copy from ``end`` to ``stop``."""
