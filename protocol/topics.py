@@ -10,6 +10,15 @@ TRANSACTION_STATE_TOPIC: Final = "__transaction_state"
 SHARE_GROUP_STATE_TOPIC: Final = "__share_group_state"
 COMPACTED_INTERNAL_TOPICS: Final = frozenset({GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC})
 INTERNAL_TOPICS: Final = COMPACTED_INTERNAL_TOPICS | {SHARE_GROUP_STATE_TOPIC}
+SCHEMAS_TOPIC: Final = "_schemas"  # an ordinary topic to Kafka clients
+
+FACTOR_SETTINGS: Final = {
+    GROUP_METADATA_TOPIC: "offsets.topic.replication.factor",
+    TRANSACTION_STATE_TOPIC: "transaction.state.log.replication.factor",
+    SHARE_GROUP_STATE_TOPIC: "share.coordinator.state.topic.replication.factor",
+    SCHEMAS_TOPIC: "offsets.topic.replication.factor",
+}
+"""The broker setting that gives each internal topic its replication factor at creation."""
 
 MAX_TOPIC_NAME_LENGTH: Final = 249  # leaves room for "-<partition>.<uuid>-delete" in 255 bytes
 _LEGAL_NAME: Final = re.compile(r"[a-zA-Z0-9._-]+")

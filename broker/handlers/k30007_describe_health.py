@@ -21,6 +21,7 @@ from kavka.broker.security.authorization import (
 )
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k30007_describe_health import (
+    ConfiguredFactor,
     DescribeHealthRequest,
     DescribeHealthResponse,
     ExpiringCertificate,
@@ -28,6 +29,7 @@ from kavka.protocol.messages.k30007_describe_health import (
     ShortIsr,
     ZooKeeperState,
 )
+from kavka.protocol.topics import FACTOR_SETTINGS
 from kavka.runtime.clock_jumps import GuardedClock
 from kavka.storage.log.damage import damage_in
 
@@ -70,6 +72,10 @@ async def handle(
         capacity_rejections=broker.capacity.rejection_reasons(),
         version=__version__,
         has_console=broker.is_console_running,
+        configured_factors=[
+            ConfiguredFactor(topic=topic, replication_factor=broker.config.get_int(setting))
+            for topic, setting in FACTOR_SETTINGS.items()
+        ],
     )
     _add_truncations(broker, request, response)
     _add_damage(broker, request, response)

@@ -86,6 +86,13 @@ def _health(writer: PrometheusWriter, sample: Sample, local_id: int) -> None:
     if report is None:
         return
     writer.metric(
+        "kavka_clock_jump_seconds",
+        "gauge",
+        "The forward jump of this broker's clock that deletion by age ignores",
+        (),
+        [((), report.clock_jump_ms / 1000)],
+    )
+    writer.metric(
         "kavka_producers_blocked",
         "gauge",
         "1 if this broker rejects records at the capacity threshold",

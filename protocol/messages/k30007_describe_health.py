@@ -49,6 +49,11 @@ class ExpiringCertificate(Struct):
     certificate: bytes = binary()  # DER; the first to expire of those that handshakes need
 
 
+class ConfiguredFactor(Struct):
+    topic: str = string()  # an internal topic, which need not exist
+    replication_factor: int = int16()
+
+
 class ScrubStatus(Struct):
     path: str = string()  # of a log directory
     state: str = string()  # idle, running or offline
@@ -75,6 +80,7 @@ class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
     slow_directories: list[str] = array(string, tag=9)  # paths whose disk is slow or stalled
     wall_ms: int = int64(tag=12, default=-1)  # the system clock; -1 if a test controls the clock
     clock_jump_ms: int = int64(tag=13)  # the forward jump that deletion by age ignores
+    configured_factors: list[ConfiguredFactor] = array(ConfiguredFactor, tag=14)
     truncated_bytes: int = int64(tag=20)  # of all records that truncations have set aside
     truncated_partitions: int = int32(tag=21)  # partitions in which some of them were committed
     truncated_places: list[str] = array(string, tag=22)  # where the first of those records are

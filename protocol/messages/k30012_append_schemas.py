@@ -3,8 +3,9 @@
 from typing import Final
 
 from kavka.protocol.schema import Message, Struct, array, binary, int16, int32, int64, uuid
+from kavka.protocol.topics import SCHEMAS_TOPIC
 
-TOPIC: Final = "_schemas"
+TOPIC: Final = SCHEMAS_TOPIC
 WRITER_HEADER: Final = "kavka.cluster.id"
 """The name of a record header that the leader adds to each record. Its value is the cluster id."""
 

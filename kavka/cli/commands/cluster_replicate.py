@@ -55,8 +55,9 @@ def replicate(
     if not (topics or internal or all_):
         raise click.UsageError("Specify --topic, --internal or --all")
     from kavka.client.admin.reassignment import review_plan
-    from kavka.client.admin.replication_factor import FACTOR_SETTINGS, plan_expansion
+    from kavka.client.admin.replication_factor import plan_expansion
     from kavka.client.admin.topics import list_topics
+    from kavka.protocol.topics import FACTOR_SETTINGS
 
     async def run(cluster: "ClusterClient") -> None:
         names = (each.name for each in await list_topics(cluster))

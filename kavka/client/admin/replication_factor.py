@@ -10,21 +10,8 @@ from kavka.client.admin.configs import Change, ConfigResource, alter_configs, de
 from kavka.client.connection import ClusterClient
 from kavka.client.errors import unwrap
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.messages.k30012_append_schemas import TOPIC as SCHEMAS_TOPIC
-from kavka.protocol.topics import (
-    GROUP_METADATA_TOPIC,
-    SHARE_GROUP_STATE_TOPIC,
-    TRANSACTION_STATE_TOPIC,
-    TopicPartition,
-)
+from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC, TopicPartition
 
-FACTOR_SETTINGS: Final = {
-    GROUP_METADATA_TOPIC: "offsets.topic.replication.factor",
-    TRANSACTION_STATE_TOPIC: "transaction.state.log.replication.factor",
-    SHARE_GROUP_STATE_TOPIC: "share.coordinator.state.topic.replication.factor",
-    SCHEMAS_TOPIC: "offsets.topic.replication.factor",
-}
-"""The broker setting that gives each internal topic its replication factor at creation."""
 _MIN_ISR_SETTINGS: Final = {
     TRANSACTION_STATE_TOPIC: "transaction.state.log.min.isr",
     SHARE_GROUP_STATE_TOPIC: "share.coordinator.state.topic.min.isr",

@@ -5,7 +5,7 @@ from datetime import timedelta
 from typing import Final
 
 from kavka.client.diagnostics.findings import Finding, Identity
-from kavka.client.diagnostics.health_checks import CLOCK_ADVICE, SKEW_MS
+from kavka.client.diagnostics.health_checks import CLOCK_ADVICE, JUMP_ADVICE, SKEW_MS
 
 _CLIENT_SKEW_MS: Final = 3_600_000  # the default of message.timestamp.after.max.ms
 
@@ -28,7 +28,7 @@ def check_clocks(identities: Iterable[Identity]) -> Iterator[Finding]:
             f"The clock of broker {node} jumped ahead by {_duration(jump_ms)}. "
             "Deletion by age ignores the jump for now"
         )
-        advice = "Correct the clock. Restart the broker only if the new time is right"
+        advice: str = JUMP_ADVICE
         if agree:  # as after a pause of a virtual machine
             advice = "The clocks agree. If this machine's time is right, there is nothing to do"
         yield Finding("health", "Clocks", agree, detail, advice, conclusive=not agree)

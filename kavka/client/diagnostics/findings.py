@@ -33,8 +33,9 @@ from kavka.wire_client import BrokerUnavailable
 _KAVKA_SETTING: Final = "capacity.policy"
 _MIN_ISR: Final = "min.insync.replicas"
 _PROPAGATION_SECONDS: Final = 2.0
-# risks.py and clocks.py run these checks with this machine's certificates and clock included.
-_EXTENDED: Final = ("certificates", "clocks")
+# risks.py and clocks.py run these checks with this machine's certificates and clock included, and
+# with the settings of brokers that do not report them.
+_EXTENDED: Final = ("certificates", "clocks", "internal_topics")
 
 Step = Literal["name", "connection", "TLS", "log-in", "cluster", "advertised address", "health"]
 

@@ -44,6 +44,7 @@ class HealthChecks(msgspec.Struct, frozen=True):
     security: HealthCheck
     certificates: HealthCheck
     clocks: HealthCheck
+    internal_topics: HealthCheck
 
     def by_name(self) -> dict[str, HealthCheck]:
         """Return the checks in order, by field name."""
@@ -208,8 +209,16 @@ CONDITIONS: Final[Mapping[str, Condition]] = {
         "security", _SECURITY, DefaultAlarm(tr("TLS or SASL problem"), _SECURITY.advice)
     ),
     "certificate_expiry": Condition("certificates", _EXPIRING, "certificate-expiry"),
+    "clock_jump": Condition(
+        "clocks", checks.clock_jumps, DefaultAlarm(tr("Clock jump"), checks.JUMP_ADVICE)
+    ),
     "clock_skew": Condition(
         "clocks", checks.clocks, DefaultAlarm(tr("Clock skew"), checks.CLOCK_ADVICE)
+    ),
+    "internal_topic_replicas": Condition(
+        "internal_topics",
+        checks.internal_topics,
+        DefaultAlarm(tr("Internal topics have too few replicas"), checks.REPLICATE_ADVICE),
     ),
 }
 """All conditions, by the name that metrics and default alarms use."""

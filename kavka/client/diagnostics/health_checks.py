@@ -19,7 +19,7 @@ from kavka.protocol.messages.k30007_describe_health import (
     ShortIsr,
     ZooKeeperState,
 )
-from kavka.protocol.topics import INTERNAL_TOPICS
+from kavka.protocol.topics import FACTOR_SETTINGS, INTERNAL_TOPICS
 from kavka.runtime.texts import join, tr
 
 State = Literal["ok", "unknown", "warning", "critical"]
@@ -27,6 +27,11 @@ _PARTITIONS_MAX: Final = 100
 
 SKEW_MS: Final = 30_000  # well above the time that a report may take to arrive
 CLOCK_ADVICE: Final = tr("Synchronize the clocks with NTP. A fast broker deletes records too early")
+JUMP_ADVICE: Final = tr("Correct the clock. Restart the broker only if the new time is right")
+REPLICATE_ADVICE: Final = tr(
+    "Stopping a broker can stop groups, transactions or the schema registry. Add replicas with "
+    "kavka cluster replicate --internal."
+)
 ENSEMBLE_ADVICE: Final = tr(
     "Restart them. ZooKeeper stops working when half of its servers are down."
 )
@@ -77,7 +82,7 @@ class Cluster:
     """The facts, with the conclusions that several checks need."""
 
     def __init__(self, facts: Facts) -> None:
-        self.controller, self.reports = facts.controller, facts.reports
+        self.controller, self.reports, self.topics = facts.controller, facts.reports, facts.topics
         self.known = current_reports(facts.reports)
         replicas = {
             node for topic in facts.topics for each in topic.partitions for node in each.replicas
@@ -260,6 +265,27 @@ def clocks(cluster: Cluster) -> HealthCheck:
     if silent := cluster.reports.keys() - cluster.known.keys():
         return _not_reported(title, silent)
     return HealthCheck(title=title, state="ok", summary=tr("The brokers' clocks agree"))
+
+
+def clock_jumps(cluster: Cluster) -> HealthCheck:
+    """Check that no broker's clock has jumped ahead of another's.
+
+    A jump after which the clocks agree is what a resumed virtual machine looks like.
+    """
+    times = {node: each.wall_ms for node, each in cluster.known.items() if each.wall_ms >= 0}
+    limit = min(times.values(), default=0) + SKEW_MS
+    if ahead := [n for n, ms in times.items() if ms > limit and cluster.known[n].clock_jump_ms]:
+        return HealthCheck(
+            title=tr("Clocks"),
+            state="warning",
+            summary=tr("The clock has jumped ahead on %(brokers)s", brokers=_named(ahead)),
+            count=len(ahead),
+            brokers=ahead,
+            advice=JUMP_ADVICE,
+        )
+    if silent := cluster.reports.keys() - cluster.known.keys():
+        return _not_reported(tr("Clocks"), silent)
+    return HealthCheck(title=tr("Clocks"), state="ok", summary=tr("The brokers' clocks agree"))
 
 
 class Reported(msgspec.Struct, frozen=True, kw_only=True):
@@ -458,6 +484,33 @@ def under_replicated(cluster: Cluster) -> HealthCheck:
             "A broker is down or cannot keep up with replication. Check its disk and network."
         ),
         state="warning",
+    )
+
+
+def internal_topics(cluster: Cluster) -> HealthCheck:
+    """Check that the internal topics have the configured replicas, or one on every broker."""
+    title, size = tr("Internal topics"), len(cluster.reports) + len(cluster.down)
+    factors = {
+        topic.name: min(len(each.replicas) for each in topic.partitions)
+        for topic in cluster.topics
+        if topic.name in FACTOR_SETTINGS and topic.partitions
+    }
+    wanted = {
+        each.topic: min(each.replication_factor, size)
+        for report in reversed(cluster.known.values())  # the lowest ID decides, as in kavka doctor
+        for each in report.configured_factors
+    }
+    short = sorted(name for name, factor in factors.items() if factor < wanted.get(name, size))
+    if not short:
+        return HealthCheck(title=title, state="ok", summary=tr("Replicated as configured"))
+    if not wanted:
+        return _not_reported(title, cluster.reports)
+    return HealthCheck(
+        title=title,
+        state="warning",
+        summary=tr("Fewer replicas than configured: %(topics)s", topics=", ".join(short)),
+        count=len(short),
+        advice=REPLICATE_ADVICE,
     )
 
 

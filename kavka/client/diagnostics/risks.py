@@ -4,13 +4,14 @@ from collections import defaultdict
 from collections.abc import Iterator
 from datetime import UTC, datetime
 
-from kavka.client.admin.replication_factor import FACTOR_SETTINGS, configured_values
+from kavka.client.admin.replication_factor import configured_values
 from kavka.client.connection import ClusterClient
 from kavka.client.diagnostics.checks import format_list
 from kavka.client.diagnostics.findings import Finding
 from kavka.client.diagnostics.health_checks import Reports, current_reports
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k03_metadata import MetadataResponse
+from kavka.protocol.topics import FACTOR_SETTINGS
 from kavka.security.tls.expiry import WARN_BEFORE_DAYS, validities
 from kavka.wire_client import BrokerUnavailable
 

@@ -1,6 +1,7 @@
 """Cluster health as a function of facts, and what alarms do when facts are missing."""
 
 import asyncio
+import re
 
 import pytest
 
@@ -20,6 +21,7 @@ from kavka.management.metrics.health import facts_of
 from kavka.management.metrics.sampler import Sample
 from kavka.management.metrics.values import values
 from kavka.protocol.messages.k30007_describe_health import (
+    ConfiguredFactor,
     DescribeHealthResponse,
     ShortIsr,
 )
@@ -41,6 +43,11 @@ def not_ok(observed: Facts) -> dict[str, tuple[str, int | None]]:
 
 ALL = {node: report(node) for node in (1, 2, 3)}
 UNKNOWN = ("unknown", None)
+SCHEMAS = Topic("_schemas", None, False, [Partition(0, 1, [1], [1], [], 0)])
+
+
+def configured(factor: int) -> dict:
+    return {"configured_factors": [ConfiguredFactor(topic="_schemas", replication_factor=factor)]}
 
 
 def test_a_healthy_cluster_passes_every_check() -> None:
@@ -122,6 +129,33 @@ def test_the_capacity_threshold_blocks_only_user_partitions_led_by_the_full_brok
     assert not_ok(facts(reports, name="__consumer_offsets")) == {"capacity": ("critical", 1)}
 
 
+@pytest.mark.parametrize("jumps", [(1,), (1, 0), (1, 1)], ids=["alone", "caught up", "together"])
+def test_a_jump_after_which_the_clocks_agree_is_healthy(jumps: tuple[int, ...]) -> None:
+    reports = {n: report(n, wall_ms=n, clock_jump_ms=j * 600_000) for n, j in enumerate(jumps, 1)}
+    assert not_ok(Facts(1, list(reports), reports, [], {})) == {}
+
+
+def test_a_harmless_jump_has_a_metric() -> None:
+    now = reading()
+    now.brokers[1].report.clock_jump_ms = 600_000
+    text = exposition(Sample(now, {}), "c", 1, 0, ["dms"])
+    assert re.search(r"^kavka_clock_jump_seconds\S* 600", text, re.MULTILINE)
+
+
+@pytest.mark.parametrize(
+    ("brokers", "fields", "state"),
+    [
+        ([1, 2, 3], configured(1), "ok"),
+        ([1], configured(3), "ok"),
+        ([1, 2], configured(3), "warning"),
+        ([1, 2], {}, "unknown"),
+    ],
+)
+def test_one_internal_replica_is_a_problem_only_if_more_are_due(brokers, fields, state) -> None:
+    reports = {node: report(node, **fields) for node in brokers}
+    assert assess(Facts(1, brokers, reports, [SCHEMAS], {})).state == state
+
+
 # -- alarms ---------------------------------------------------------------------------------
 
 
@@ -188,10 +222,13 @@ def test_every_condition_has_an_enabled_rule() -> None:
         ("security_problem", {"security_problems": ["reload failed"]}, "reload failed"),
         ("zookeeper_servers_down", {"zookeeper_servers_down": ["zk2:2181"]}, "zk2:2181"),
         ("clock_skew", {"wall_ms": 40_000}, "brokers 1, 2"),
+        ("clock_jump", {"wall_ms": 600_000, "clock_jump_ms": 600_000}, "broker 2"),
+        ("internal_topic_replicas", configured(3), "_schemas"),
     ],
 )
 def test_a_lasting_problem_has_a_metric_and_an_alarm(name: str, fields: dict, cause: str) -> None:
     good, bad = reading(), reading()
+    bad.topics["_schemas"] = SCHEMAS
     bad.brokers[1].report.wall_ms = 0
     bad.brokers[2] = bad.brokers[2]._replace(report=report(2, **fields))
     assert assess(facts_of(bad)).state in ("warning", "critical")
