@@ -6,21 +6,29 @@ The requests of one turn (see :mod:`.scheduler`) are handled as a batch, and the
 in one write.
 
 The :class:`RequestReader` owns the unhandled input and the :class:`ResponseWriter` the unsent
-output. Neither knows the connection, which decides when they run. The connection stops reading
-while any pause flag is set, so that TCP flow control slows the client down. A protocol violation
-closes only the offending connection, with one log line.
+output. Neither knows the connection, which decides when they run. Its base class owns the pause
+state (see :mod:`.pauses`). A protocol violation closes only the offending connection, with one log
+line.
 """
 
 import logging
 import socket
 from collections.abc import Callable
-from functools import partial
 from struct import Struct
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.broker.network import lanes
-from kavka.broker.network.client import ClientIdentity
 from kavka.broker.network.disconnects import WithoutResponses, is_disconnect
+from kavka.broker.network.pauses import (
+    EXCLUSIVE,
+    HANDSHAKE,
+    IN_FLIGHT,
+    MEMORY,
+    MUTED,
+    OUTPUT,
+    YIELDED,
+    Pausable,
+)
 from kavka.broker.network.reader import RequestReader, wrong_protocol
 from kavka.broker.network.responses import Disconnect, Pending, RequestFailed
 from kavka.broker.network.writer import ResponseWriter
@@ -29,23 +37,12 @@ from kavka.protocol.errors import MalformedFrame
 from kavka.runtime.loggers import get_logger
 
 if TYPE_CHECKING:
-    import asyncio
-
     from kavka.broker.network.context import ConnectionContext
     from kavka.broker.network.reader import FastPath, LargeFrame, TlsSession
     from kavka.broker.network.writer import EncodedResponse
     from kavka.config.listeners import Endpoint
 
 log = get_logger("kavka.network")
-
-# Pause flags: the reasons for which a connection handles no further request.
-_EXCLUSIVE: Final = 1  # an exclusive request is pending
-_IN_FLIGHT: Final = 2  # too many requests are waiting behind a pending one
-_OUTPUT: Final = 4  # the client is not reading its responses
-_MEMORY: Final = 8  # the pool has no memory for a large frame
-_YIELDED: Final = 16  # a turn is queued in the scheduler
-_MUTED: Final = 32  # the client has exceeded a quota
-_HANDSHAKE: Final = 64  # the TLS handshake is not finished
 
 _SIZE: Final = Struct(">i")
 _FLUSH_BYTES: Final = 1 << 18  # a batch's responses are sent early once they exceed this
@@ -77,30 +74,23 @@ class TlsHandshake(Protocol):
         """Stop the handshake, because the connection is closing."""
 
 
-class Connection(ClientIdentity):
+class Connection(Pausable):
     """One accepted socket. Owned by the event loop."""
 
     __slots__ = (
-        "_context",
         "_flush_scheduled",
         "_handshake",
         "_input_ended",
         "_is_counted",
-        "_mute_timer",
-        "_muted_until",
         "_on_close",
-        "_paused",
         "_reader",
         "_reading",
-        "_scheduler",
         "_service",
         "_speaks_kafka",
         "_tls",
         "_writer",
         "_writing",
-        "active",
         "close_listener",
-        "closed",
         "fast_path",
         "max_frame",
         "min_frame",
@@ -108,9 +98,9 @@ class Connection(ClientIdentity):
         "response_budget",
         "since",
         "socket",
-        "traffic",
         "trusted_records",
     )
+    _context: "ConnectionContext[Connection, Service]"
 
     def __init__(
         self,
@@ -122,14 +112,11 @@ class Connection(ClientIdentity):
         start_handshake: "Callable[[Connection], TlsHandshake] | None" = None,
     ) -> None:
         """Start reading requests, after a TLS handshake if ``start_handshake`` is given."""
-        super().__init__(address, endpoint, encrypted=start_handshake is not None)
+        super().__init__(context, address, endpoint, encrypted=start_handshake is not None)
         self.socket = sock
-        self.traffic = context.traffic[endpoint.name]
         self.traffic.accepted += 1
         self.number = context.register(self)
         self.since = context.monotonic()
-        self.active = context.now  # approximate time of the last activity
-        self.closed = False
         self.close_listener: Callable[[Connection], None] | None = None  # ends share sessions
         self.fast_path: FastPath | None = None
         self.trusted_records = 0  # used by the validation of produced batches
@@ -137,25 +124,20 @@ class Connection(ClientIdentity):
         self.min_frame = FRAME_BYTES_MIN  # lower for SASL tokens, which may have no header
         self.response_budget = context.response_budget
         self._is_counted = False  # its queued responses count against the response budget
-        self._context = context
-        self._scheduler = context.scheduler
         self._service = context.service
         self._on_close = on_close
         self._reader = RequestReader(sock, context.receive_buffer, self.traffic)
         self._writer = ResponseWriter(sock, self.traffic)
-        self._paused = 0
         self._reading = self._writing = False  # registered with the event loop
         self._flush_scheduled = False
         self._speaks_kafka = False  # a plausible frame size has been received
         self._input_ended = False
-        self._muted_until = 0.0
-        self._mute_timer: asyncio.TimerHandle | None = None
         self._tls: TlsSession | None = None
         self._handshake: TlsHandshake | None = None
         if start_handshake is None:
             self._start_reading()
         else:
-            self._paused = _HANDSHAKE
+            self._pause(HANDSHAKE)
             self._handshake = start_handshake(self)
 
     def __repr__(self) -> str:
@@ -207,7 +189,7 @@ class Connection(ClientIdentity):
         self.peer_certificate = certificate
         if principal is not None:
             self.principal = principal
-        self._unpause(_HANDSHAKE)
+        self._unpause(HANDSHAKE)
 
     # -- requests -------------------------------------------------------------------------
 
@@ -269,15 +251,15 @@ class Connection(ClientIdentity):
 
         The socket also becomes readable when the client disconnects.
         """
-        if self._paused == _YIELDED and self._tls is None and self._reader.read_ahead():
+        if self._paused == YIELDED and self._tls is None and self._reader.read_ahead():
             self.active = self._context.now
             return  # emptying the socket is cheaper than removing it from the event loop
         # Requests that were received before a disconnect are still handled.
-        has_requests = (bool(self._reader.leftover) and not self._paused & _MEMORY) or (
+        has_requests = (bool(self._reader.leftover) and not self._paused & MEMORY) or (
             self._tls is not None and self._tls.has_data
         )
         try:
-            if has_requests or self._paused & _YIELDED or self.socket.recv(1, socket.MSG_PEEK):
+            if has_requests or self._paused & YIELDED or self.socket.recv(1, socket.MSG_PEEK):
                 self._stop_reading()
             else:
                 self._on_end_of_input()
@@ -406,15 +388,15 @@ class Connection(ClientIdentity):
             if not response.done:
                 response.await_with(self)
                 if writer.reserve(response) >= self._context.limits.in_flight:
-                    self._paused |= _IN_FLIGHT
+                    self._pause(IN_FLIGHT)
                 if response.exclusive:
-                    self._paused |= _EXCLUSIVE
+                    self._pause(EXCLUSIVE)
                 return 0
             response = self._service.encode(response)
         size = writer.add(response)
         if writer.held is not None:
             if len(writer.held) >= self._context.limits.in_flight:
-                self._paused |= _IN_FLIGHT
+                self._pause(IN_FLIGHT)
             self._limit_output()
         return size
 
@@ -439,10 +421,10 @@ class Connection(ClientIdentity):
         elif writer.ready and not self._flush_scheduled:
             self._flush_scheduled = True
             context.flush_soon(self)
-        if self._paused & _IN_FLIGHT and len(writer.held or ()) <= context.limits.in_flight // 2:
-            self._unpause(_IN_FLIGHT)
+        if self._paused & IN_FLIGHT and len(writer.held or ()) <= context.limits.in_flight // 2:
+            self._unpause(IN_FLIGHT)
         if pending.exclusive:
-            self._unpause(_EXCLUSIVE)
+            self._unpause(EXCLUSIVE)
 
     def flush(self) -> None:
         """Send as much of the ready responses as the socket accepts."""
@@ -479,13 +461,13 @@ class Connection(ClientIdentity):
                 writer.recount()
             if self._input_ended:
                 self.close()
-            elif self._is_counted or self._paused & _OUTPUT:
+            elif self._is_counted or self._paused & OUTPUT:
                 self._limit_output()
             return
         if not self._writing:
             self._writing = True
             self._context.loop.add_writer(self.socket.fileno(), self._on_writable)
-        elif not self._paused & _OUTPUT:
+        elif not self._paused & OUTPUT:
             return  # the queue has only shrunk, and no request is waiting for that
         writer.recount()
         self._limit_output()
@@ -513,59 +495,22 @@ class Connection(ClientIdentity):
     @property
     def is_waiting(self) -> bool:
         """Whether the client is waiting for the broker, and is therefore not idle."""
-        return bool(self._writer.in_flight or self._paused & (_MUTED | _YIELDED))
-
-    def mute(self, seconds: float) -> None:
-        """Throttle the client: handle no new request for ``seconds`` (KIP-219).
-
-        Responses are still sent meanwhile. If calls overlap, the latest end time applies.
-        """
-        if seconds <= 0:
-            return
-        self.traffic.throttled += 1
-        until = self._context.monotonic() + seconds
-        if until <= self._muted_until or self.closed:
-            return
-        self._muted_until = until
-        self._paused |= _MUTED
-        if self._mute_timer is not None:
-            self._mute_timer.cancel()
-        self._mute_timer = self._context.loop.call_later(seconds, self._unmute, until)
-
-    def _unmute(self, until: float) -> None:
-        if until == self._muted_until:
-            self._mute_timer = None
-            self.active = self._context.now
-            self._unpause(_MUTED)
+        return bool(self._writer.in_flight or self._paused & (MUTED | YIELDED))
 
     def _resume(self, deadline: float) -> None:
         """Take a queued turn: send what is ready, handle the requests received, then read more."""
-        self._paused &= ~_YIELDED
         self.flush()
-        if self._may_read() and self._reader.leftover:
+        if self._reader.leftover and not self._paused:  # closing or the end of input clears it
             self._dispatch(self._reader.restore(), deadline)
             if self._reading and self._tls is None and not self._reader.leftover:
                 return  # the event loop reports any further input
         if self._may_read():
             (self._read if self._tls is None else self._read_tls)(deadline)
-        if not (self._paused & (_YIELDED | _HANDSHAKE) or self.closed or self._input_ended):
+        if not (self._paused & (YIELDED | HANDSHAKE) or self.closed or self._input_ended):
             self._start_reading()  # during another pause, this notices a disconnect
 
     def _may_read(self) -> bool:
         return not (self._paused or self.closed or self._input_ended)
-
-    def _yield(self) -> None:
-        if not self._paused & _YIELDED:
-            self._paused |= _YIELDED
-            self._scheduler.enqueue(self, self._resume)
-
-    def _unpause(self, flag: int) -> None:
-        if self._paused & flag:
-            self._paused &= ~flag
-            if not self._paused and not self.closed:
-                # Stay paused until _resume(): a read before that could find the end of the input,
-                # and drop the requests that are waiting in the reader.
-                self._yield()
 
     def _limit_output(self) -> None:
         """Stop handling requests while the queued responses exceed the output limit.
@@ -576,13 +521,9 @@ class Connection(ClientIdentity):
         queued, limit = self._writer.queued_bytes, self._context.limits.output
         self._is_counted = self.response_budget.report(self, queued)
         if queued > limit or (self._is_counted and self.response_budget.is_exhausted):
-            self._paused |= _OUTPUT
+            self._pause(OUTPUT)
         elif self._paused and queued <= limit // 2:
-            self._unpause(_OUTPUT)
-
-    def _wait_for_memory(self) -> None:
-        self._paused |= _MEMORY
-        self._context.pool.call_when_freed(partial(self._unpause, _MEMORY))
+            self._unpause(OUTPUT)
 
     def _start_reading(self) -> None:
         if not self._reading:
@@ -611,10 +552,9 @@ class Connection(ClientIdentity):
         self._stop_reading()
         self._stop_writing()
         self.socket.close()
-        if self._mute_timer is not None:
-            self._mute_timer.cancel()
+        self._cancel_mute_timer()
         # These refer back to the connection, which would then wait for the garbage collector.
-        self._handshake = self._mute_timer = self.fast_path = None
+        self._handshake = self.fast_path = None
         self._context.unregister(self)
         self._reader.clear()
         self._writer.clear()

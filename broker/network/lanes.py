@@ -46,11 +46,44 @@ LONG_REQUESTS: Final = Lane(0.5)
 CONNECT: Final = Lane(0.5)
 """Accepting connections, and TLS handshakes."""
 
+_APIS: Final = {
+    PRODUCE: ("Produce",),
+    FETCH: ("Fetch", "ShareFetch"),
+    CLUSTER: (
+        "LeaderAndIsr",
+        "StopReplica",
+        "UpdateMetadata",
+        "ControlledShutdown",
+        "OffsetForLeaderEpoch",
+        "WriteTxnMarkers",
+        "InitializeShareGroupState",
+        "ReadShareGroupState",
+        "WriteShareGroupState",
+        "DeleteShareGroupState",
+        "ReadShareGroupStateSummary",
+    ),
+    COORDINATION: (
+        "OffsetCommit",
+        "OffsetFetch",
+        "FindCoordinator",
+        "JoinGroup",
+        "Heartbeat",
+        "LeaveGroup",
+        "SyncGroup",
+        "InitProducerId",
+        "AddPartitionsToTxn",
+        "AddOffsetsToTxn",
+        "EndTxn",
+        "TxnOffsetCommit",
+        "ConsumerGroupHeartbeat",
+        "ShareGroupHeartbeat",
+        "ShareAcknowledge",
+    ),
+}
+_KEYS: Final = {api.name: key for key, api in keys.APIS.items()}
 _BY_KEY: Final = {
-    0: PRODUCE,
-    **dict.fromkeys((1, 78), FETCH),
-    **dict.fromkeys((4, 5, 6, 7, 23, 27, *range(83, 88), *keys.PRIVATE), CLUSTER),
-    **dict.fromkeys((*range(8, 15), 22, 24, 25, 26, 28, 68, 76, 79), COORDINATION),
+    **{_KEYS[name]: lane for lane, names in _APIS.items() for name in names},
+    **dict.fromkeys(keys.PRIVATE, CLUSTER),
     keys.APPEND_COPY: PRODUCE,
 }
 

@@ -102,10 +102,14 @@ class Scheduler:
         """Run ``turn`` later, when the other waiting accounts have had their share."""
         lane, now, number = account.lane, self._virtual_time, next(self._numbers)
         self._waiting[lane] = members = self._waiting[lane] + 1
+        # The account's share is lane.share / members, so each second that it works takes this many
+        # seconds of virtual time to pay off.
         stretch = max(members, lane.min_members) / lane.share
         # Without jitter, equal clients fall due together, and a quiet one waits for all of them.
-        jitter = 0.5 + number * _GOLDEN_RATIO % 1
+        jitter = 0.5 + number * _GOLDEN_RATIO % 1  # from 0.5 to 1.5
+        # The next turn is due when the last one is paid off. A new account pays from now on.
         paid_off = min(account.last_turn, now) + account.turn_cost * stretch * jitter
+        # Idle time earns no credit: an account that owes nothing is due just after now.
         due = max(paid_off, now + _RESTED_COST * stretch)
         heappush(self._queue, (due, number, lane, account, turn))
         self._schedule()

@@ -52,6 +52,19 @@ def test_a_muted_connection_sends_responses_but_handles_no_requests(network: Net
     assert network.received(client) == response(3) + response(4)
 
 
+def test_overlapping_pauses_end_with_the_last_one(network: Network) -> None:
+    client, connection = network.client()
+    network.exchange(client, frame(Command.EXCLUSIVE, 1) + frame(Command.ECHO, 2))
+    connection.mute(5.0)
+    network.complete(1)
+    network.loop.settle()
+    assert network.received(client) == response(1)
+    network.loop.fire_timers()
+    assert connection.is_waiting and network.service.served == [1]  # until its turn
+    network.loop.settle()
+    assert network.received(client) == response(2)
+
+
 def test_the_mute_that_ends_last_applies(network: Network) -> None:
     client, connection = network.client()
     connection.mute(1.0)
