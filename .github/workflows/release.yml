@@ -26,7 +26,7 @@ jobs:
       - run: python -m build
       - run: bash .github/check-package dist/*.whl
       - run: bash .github/check-package dist/*.tar.gz
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: packages
           path: dist/
@@ -49,7 +49,7 @@ jobs:
       - if: failure()
         run: docker logs kavka
       - run: docker save "$IMAGE" | gzip >"kavka-${GITHUB_REF_NAME#v}-image-amd64.tar.gz"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: image
           path: kavka-*-image-amd64.tar.gz
@@ -70,7 +70,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           path: dist
           merge-multiple: true
