@@ -3,7 +3,8 @@
     python -m tests.chromium.pictures DIRECTORY [--url CONSOLE] [--only TEXT] [--axe]
 
 Without ``--url``, this starts the cluster of ``demo.py``. The files named ``sheet-*.png`` show many
-pages at once. The exit status is 1 if a page fails, is too wide, or has a serious axe finding.
+pages at once. The exit status is 1 if a page fails, is too wide, clips a table, or has a serious
+axe finding.
 """
 
 import argparse
@@ -17,7 +18,7 @@ from playwright.sync_api import Browser, Page
 from tests.chromium.demo import running_demo
 from tests.chromium.session import UserSession, accessibility_faults, chromium, is_too_wide
 
-VIEWS = ((1440, "light"), (1440, "dark"), (360, "light"), (360, "dark"))
+VIEWS = ((1280, "light"), (1280, "dark"), (360, "light"), (360, "dark"))
 HEIGHT = 900
 DETAIL_PAGES = (
     "/health",
@@ -64,6 +65,9 @@ def photograph(page: Page, name: str, directory: Path, *, axe: bool) -> list[str
         page.screenshot(path=directory / f"{width}-{scheme}-{stem}.png")
         if is_too_wide(page):
             faults.append(f"{name} at {width} px is wider than the window")
+        overflows = "tables => tables.some(each => each.scrollWidth > each.clientWidth)"
+        if width > HEIGHT and page.locator(".wide").evaluate_all(overflows):  # phones may scroll
+            faults.append(f"{name} at {width} px clips a table")
         if axe and (width, scheme) in (VIEWS[0], VIEWS[-1]):
             faults += [f"{name} at {width} px: {each}" for each in accessibility_faults(page)]
     return faults

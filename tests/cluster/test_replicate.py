@@ -8,7 +8,9 @@ import pytest
 from confluent_kafka import Producer
 
 from tests.cluster.kafka_cluster import LASTING_SESSIONS, running_cluster
+from tests.console.conftest import ANYWHERE
 from tests.support.broker_process import wait_for
+from tests.support.browser import Browser
 from tests.support.cli import kavka
 from tests.support.zookeeper import needs_zookeeper
 
@@ -36,6 +38,20 @@ def test_doctor_names_the_command_that_replicates_internal_topics(zookeeper, tmp
             1,
         ]
         assert "min.insync" not in kavka(broker, "configs --describe --topic _schemas").stdout
+
+
+@pytest.mark.long
+def test_the_console_warns_until_internal_topics_are_replicated(zookeeper, tmp_path) -> None:
+    with running_cluster(zookeeper, tmp_path, 2, {**SETTINGS, **ANYWHERE}) as cluster:
+        cluster.create("_schemas", 1, 1, cleanup_policy="compact")
+        browser = Browser(cluster[1].console)
+        metric = 'kavka_health_condition{condition="internal_topic_replicas"}'
+        wait_for("the problem", lambda: f"{metric} 1" in browser.get("/metrics").text)
+        page = browser.get("/health").text
+        assert "Fewer replicas than configured: _schemas" in page
+        assert "No complete replica" not in page
+        assert kavka(cluster[1], f"{REPLICATE} 2 --internal").returncode == 0
+        wait_for("its end", lambda: f"{metric} 0" in browser.get("/metrics").text)
 
 
 @pytest.mark.long
