@@ -23,6 +23,7 @@ from tests.manual.blocks import ROOT
 
 COMMAND = "python -m tests.manual.reference"
 DIRECTORY = ROOT / "docs/reference"
+SIZED_BY_KERNEL = ("socket.send.buffer.bytes", "socket.receive.buffer.bytes")
 
 
 def _escaped(text: str) -> str:
@@ -47,7 +48,9 @@ def _options(options: Mapping[str, Option], *, update_mode: bool = False) -> str
     rows = []
     for name, option in sorted(options.items()):
         default = "not set" if option.default is None else "empty"
-        if option.default_text:
+        if name in SIZED_BY_KERNEL:
+            default = f"not set (reported as `{option.default_text}`)"
+        elif option.default_text:
             default = f"`{option.default_text}`"
         notes = [option.doc, *(f"Alias: `{new}`." for new, old in ALIASES.items() if old == name)]
         if option.broker_key:
