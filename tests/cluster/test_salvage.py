@@ -3,9 +3,9 @@
 import pytest
 from confluent_kafka import Producer
 
-from tests.cli.test_damage import flip_batches, read_with_librdkafka
 from tests.support.broker_process import wait_for
 from tests.support.cli import kavka, run
+from tests.support.damage import flip_batches, read_with_librdkafka
 from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, needs_zookeeper]

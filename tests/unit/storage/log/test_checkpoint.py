@@ -20,8 +20,8 @@ from kavka.storage.producers.entry import ProducerEntry
 from tests.support.logs import FaultyFileSystem, PartitionDir, append, check_indexes, read_values
 from tests.support.power_loss_fs import PowerLossFileSystem
 from tests.unit.storage.cleaner_support import end_transaction
-from tests.unit.storage.log.test_recovery import CountingFileSystem, change, fill
 from tests.unit.storage.manager_support import A0, Disks, flushed
+from tests.unit.storage.recovery_support import CountingFileSystem, change, fill
 
 
 @pytest.fixture
