@@ -7,48 +7,38 @@ No event breaks a guarantee of Kafka's. Logs and committed offsets are never cha
 records stay in order, and group events change the coordinator's state and let it respond.
 """
 
+import asyncio
 import threading
 from collections import Counter
+from collections.abc import Sequence
 from contextlib import suppress
-from enum import Enum
+from functools import partial
 from itertools import islice
-from random import Random
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records import batch
 from kavka.runtime.clock import real_monotonic
-from kavka.testing import events
-from kavka.testing.expelled import ExpelledMembers
+from kavka.testing import events, guest, operations
+from kavka.testing.chaos_plan import LATE_PARTITIONS_MAX, STALL_SECONDS, ChaosPlan, Event, Selection
+from kavka.testing.consequences import Consequences, leader_log
+from kavka.testing.expelled import ExpelledMembers, has_consumer_protocol
 from kavka.testing.fault_rules import DISCONNECT, ERROR, LOSE_RESPONSE, ChaosState, Plan, Rule
 from kavka.testing.targets import ClientRequest, Target
+
+if TYPE_CHECKING:
+    from kavka.broker.context import Broker
 
 _SUBJECTS_MAX: Final = 1_000  # of each kind, such as topics; later ones get no events
 _EVENTS_KEPT: Final = 1_000
 _SMALL_FETCHES: Final = 12  # per topic
-_LATE_PARTITIONS: Final = 8  # per topic
-_LATE_SECONDS: Final = (0.0, 0.0, 0.15, 0.3)
-_STALL_SECONDS: Final = 1.2  # longer than the usual poll timeout
 _REJOIN_SECONDS: Final = 4.0  # longer than the default heartbeat.interval.ms
+_NOTICE_SECONDS: Final = 0.3  # for a client to act on the response to its heartbeat
+_RESUME_SECONDS: Final = 2.0  # for an application to process its first records after a rebalance
+_GUEST_SECONDS: Final = 1.5  # longer than a stall
+_REPORT_SECONDS: Final = 3.0
 _BATCH_BYTES_MAX: Final = 16 << 20
 _FIRST_FETCH_WITH_BATCHES: Final = 4
-_TURNS: Final = (1, 1, 1, 2, 2, 3, 4, 6)  # mostly early, since a short test sends few requests
-
-
-class Event(Enum):
-    """An event's probability of being in a plan, and its description."""
-
-    LOST_ACK = 0.5, "A write to {} was handled, but its acknowledgement was lost"
-    PRODUCE_ERROR = 0.4, "A write to {} failed with a retriable error, as in a leader change"
-    FETCH_ERROR = 0.2, "A fetch from {} failed with a retriable error, as in a leader change"
-    COMMIT_ERROR = 0.25, "A commit of {} failed with a retriable error: the coordinator was loading"
-    LOST_END_ACK = 0.4, "A transaction of {} ended, but its acknowledgement was lost"
-    EXPEL_AT_COMMIT = 0.5, "A member of {} lost its partitions just before a commit, which failed"
-    EXPEL = 0.3, "A member of {} lost its partitions; uncommitted records are delivered again"
-    REBALANCE = 0.4, "A rebalance of {} began while it was consuming"
-    STALL = 0.3, f"No records of {{}} arrived for {_STALL_SECONDS} s"
-    LOST_WRITE = 0.4, "A write to {} was not handled, because its connection closed"
-
 
 _REQUEST_FAULTS: Final = {
     Event.LOST_ACK: Plan(LOSE_RESPONSE, "Produce"),
@@ -57,6 +47,7 @@ _REQUEST_FAULTS: Final = {
     Event.FETCH_ERROR: Plan(ERROR, "Fetch", error="NOT_LEADER_OR_FOLLOWER"),
     Event.COMMIT_ERROR: Plan(ERROR, "OffsetCommit", error="COORDINATOR_LOAD_IN_PROGRESS"),
     Event.LOST_END_ACK: Plan(LOSE_RESPONSE, "EndTxn"),
+    Event.ILLEGAL_GENERATION: Plan(ERROR, "OffsetCommit", error="ILLEGAL_GENERATION"),
 }
 
 
@@ -64,32 +55,47 @@ class _Group:
     """A consumer group's topics, and the event that waits for its next heartbeat.
 
     A consumer learns of a rebalance only from a heartbeat, and a short test would be over by then.
-    So the group gets no more records until it has rejoined, or until ``paused_until``.
+    So the group gets no more records until it has noticed, or until ``paused_until``.
     """
 
     def __init__(self) -> None:
         self.readers: set[tuple[str, str | None]] = set()  # (client id, topic)
+        self.has_records = False
+        self.had: set[Event] = set()
         self.event: Event | None = None
+        self.guest: guest.Guest | None = None
         self.paused_until = 0.0
+        self.busy_until = 0.0  # by then, the effects of its latest event should show
+
+    def schedule(self, event: Event) -> None:
+        if self.event is None and event not in self.had:
+            self.had.add(event)
+            self.event = event
+            self.paused_until = self.busy_until = real_monotonic() + _REJOIN_SECONDS
+
+    def reads(self, client_id: str, topic: str | None) -> bool:
+        """Return whether a fetch is the group's. At first, it may restore state from any topic."""
+        if self.has_records:
+            return (client_id, topic) in self.readers
+        return any(client_id == each for each, _ in self.readers)
 
 
 class ChaosRun:
     """The plan of one seed, and its progress. Thread-safe."""
 
-    def __init__(self, seed: int, expelled: ExpelledMembers) -> None:
-        random = Random(seed)
+    def __init__(self, seed: int, selection: Selection, expelled: ExpelledMembers) -> None:
+        self.selection = selection
+        self.is_running = True
         self._seed = seed
         self._expelled = expelled
-        self._turns = {
-            event: random.choice(_TURNS) for event in Event if random.random() < event.value[0]
-        }
-        self._fetch_records = random.choice((0, 1, 1, 2, 3))  # 0: no limit
-        self._lateness = random.choices(_LATE_SECONDS, k=_LATE_PARTITIONS)
+        self._plan = ChaosPlan(seed, selection)
+        self._consequences = Consequences()
         self._counts: dict[object, Counter[object]] = {}
         self._groups: dict[str, _Group] = {}
         self._withheld_until: dict[Target, float] = {}
         self._late_partitions = 0
-        self._events: dict[str, None] = {}
+        self._events: dict[str, Event] = {}
+        self._first_reported = 0
         self._lock = threading.RLock()
 
     def state(self) -> ChaosState:
@@ -97,15 +103,57 @@ class ChaosRun:
         with self._lock:
             return ChaosState(self._seed, list(self._events))
 
+    def mark(self) -> None:
+        """Leave what has happened so far out of later reports."""
+        with self._lock:
+            self._first_reported = len(self._events)
+            self._consequences.forget()
+
+    def report(self, duplicates: list[str]) -> dict[str, list[str]]:
+        """Return the report's sections on chaos, given the result of :meth:`duplicates`."""
+        with self._lock:
+            fired = dict(islice(self._events.items(), self._first_reported, None))
+            names = ", ".join(map(str, dict.fromkeys(fired.values())))
+            return {
+                "chaos": ChaosState(self._seed, list(fired)).lines(),
+                "event_names": [names] if names else [],
+                "consequences": duplicates + self._consequences.findings(),
+            }
+
+    async def duplicates(self, brokers: Sequence["Broker"]) -> list[str]:
+        """Describe the batches that were stored twice."""
+
+        def on(broker: "Broker") -> list[str]:
+            with self._lock:
+                return list(dict.fromkeys(self._consequences.duplicates(broker)))
+
+        found: list[str] = []
+        for broker in brokers:
+            with suppress(TimeoutError):  # the test may have paused it
+                async with asyncio.timeout(_REPORT_SECONDS):
+                    found += await operations.call_on(broker, partial(on, broker))
+        return found
+
+    def settle(self) -> bool:
+        """Bring planned expulsions forward, and return whether all groups are past their events."""
+        with self._lock:
+            for group in self._groups.values():
+                if group.has_records and Event.EXPEL in self._plan.turns:
+                    group.schedule(Event.EXPEL)
+            return all(each.busy_until < real_monotonic() for each in self._groups.values())
+
     # -- requests -------------------------------------------------------------------------------
 
     def on_request(self, request: ClientRequest) -> Rule | None:
         """Cause the events that are due before a request, and return its fault if it gets one."""
         with self._lock:
+            self._consequences.on_request(request)
             match request.api:
                 case "Produce" | "Fetch" if (
                     request.targets and getattr(request.body, "acks", 1) != 0
                 ):
+                    if request.api == "Fetch":
+                        self._before_fetch(request)
                     topics = sorted({each.topic for each in request.targets if each.topic})
                     return self._fault(request, [f"topic {each!r}" for each in topics])
                 case "EndTxn" if request.targets:
@@ -115,14 +163,26 @@ class ChaosRun:
                     if not (request.body.member_id and self._due(Event.EXPEL_AT_COMMIT, subject)):
                         return self._fault(request, [subject])
                     self._disturb(Event.EXPEL_AT_COMMIT, request)
-                case "SyncGroup" | "OffsetFetch" | "Heartbeat" | "ConsumerGroupHeartbeat":
+                case (
+                    "SyncGroup"
+                    | "LeaveGroup"
+                    | "OffsetFetch"
+                    | "Heartbeat"
+                    | "ConsumerGroupHeartbeat"
+                ):
                     self._follow_group(request)
             return None
 
     def _fault(self, request: ClientRequest, subjects: list[str]) -> Rule | None:
         for event, plan in _REQUEST_FAULTS.items():
-            if plan.api == request.api and (due := [s for s in subjects if self._due(event, s)]):
-                self._note(event.value[1].format(" and ".join(due)), request)
+            if plan.api != request.api:
+                continue
+            if event is Event.ILLEGAL_GENERATION and (
+                not request.body.member_id or has_consumer_protocol(request)
+            ):
+                continue
+            if due := [each for each in subjects if self._due(event, each)]:
+                self._note(event, request, " and ".join(due))
                 return Rule(0, plan)
         return None
 
@@ -134,28 +194,61 @@ class ChaosRun:
             # Consumers with a manual assignment and admin clients fetch offsets too.
             if request.api != "OffsetFetch" and len(group.readers) < _SUBJECTS_MAX:
                 group.readers.add((request.client_id, topic))
-            if request.api in ("SyncGroup", "OffsetFetch"):
+            epoch, now = getattr(request.body, "member_epoch", 1), real_monotonic()
+            if request.api == "LeaveGroup" or epoch < 0:
+                group.has_records, group.busy_until = False, 0.0
+                guest.remove(request.broker, name, events.CHAOS_GUEST)  # a test may expect Empty
+            elif request.api in ("SyncGroup", "OffsetFetch"):
                 if group.event is None:
                     group.paused_until = 0.0
-            elif group.event is not None and getattr(request.body, "member_epoch", 1) > 0:
+                    if now < group.busy_until:
+                        group.busy_until = now + _RESUME_SECONDS
+            elif group.event is not None and epoch > 0:
                 event, group.event = group.event, None
+                group.paused_until = min(group.paused_until, now + _NOTICE_SECONDS)
                 self._disturb(event, request)
+            elif group.guest is not None and group.guest.coordinator is not request.broker:
+                guest.remove(request.broker, name, events.CHAOS_GUEST)
 
     def _disturb(self, event: Event, request: ClientRequest) -> None:
-        broker, group = request.broker, request.body.group_id
-        if broker.groups.registry.status(group) is not ErrorCode.NONE:
+        broker, name = request.broker, request.body.group_id
+        if broker.groups.registry.status(name) is not ErrorCode.NONE:
             return
-        if event is Event.REBALANCE:
-            broker.groups.rebalance(group, events.REASON)
+        if event is Event.ANOTHER_MEMBER:
+            self._groups[name].guest = member = guest.Guest(
+                broker, name, events.CHAOS_GUEST, _GUEST_SECONDS, lambda: self.is_running
+            )
+            try:
+                member.join()
+            except KafkaError:
+                return
+        elif event in (Event.REBALANCE, Event.EARLY_REBALANCE):
+            broker.groups.rebalance(name, events.REASON)
         else:
-            events.remove_members(broker, self._expelled, group, [request.body.member_id])
-        self._note(event.value[1].format(f"group {group!r}"), request)
+            events.remove_members(broker, self._expelled, name, [request.body.member_id])
+        self._note(event, request, f"group {name!r}")
 
     # -- fetched records ------------------------------------------------------------------------
 
-    def shape(self, request: ClientRequest, response: Any) -> bool:
-        """Leave records of a Fetch response for later fetches. Return whether any were left."""
-        if request.version < _FIRST_FETCH_WITH_BATCHES:
+    def _before_fetch(self, request: ClientRequest) -> None:
+        """Schedule the early rebalance of a group that starts with records to catch up on."""
+        if Event.EARLY_REBALANCE not in self._plan.turns:
+            return
+        for target, offset in request.fetch_offsets.items():
+            log = leader_log(request.broker, target)
+            is_first = self._count("fetches", (request.client_id, target)) == 1
+            if is_first and log is not None and offset < log.high_watermark:
+                for group in self._groups.values():
+                    if not group.has_records and group.reads(request.client_id, target.topic):
+                        group.schedule(Event.EARLY_REBALANCE)
+
+    def shape(self, request: ClientRequest, response: Any, waited: float) -> bool | None:
+        """Leave records of a Fetch response for later fetches. Return whether any were left.
+
+        Kafka sends at least one batch if it has any. So if all records are to come later, return
+        None: the response, which has ``waited`` for some seconds, must wait longer.
+        """
+        if request.version < _FIRST_FETCH_WITH_BATCHES or not self.is_running:
             return False
         names = request.broker.metadata.topic_name
         fetched = {
@@ -164,45 +257,47 @@ class ChaosRun:
             for data in topic.partitions
             if data.records
         }
-        changed = False
-        delivered: set[str | None] = set()
+        targets = sorted(fetched.keys() & request.fetch_offsets.keys())
         with self._lock:
-            for target in sorted(fetched.keys() & request.fetch_offsets.keys()):
-                data = fetched[target]
-                if self._is_withheld(request, target):
-                    data.records, changed = b"", True
-                else:
-                    changed |= self._shorten(request, target, data)
-                    delivered.add(target.topic)
-            self._after_delivery(request, delivered)
+            due = [each for each in targets if not self._is_withheld(request, each)]
+            if targets and not due:
+                failed = any(p.error_code for t in response.responses for p in t.partitions)
+                if waited < _REJOIN_SECONDS and not failed:
+                    return None
+                due = targets
+            changed = due != targets
+            for target in set(targets).difference(due):
+                fetched[target].records = b""
+            for target in due:
+                changed |= self._shorten(request, target, fetched[target])
+                self._consequences.on_delivery(request, target, fetched[target].records)
+            self._after_delivery(request, {each.topic for each in due})
         return changed
 
     def _is_withheld(self, request: ClientRequest, target: Target) -> bool:
         now, until = real_monotonic(), self._withheld_until
-        if target not in until and 0 < self._count("late", target.topic) <= _LATE_PARTITIONS:
-            seconds = self._lateness[self._late_partitions % _LATE_PARTITIONS]
+        if target not in until and 0 < self._count("late", target.topic) <= LATE_PARTITIONS_MAX:
+            seconds = self._plan.lateness[self._late_partitions % LATE_PARTITIONS_MAX]
             self._late_partitions += 1
             until[target] = now + seconds
             if seconds:
-                text = f"Records of {target} came {seconds} s late, so other partitions could pass"
-                self._note(text, request)
+                self._note(Event.LATE_PARTITIONS, request, target, seconds)
         if now < until.get(Target(topic=target.topic), 0.0):
-            self._note(Event.STALL.value[1].format(f"topic {target.topic!r}"), request)
+            self._note(Event.STALL, request, f"topic {target.topic!r}")
             return True
         return now < until.get(target, 0.0) or any(
-            now < group.paused_until and (request.client_id, target.topic) in group.readers
+            now < group.paused_until and group.reads(request.client_id, target.topic)
             for group in self._groups.values()
         )
 
     def _shorten(self, request: ClientRequest, target: Target, data: Any) -> bool:
-        count = self._fetch_records
+        count = self._plan.fetch_records
         if not (count and 0 < self._count("small", target.topic) <= _SMALL_FETCHES):
             return False
         with suppress(KafkaError):  # the client reports a corrupt batch
             if fewer := _first_records(data.records, request.fetch_offsets[target], count):
                 data.records = fewer
-                text = f"Fetches from topic {target.topic!r} were small: {count} per partition"
-                self._note(text, request)
+                self._note(Event.SMALL_FETCHES, request, f"topic {target.topic!r}", count)
                 return True
         return False
 
@@ -210,18 +305,20 @@ class ChaosRun:
         now = real_monotonic()
         for topic in topics:
             if self._due(Event.STALL, topic):
-                self._withheld_until[Target(topic=topic)] = now + _STALL_SECONDS
+                self._withheld_until[Target(topic=topic)] = now + STALL_SECONDS
         readers = {(request.client_id, topic) for topic in topics}
         for name, group in self._groups.items():
-            for event in (Event.EXPEL, Event.REBALANCE):
-                if group.event is None and group.readers & readers and self._due(event, name):
-                    group.event, group.paused_until = event, now + _REJOIN_SECONDS
+            if group.readers & readers:
+                group.has_records = True
+                for event in (Event.EXPEL, Event.REBALANCE, Event.ANOTHER_MEMBER):
+                    if group.event is None and self._due(event, name):
+                        group.schedule(event)
 
     # -- counting -------------------------------------------------------------------------------
 
     def _due(self, event: Event, subject: object) -> bool:
         """Count an occasion for an event, and return whether it is the planned one."""
-        return self._count(event, subject) == self._turns.get(event)
+        return self._count(event, subject) == self._plan.turns.get(event)
 
     def _count(self, kind: object, subject: object) -> int:
         """Count an occasion and return its number, or 0 if there are too many subjects."""
@@ -230,9 +327,14 @@ class ChaosRun:
             counts[subject] += 1
         return counts[subject]
 
-    def _note(self, text: str, request: ClientRequest) -> None:
+    def _note(self, event: Event, request: ClientRequest, *details: object) -> None:
+        self._consequences.on_event(event, request)
+        group = self._groups.get(getattr(request.body, "group_id", ""))
+        if group is not None and event is not Event.COMMIT_ERROR:
+            group.busy_until = real_monotonic() + _REJOIN_SECONDS
         if len(self._events) < _EVENTS_KEPT:
-            self._events[f"{text} (client {request.client_id!r})"] = None
+            text = event.value[1].format(*details)
+            self._events[f"{text} (client {request.client_id!r})"] = event
 
 
 def _first_records(data: memoryview, offset: int, count: int) -> bytes | None:

@@ -23,6 +23,7 @@ from kavka.testing.request_log import SeenRequest
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
+    from kavka.testing.chaos_plan import Names
     from kavka.testing.environment import FaultyDisk
     from kavka.testing.interceptor import Interceptor
     from kavka.testing.registry import FixtureRegistry
@@ -64,7 +65,15 @@ class Control(Protocol):
 
     def fence_producer(self, transactional_id: str) -> None: ...
 
-    def start_chaos(self, seed: int | None = None) -> int: ...
+    def add_guest(self, group: str) -> None: ...
+
+    def remove_guest(self, group: str) -> None: ...
+
+    def start_chaos(self, seed: int | None = None, **selection: "Names") -> int: ...
+
+    def mark_chaos(self) -> None: ...
+
+    def settle_chaos(self) -> bool: ...
 
     def stop_chaos(self) -> None: ...
 
@@ -176,18 +185,39 @@ class LocalControl:
     def fence_producer(self, transactional_id: str) -> None:
         self.run(events.fence_producer, transactional_id)
 
-    def start_chaos(self, seed: int | None = None) -> int:
+    def add_guest(self, group: str) -> None:
+        from kavka.testing import guest
+
+        self.run(guest.join, group)
+
+    def remove_guest(self, group: str) -> None:
+        from kavka.testing import guest
+
+        self.run(guest.leave, group)
+
+    def start_chaos(self, seed: int | None = None, **selection: "Names") -> int:
         from kavka.testing.chaos import ChaosRun
+        from kavka.testing.chaos_plan import Selection
 
         if seed is None:
             seed = Random().randrange(_RANDOM_SEEDS)
         if type(seed) is not int:
             raise ValueError(f"the seed must be an integer, not {seed!r}")
-        self._interceptor.chaos = ChaosRun(seed, self._interceptor.expelled)
+        chaos = ChaosRun(seed, Selection.parse(**selection), self._interceptor.expelled)
+        self._interceptor.set_chaos(chaos)
         return seed
 
+    def mark_chaos(self) -> None:
+        if (chaos := self._interceptor.chaos) is not None:
+            chaos.mark()
+            self._interceptor.requests.clear_errors()
+
+    def settle_chaos(self) -> bool:
+        chaos = self._interceptor.chaos
+        return chaos is None or chaos.settle()
+
     def stop_chaos(self) -> None:
-        self._interceptor.chaos = None
+        self._interceptor.set_chaos(None)
 
     def chaos(self) -> ChaosState:
         chaos = self._interceptor.chaos
@@ -198,11 +228,14 @@ class LocalControl:
         if self._brokers():
             sections = self.run(describe_cluster)
         rules = self._interceptor.faults.history.copy()
-        return sections | {
+        sections |= {
             "faults": [f"{rule.plan} fired {rule.fired} times" for rule in rules],
             "errors": self._interceptor.requests.errors(),
-            "chaos": self.chaos().lines(),
+            "chaos": [],
         }
+        if (chaos := self._interceptor.chaos) is not None:
+            sections |= chaos.report(self.run(chaos.duplicates) if self._brokers() else [])
+        return sections
 
     def reset(self) -> None:
         self._registry.clear()

@@ -134,10 +134,18 @@ class _Handler(BaseHTTPRequestHandler):
                 control.redeliver(group, **body)
             case "POST", ["groups", group, "offsets"]:
                 control.set_offsets(group, _offsets(body))
+            case "POST", ["groups", group, "another-member"]:
+                control.add_guest(group)
+            case "DELETE", ["groups", group, "another-member"]:
+                control.remove_guest(group)
             case "POST", ["producers", transactional_id, "fence"]:
                 control.fence_producer(transactional_id)
             case "POST", ["chaos"]:
                 return {"seed": control.start_chaos(**body)}
+            case "POST", ["chaos", "mark"]:
+                control.mark_chaos()
+            case "POST", ["chaos", "settle"]:
+                return {"settled": control.settle_chaos()}
             case "GET", ["chaos"]:
                 return control.chaos()._asdict()
             case "DELETE", ["chaos"]:

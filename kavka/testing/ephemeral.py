@@ -13,7 +13,6 @@ import sys
 import threading
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kavka.config.listeners import SCHEMA_REGISTRY_SETTING
@@ -22,6 +21,7 @@ from kavka.testing.broker import Kavka
 from kavka.testing.report import as_text
 
 if TYPE_CHECKING:
+    from kavka.testing.chaos_plan import Selection
     from kavka.testing.control import Control
 
 _PARENT_POLL_SECONDS: Final = 0.2
@@ -39,6 +39,7 @@ def serve(
     *,
     chaos: bool = False,
     seed: int | None = None,
+    selection: "Selection | None" = None,
 ) -> int:
     """Run until a stop signal arrives or the parent process exits; return the exit code.
 
@@ -51,8 +52,16 @@ def serve(
     folder = settings.get("log.dirs")
     with Kavka(settings, folder=folder, security=security, also_at=also_at) as broker:
         control = broker.control
-        seed = control.start_chaos(seed) if chaos else None
-        server = _ControlServer(control, partial(_reset, control, seed))
+        selected = selection._asdict() if selection else {}
+        seed = control.start_chaos(seed, **selected) if chaos else None
+
+        def reset() -> None:
+            """Reset the broker, and give the next test the same plan from its beginning."""
+            _print_chaos(control, seed, selection)
+            control.reset()
+            control.start_chaos(seed, **selected)
+
+        server = _ControlServer(control, reset if chaos else control.reset)
         ready = {"control": server.url, **broker.access.to_json()}
         if settings.get(SCHEMA_REGISTRY_SETTING):
             ready["schema_registry_url"] = broker.schema_registry_url
@@ -66,24 +75,22 @@ def serve(
                 renew()
         server.close()
         if chaos:
-            _print_chaos(control)
+            _print_chaos(control, seed, selection)
     return 0
 
 
-def _reset(control: "Control", chaos_seed: int | None) -> None:
-    """Reset the broker. With ``--chaos``, the next test gets the same plan from its beginning."""
-    if chaos_seed is None:
-        control.reset()
+def _print_chaos(control: "Control", seed: int | None, selection: "Selection | None") -> None:
+    import shlex
+
+    if (running := control.chaos().seed) is None:
         return
-    _print_chaos(control)
-    control.reset()
-    control.start_chaos(chaos_seed)
-
-
-def _print_chaos(control: "Control") -> None:
-    if lines := control.chaos().lines():
-        with suppress(OSError):  # the parent process may have closed the pipe
-            print(as_text({"chaos": lines}), file=sys.stderr, flush=True)
+    report = control.report()
+    text = as_text({key: report.get(key, []) for key in ("chaos", "event_names", "consequences")})
+    if running == seed:  # a test can start a plan of its own
+        options = [f"--chaos-seed={seed}", *(selection.options("--chaos") if selection else ())]
+        text += f"\nRepeat this plan with kavka serve --ephemeral {shlex.join(options)}"
+    with suppress(OSError):  # the parent process may have closed the pipe
+        print(text, file=sys.stderr, flush=True)
 
 
 class _ControlServer:

@@ -1,6 +1,7 @@
 """The public API for events by name and for chaos."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from kavka.testing import waiting
@@ -18,9 +19,30 @@ class Chaos:
     def __init__(self, control: "Control") -> None:
         self._control = control
 
-    def start(self, seed: int | None = None) -> int:
-        """Follow the plan of ``seed``, or of a random seed, until ``reset()``. Return the seed."""
-        return self._control.start_chaos(seed)
+    def start(
+        self,
+        seed: int | None = None,
+        *,
+        events: Collection[str] = (),
+        exclude: Collection[str] = (),
+        clients: Collection[str] = (),
+        exclude_clients: Collection[str] = (),
+    ) -> int:
+        """Follow the plan of ``seed``, or of a random seed, until ``reset()``. Return the seed.
+
+        Args:
+            seed: Selects the events, and the requests at which they fire.
+            events: Plan exactly the events with these names, such as ``"lost-ack"``.
+            exclude: Drop these events from the plan.
+            clients: Disturb only these client ids, in which ``*`` matches any text.
+            exclude_clients: Spare these client ids. They still take part in rebalances.
+
+        Raises:
+            ValueError: If an event is unknown.
+        """
+        return self._control.start_chaos(
+            seed, events=events, exclude=exclude, clients=clients, exclude_clients=exclude_clients
+        )
 
     def stop(self) -> None:
         """Cause no more events, and forget those that have fired."""
@@ -120,6 +142,29 @@ class EventMethods:
             KafkaError: If the consumer group has no members.
         """
         self.control.rebalance(group)
+
+    @contextmanager
+    def another_member(self, group: str) -> Iterator[None]:
+        """Let another member take its share of a group's partitions during a ``with`` block.
+
+        It reads and commits nothing. It leaves early if the other members do.
+
+        Raises:
+            KafkaError: If the consumer group has no members, or its assignor needs data from the
+                application, as that of Kafka Streams does.
+
+        Example::
+
+            with k.another_member("billing"):
+                k.wait_until_assigned("billing", members=2)
+                k.seed({"orders": [("alice", 1), ("bob", 2)]})
+            k.wait_until_consumed("billing")
+        """
+        self.control.add_guest(group)
+        try:
+            yield
+        finally:
+            self.control.remove_guest(group)
 
     def expel(self, group: str, member: str | None = None) -> None:
         """Remove a member as a session timeout does: it loses its partitions, and cannot commit.

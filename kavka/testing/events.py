@@ -22,6 +22,9 @@ if TYPE_CHECKING:
 
 REASON: Final = "caused by a test"
 STABLE: Final = "Stable"
+# The client ids that guest.py uses. They sort first, so "range" gives them a lone partition.
+GUEST: Final = "(kavka)"
+CHAOS_GUEST: Final = "(kavka-chaos)"
 
 _FENCE_ATTEMPTS: Final = 1_000
 _FENCE_RETRY_SECONDS: Final = 0.01
@@ -54,12 +57,12 @@ async def group_status(brokers: Sequence["Broker"], group: str) -> GroupStatus:
     if GROUP_METADATA_TOPIC not in brokers[0].metadata.topics:
         return UNKNOWN_GROUP
     coordinator = await operations.group_coordinator(brokers, group)
-    return await operations.call_on(coordinator, partial(_status, coordinator, group))
+    return await operations.call_on(coordinator, partial(status_on, coordinator, group))
 
 
 async def rebalance(brokers: Sequence["Broker"], group: str) -> None:
     """Start a rebalance of a consumer group."""
-    await _members(brokers, group)
+    await members_of(brokers, group)
     coordinator = await _consumer_group_coordinator(brokers, group)
     start = partial(coordinator.groups.rebalance, group, REASON)
     _check([await operations.call_on(coordinator, start)])
@@ -69,7 +72,7 @@ async def expel(
     brokers: Sequence["Broker"], expelled: ExpelledMembers, group: str, member: str | None
 ) -> None:
     """Remove the members with the member id or client id ``member``, or all members."""
-    members = await _members(brokers, group)
+    members = await members_of(brokers, group)
     ids = [each.member_id for each in members if member in (None, each.member_id, each.client_id)]
     if not ids:
         clients = sorted({each.client_id for each in members})
@@ -137,7 +140,7 @@ def remove_members(
     groups = coordinator.groups
     if groups.registry.status(group) is not ErrorCode.NONE:
         return
-    if topics := _status(coordinator, group).topics:
+    if topics := status_on(coordinator, group).topics:
         expelled.topics[group] = topics
     if groups.registry.find_share(group) is None:
         leaving = [LeavingMember(each, reason=REASON) for each in member_ids]
@@ -170,7 +173,7 @@ async def _replace_offsets(
     from kavka.broker.groups.offset_manager import CommitParams, PartitionErrors
     from kavka.broker.groups.offsets.committed import CommittedOffset
 
-    member_ids = [each.member_id for each in _status(coordinator, group_id).members]
+    member_ids = [each.member_id for each in status_on(coordinator, group_id).members]
     group = coordinator.groups.registry.find(group_id)
     if isinstance(group, ClassicGroup):
         member_ids += group.members.pending
@@ -185,7 +188,8 @@ async def _replace_offsets(
     _check((await done).values())
 
 
-def _status(coordinator: "Broker", group_id: str) -> GroupStatus:
+def status_on(coordinator: "Broker", group_id: str) -> GroupStatus:
+    """Return a group's state and members. Must run on the coordinator's event loop."""
     from kavka.broker.groups.classic.group import ClassicGroup
     from kavka.broker.groups.model import GroupState
 
@@ -218,7 +222,8 @@ def _assigned(assignment: bytes) -> list[tuple[str, int]]:
     return []
 
 
-async def _members(brokers: Sequence["Broker"], group: str) -> list[Member]:
+async def members_of(brokers: Sequence["Broker"], group: str) -> list[Member]:
+    """Return a group's members. Raises KafkaError if it has none."""
     members = (await group_status(brokers, group)).members
     if not members:
         raise KafkaError(

@@ -26,7 +26,7 @@ class ExpelledMembers:
         connection = request.broker.node_id, peer
         if request.api in ("JoinGroup", "LeaveGroup"):
             self._groups.pop(connection, None)
-        elif getattr(request.body, "member_id", "") and not _has_consumer_protocol(request):
+        elif getattr(request.body, "member_id", "") and not has_consumer_protocol(request):
             self._groups[connection] = request.body.group_id
 
     def rejection(self, request: ClientRequest, peer: str) -> bytes | None:
@@ -60,5 +60,6 @@ def adjusted_frame(request: ClientRequest) -> memoryview:
     return request.frame_with(request.body)
 
 
-def _has_consumer_protocol(request: ClientRequest) -> bool:
+def has_consumer_protocol(request: ClientRequest) -> bool:
+    """Return whether a request's group uses the protocol of KIP-848."""
     return request.broker.groups.consumers.describe(request.body.group_id)[1] is not None

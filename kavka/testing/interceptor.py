@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from kavka.broker.network.writer import in_memory, size_of
 from kavka.broker.requests.request import Disconnect, Pending, Request
 from kavka.protocol.errors import ErrorCode
+from kavka.runtime.clock import real_monotonic
 from kavka.testing import expelled
 from kavka.testing.error_responses import error_response
 from kavka.testing.fault_rules import (
@@ -52,6 +53,7 @@ _TOPIC_CREATING_APIS: Final = (3, 10, 78)  # Metadata, FindCoordinator, ShareFet
 _FIRST_COMMIT_WITH_MEMBER_EPOCH: Final = 9
 _REASON: Final = "injected fault"
 _SHAPED_FETCH_SECONDS: Final = 0.02  # lets the application poll between two small fetches
+_REREAD_SECONDS: Final = 0.05
 
 
 class Interceptor:
@@ -82,6 +84,12 @@ class Interceptor:
         self.faults.broker_ids.add(broker.node_id)
         return _InterceptedService(self, broker, service)
 
+    def set_chaos(self, chaos: "ChaosRun | None") -> None:
+        """End the running chaos, and start another if one is given."""
+        ended, self.chaos = self.chaos, chaos
+        if ended is not None:
+            ended.is_running = False
+
     @contextmanager
     def resetting(self) -> Iterator[None]:
         """Prepare for a reset of the test fixture, which the caller runs inside the ``with`` block.
@@ -96,7 +104,7 @@ class Interceptor:
         try:
             self.faults.clear()
             self.faults.history.clear()
-            self.chaos = None
+            self.set_chaos(None)
             self.expelled = expelled.ExpelledMembers()
             release_all(self.delayed.copy().values())
             while self.original_log_levels:
@@ -141,11 +149,12 @@ class _InterceptedService:
         faults, chaos = self._shared.faults, self._shared.chaos
         if faults or chaos:
             request = ClientRequest(self._broker, frame)
+            if chaos and not chaos.selection.has_client(request.client_id):
+                chaos = None
             if rule := faults.choose(request) or (chaos.on_request(request) if chaos else None):
                 return self._inject(rule, request, connection)
             if chaos and key == _FETCH:
-                result = self._forward(key, connection, frame)
-                return self._edit(request, result, partial(chaos.shape, request))
+                return self._shape(chaos, request, connection)
         return self._record(key, _version(frame), self._forward(key, connection, frame))
 
     def encode(self, pending: Pending) -> "EncodedResponse":
@@ -220,7 +229,13 @@ class _InterceptedService:
             self._save_log_levels(key, frame)
         return self._service.serve(connection, frame)
 
-    def _resume(self, pending: Pending, connection: "Connection", frame: memoryview) -> None:
+    def _resume(
+        self,
+        pending: Pending,
+        connection: "Connection",
+        frame: memoryview,
+        deliver: "Callable[[EncodedResponse], None] | None" = None,
+    ) -> None:
         if pending.cancelled:
             return
         try:
@@ -228,7 +243,7 @@ class _InterceptedService:
         except Exception as error:
             pending.fail(error)
         else:
-            self._relay(result, pending, partial(_complete, pending))
+            self._relay(result, pending, deliver or partial(_complete, pending), not deliver)
 
     def _is_from_deleted_group(self, key: int, frame: memoryview) -> bool:
         """Return whether the request is from a KIP-848 or share consumer whose group was deleted.
@@ -280,11 +295,13 @@ class _InterceptedService:
         result: "EncodedResponse | Pending",
         outer: Pending,
         deliver: "Callable[[EncodedResponse], None]",
+        is_first: bool = True,
     ) -> None:
         """Wait for the real service's ``result``, and call ``deliver`` with the encoded response.
 
         ``outer`` is the pending response that the client's connection is waiting for. If there is
-        an error, ``outer`` fails and ``deliver`` is not called.
+        an error, ``outer`` fails and ``deliver`` is not called. A disconnect cancels only the
+        first result for ``outer``, so later ones must not be long polls.
         """
 
         def ready(inner: Pending) -> None:
@@ -302,7 +319,8 @@ class _InterceptedService:
             ready(result)
         else:
             result.await_with(_Awaiter(ready))
-            outer.on_disconnect(result.cancel)
+            if is_first:
+                outer.on_disconnect(result.cancel)
 
     # -- injecting faults -----------------------------------------------------------------------
 
@@ -362,19 +380,49 @@ class _InterceptedService:
         self,
         request: ClientRequest,
         result: "EncodedResponse | Pending",
-        edit: Callable[[Any], bool | None],
+        edit: Callable[[Any], None],
     ) -> Pending:
-        """Let ``edit`` change the broker's response, and send it late if ``edit`` returns True."""
+        """Let ``edit`` change the broker's response."""
         pending = Pending(exclusive=getattr(result, "exclusive", False))
 
         def deliver(encoded: "EncodedResponse") -> None:
             response = decode_response(request.key, request.version, encoded)
-            seconds = _SHAPED_FETCH_SECONDS if edit(response) else 0
-            frame = self._record(request.key, request.version, request.encode_response(response))
-            self._broker.loop.call_later(seconds, _complete, pending, frame)
+            edit(response)
+            self._send(request, pending, response, 0)
 
         self._relay(result, pending, deliver)
         return pending
+
+    def _shape(
+        self, chaos: "ChaosRun", request: ClientRequest, connection: "Connection"
+    ) -> Pending:
+        """Let chaos shorten or delay the response to a Fetch.
+
+        A delayed response is read again, so that new records of other partitions can pass.
+        """
+        request.frame = memoryview(bytes(request.frame))
+        result = self._forward(_FETCH, connection, request.frame)
+        pending = Pending(exclusive=getattr(result, "exclusive", False))
+        first: tuple[int, float] | None = None  # the first response's session id and time
+
+        def deliver(encoded: "EncodedResponse") -> None:
+            nonlocal first
+            response = decode_response(_FETCH, request.version, encoded)
+            first = first or (response.session_id, real_monotonic())
+            response.session_id, since = first
+            changed = chaos.shape(request, response, real_monotonic() - since)
+            if changed is None:
+                again = pending, connection, request.repeatable_fetch(), deliver
+                self._broker.loop.call_later(_REREAD_SECONDS, self._resume, *again)
+            else:
+                self._send(request, pending, response, _SHAPED_FETCH_SECONDS if changed else 0)
+
+        self._relay(result, pending, deliver)
+        return pending
+
+    def _send(self, request: ClientRequest, pending: Pending, response: Any, delay: float) -> None:
+        frame = self._record(request.key, request.version, request.encode_response(response))
+        self._broker.loop.call_later(delay, _complete, pending, frame)
 
 
 class _Awaiter:

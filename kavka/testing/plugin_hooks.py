@@ -4,20 +4,32 @@ They must be registered only once, so they are not in ``plugin.py``, which a pro
 addition to the package.
 """
 
+import os
+import re
+import shlex
 import sys
 from collections.abc import Generator
 from contextlib import suppress
+from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import pytest
 
 if TYPE_CHECKING:
     from kavka.testing.base import BrokerFixture
+    from kavka.testing.chaos_plan import Names, Selection
 
 _FIXTURES: Final = frozenset({"kavka", "kavka_session", "kavka_cluster", "kavka_cluster_session"})
 _RUN: Final = "_kavka_chaos_run"
 _MARKED: Final = "_kavka_chaos_marked"
-_QUIET_TESTS_SHOWN: Final = 10
+_SEED: Final = "_kavka_chaos_seed"
+_QUIET_TESTS_SHOWN: Final = 10  # without -v
+_SELECTORS: Final = {
+    "events": "Run chaos with exactly these events.",
+    "exclude": "Leave these events out of any chaos.",
+    "clients": "Run chaos only for these client ids, in which * matches any text.",
+    "exclude_clients": "Spare these client ids any chaos.",
+}
 
 
 class _ChaosOptions(NamedTuple):
@@ -26,6 +38,10 @@ class _ChaosOptions(NamedTuple):
     enabled: bool = True
     seed: int | None = None
     runs: int = 1
+    events: "Names" = ()
+    exclude: "Names" = ()
+    clients: "Names" = ()
+    exclude_clients: "Names" = ()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -42,13 +58,41 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption(
         "--kavka-chaos-runs", type=int, metavar="N", help="Run each test under chaos N times."
     )
+    for name, text in _SELECTORS.items():
+        option = f"--kavka-chaos-{name.replace('_', '-')}"
+        group.addoption(option, action="append", metavar="NAME,...", help=text)
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Register the marker."""
+    """Register the marker, and validate the options."""
     config.addinivalue_line(
         "markers",
-        "kavka_chaos(enabled=True, seed=None, runs=1): run the test under Kavka's chaos, or never",
+        "kavka_chaos(enabled=True, seed=None, runs=1, events=(), exclude=(), clients=(), "
+        "exclude_clients=()): run the test under Kavka's chaos, or never",
+    )
+    if _selectors(config):
+        _selection(config, _ChaosOptions())
+
+
+def _selectors(config: pytest.Config) -> dict[str, str]:
+    given = {name: config.getoption(f"kavka_chaos_{name}", None) for name in _SELECTORS}
+    return {name: ",".join(values) for name, values in given.items() if values}
+
+
+def _selection(config: pytest.Config, options: _ChaosOptions) -> "Selection":
+    """Combine a marker and the command line, which overrides choices and adds exclusions."""
+    from kavka.testing.chaos_plan import Selection
+
+    try:
+        given = Selection.parse(**_selectors(config))
+        marked = Selection.parse(**{name: getattr(options, name) for name in _SELECTORS})
+    except ValueError as error:
+        raise pytest.UsageError(f"Kavka: {error}") from None
+    return Selection(
+        given.events or marked.events,
+        given.exclude + marked.exclude,
+        given.clients or marked.clients,
+        given.exclude_clients + marked.exclude_clients,
     )
 
 
@@ -57,6 +101,7 @@ def _chaos_options(config: pytest.Config, marker: Any = None) -> _ChaosOptions:
     seed, runs = (config.getoption(f"kavka_chaos_{name}", None) for name in ("seed", "runs"))
     if marker is None:
         flag = bool(config.getoption("kavka_chaos", False))
+        flag |= not _selectors(config).keys().isdisjoint(("events", "clients"))
         options = _ChaosOptions(flag or seed is not None or runs is not None)
     else:
         options = _ChaosOptions(*marker.args, **marker.kwargs)
@@ -72,7 +117,7 @@ def _chaos_options(config: pytest.Config, marker: Any = None) -> _ChaosOptions:
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Repeat a test for each run of chaos."""
     marker = metafunc.definition.get_closest_marker("kavka_chaos")
-    enabled, _, runs = _chaos_options(metafunc.config, marker)
+    enabled, _, runs = _chaos_options(metafunc.config, marker)[:3]
     if enabled and runs > 1 and (marker or _FIXTURES.intersection(metafunc.fixturenames)):
         metafunc.fixturenames.append(_RUN)
         metafunc.parametrize(_RUN, range(runs), ids=[f"chaos{run + 1}" for run in range(runs)])
@@ -94,11 +139,50 @@ def _chaos_seeds(item: pytest.Item) -> "dict[BrokerFixture, int]":
 
 def start_chaos(item: pytest.Item, broker: "BrokerFixture") -> None:
     """Start chaos on a broker, if the test's marker or the command line asks for it."""
-    enabled, seed, _ = _chaos_options(item.config, item.get_closest_marker("kavka_chaos"))
-    if enabled and broker not in (seeds := _chaos_seeds(item)):
-        if seed is not None and hasattr(item, "callspec"):
+    options = _chaos_options(item.config, item.get_closest_marker("kavka_chaos"))
+    if options.enabled and broker not in (seeds := _chaos_seeds(item)):
+        if (seed := options.seed) is None:
+            seed = _earlier_seed(item)
+        elif hasattr(item, "callspec"):
             seed += item.callspec.params.get(_RUN, 0)
-        seeds[broker] = broker.control.start_chaos(next(iter(seeds.values()), seed))
+        selection = _selection(item.config, options)._asdict()
+        seeds[broker] = broker.control.start_chaos(next(iter(seeds.values()), seed), **selection)
+        broker.control.mark_chaos()
+
+
+def _earlier_seed(item: pytest.Item) -> int | None:
+    """Return the seed with which a test has failed, if a plugin or ``--lf`` now runs it again."""
+    seed: int | None = getattr(item, _SEED, None)
+    config = item.config
+    if seed is None and any(config.getoption(each, False) for each in ("lf", "stepwise")):
+        seed = config.cache.get(_cache_key(item), None)
+    return seed
+
+
+def _keep_seed(item: pytest.Item, seed: int) -> None:
+    setattr(item, _SEED, seed)
+    if hasattr(item.config, "cache"):
+        with suppress(Exception):  # the test's patches of the file system are still active
+            item.config.cache.set(_cache_key(item), seed)
+
+
+def _cache_key(item: pytest.Item) -> str:
+    return f"kavka/seeds/{sha256(ascii(item.nodeid).encode()).hexdigest()[:32]}"
+
+
+def _repeat_command(item: pytest.Item, seed: int) -> str:
+    config = item.config
+    file, separator, name = item.nodeid.partition("::")
+    with suppress(ValueError, AttributeError):  # on another drive, or before pytest 7
+        file = os.path.relpath(item.path, config.invocation_params.dir)
+    test = f"{file}{separator}{name}"
+    options = [f"--kavka-chaos-seed={seed}"]
+    if hasattr(item, "callspec") and _RUN in item.callspec.params:
+        run = f"chaos{item.callspec.params[_RUN] + 1}"  # a single run has no such id
+        test = re.sub(rf"\[{run}\]$|(?<=\[){run}-|-{run}(?=[-\]])", "", test, count=1)
+        options.append("--kavka-chaos-runs=1")
+    options += _selection(config, _ChaosOptions()).options("--kavka-chaos")
+    return shlex.join(["pytest", test, *options])
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -115,6 +199,10 @@ def pytest_runtest_call(item: pytest.Item) -> None:
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
     """Add the brokers' state to a failed test's report, and count the events of chaos."""
     report = (yield).get_result()
+    if report.when == "teardown":
+        for broker in _brokers(item):
+            with suppress(Exception):  # the broker may be out of reach
+                broker.control.mark_chaos()  # a session fixture's own chaos outlives the test
     if report.when == "teardown" or (report.when == "setup" and report.passed):
         return
     if _chaos_seeds(item) or hasattr(item, _MARKED):
@@ -128,8 +216,11 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
         except Exception as error:  # it would end the whole session
             text = f"The broker's state is unavailable: {error!r}"
         if report.failed:
-            repeat = "" if seed is None else f"\nRepeat this plan with --kavka-chaos-seed={seed}"
-            report.sections.append(("Kavka", f"{text}{repeat}"))
+            if seed is not None:
+                _keep_seed(item, seed)
+                text += f"\nRepeat this plan with --kavka-chaos-seed={seed}"
+                text += f"\n  {_repeat_command(item, seed)}"
+            report.sections.append(("Kavka", text))
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -155,5 +246,5 @@ def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> Non
         write("Kavka chaos: no event fired, as no test got a Kavka or KavkaCluster from a fixture")
     if quiet := [test for test, count in counts.items() if not count]:
         write(f"Kavka chaos: no event fired in {len(quiet)} of them, such as:")
-        for test in quiet[:_QUIET_TESTS_SHOWN]:
+        for test in quiet if config.option.verbose > 0 else quiet[:_QUIET_TESTS_SHOWN]:
             write(f"  {test}")

@@ -16,6 +16,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.http_client import HttpClient, Origin
 from kavka.runtime.unpatched import green_library, shielded
 from kavka.testing import security
+from kavka.testing.chaos_plan import Names, Selection
 from kavka.testing.events import GroupStatus, Member
 from kavka.testing.fault_rules import ChaosState, Plan, State
 from kavka.testing.operations import GroupOffset
@@ -142,8 +143,21 @@ class RemoteControl:
     def fence_producer(self, transactional_id: str) -> None:
         self._call("POST", f"/producers/{quote(transactional_id, safe='')}/fence")
 
-    def start_chaos(self, seed: int | None = None) -> int:
-        return int(self._call("POST", "/chaos", {"seed": seed})["seed"])
+    def add_guest(self, group: str) -> None:
+        self._call("POST", f"{_group_path(group)}/another-member")
+
+    def remove_guest(self, group: str) -> None:
+        self._call("DELETE", f"{_group_path(group)}/another-member")
+
+    def start_chaos(self, seed: int | None = None, **selection: Names) -> int:
+        body = {"seed": seed, **Selection.parse(**selection)._asdict()}
+        return int(self._call("POST", "/chaos", body)["seed"])
+
+    def mark_chaos(self) -> None:
+        self._call("POST", "/chaos/mark")
+
+    def settle_chaos(self) -> bool:
+        return bool(self._call("POST", "/chaos/settle")["settled"])
 
     def stop_chaos(self) -> None:
         self._call("DELETE", "/chaos")

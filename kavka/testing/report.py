@@ -41,7 +41,10 @@ def as_text(sections: dict[str, list[str]]) -> str:
     lines = []
     for name, section in sections.items():
         if section:
-            lines += [f"{name.capitalize()}:", *(f"  {each}" for each in section[:_LINES_MAX])]
+            lines += [
+                f"{name.capitalize().replace('_', ' ')}:",
+                *(f"  {each}" for each in section[:_LINES_MAX]),
+            ]
         if len(section) > _LINES_MAX:
             lines.append(f"  and {len(section) - _LINES_MAX} more")
     return "\n".join(lines) or "The broker has no topics and no groups, and has returned no errors."

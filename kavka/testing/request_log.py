@@ -107,6 +107,11 @@ class RequestLog:
                         counts[f"{name} for {api} {target}".rstrip()] += 1
         return [f"{text} ({count} times)" if count > 1 else text for text, count in counts.items()]
 
+    def clear_errors(self) -> None:
+        """Drop the responses."""
+        with self._lock:
+            self._responses.clear()
+
     def clear(self) -> None:
         """Drop all requests, responses and topic names."""
         with self._lock:

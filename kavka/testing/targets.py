@@ -120,6 +120,32 @@ class ClientRequest:
                 offsets.pop(target(topic, index), None)
         return offsets
 
+    def repeatable_fetch(self) -> memoryview:
+        """Return the frame of a Fetch that reads the same at once, and leaves its session alone.
+
+        Call this after the broker has updated the session from this request.
+        """
+        from kavka.protocol.messages.k01_fetch import FetchPartition, FetchTopic
+
+        body = self.part(lambda _: True)
+        for session in self.broker.fetch_sessions:
+            if session.id == body.session_id and body.session_epoch > 0:
+                topics: dict[object, FetchTopic] = {}
+                for each in session.partitions.values():
+                    topic = FetchTopic(topic=each.topic, topic_id=each.topic_id, partitions=[])
+                    topics.setdefault(each.topic_key, topic).partitions.append(
+                        FetchPartition(
+                            partition=each.index,
+                            current_leader_epoch=each.current_leader_epoch,
+                            fetch_offset=each.fetch_offset,
+                            partition_max_bytes=each.max_bytes,
+                        )
+                    )
+                body.topics = list(topics.values())
+        body.session_id, body.session_epoch, body.max_wait_ms = 0, -1, 0
+        body.forgotten_topics_data = []
+        return self.frame_with(body)
+
     def share_session(self) -> "ShareSession | None":
         """Return the session of a share consumer's request, if it has one."""
         member = self.body.group_id, self.body.member_id

@@ -5,7 +5,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from kavka.protocol.errors import ErrorCode, KafkaError, MalformedFrame
-from kavka.testing.events import STABLE, UNKNOWN_GROUP, GroupStatus
+from kavka.testing.events import CHAOS_GUEST, GUEST, STABLE, UNKNOWN_GROUP, GroupStatus
 from kavka.testing.patches import poll
 from kavka.testing.records import Record
 from kavka.testing.report import listed
@@ -37,6 +37,10 @@ def for_records(
             ):
                 raise
         if len(found) >= at_least:
+            if at_least and timeout > 0 and not control.settle_chaos():
+                # Otherwise a short test would end before a redelivery could have any effect.
+                any(control.settle_chaos() for _ in poll(timeout))
+                return control.records(topic)
             return found
     problem = f"{topic!r} has {len(found)} records after {timeout} s, expected at least {at_least}"
     raise _timeout(control, problem, lambda: _why_no_records(control, topic))
@@ -91,7 +95,8 @@ def _wait_for_first_fetches(
 
     With ``auto.offset.reset=latest``, they would skip what the test writes before that.
     """
-    waiting = {partition for member in status.members for partition in member.assignment}
+    readers = [each for each in status.members if each.client_id != GUEST]
+    waiting = {partition for member in readers for partition in member.assignment}
     for _ in poll(seconds):
         offsets = control.group_offsets(group, None)
         waiting -= {(each.topic, each.partition) for each in offsets if each.committed is not None}
@@ -153,6 +158,8 @@ def _why_unassigned(status: GroupStatus, members: int) -> str:
         return f"Only {len(status.members)} of {members} members have joined"
     if status.state != STABLE:
         return f"The group is rebalancing ({status.state}): a member may have stopped polling"
+    if any(member.client_id == CHAOS_GUEST for member in status.members):
+        return "A member that chaos has added has not left yet"
     if not any(member.assignment for member in status.members):
         return f"No partition is assigned: check that its topics exist ({listed(status.topics)})"
     return ""

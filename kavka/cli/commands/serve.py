@@ -5,12 +5,15 @@ import os
 import sys
 from collections.abc import Iterable, Mapping
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import click
 
 from kavka.config import images, load, variables
 from kavka.config.listeners import SCHEMA_REGISTRY_SETTING, SECURITY_PROTOCOLS
+
+if TYPE_CHECKING:
+    from kavka.testing.chaos_plan import Selection
 
 _REGISTRY_PORT: Final = 8081
 _ABBREVIABLE: Final = ("config", "set", "security", "also-at")
@@ -75,6 +78,27 @@ def _expand_abbreviation(token: str) -> str:
     "acknowledgements; the JSON includes the seed. Requires --ephemeral.",
 )
 @click.option("--chaos-seed", type=int, metavar="N", help="Run --chaos with the plan of this seed.")
+@click.option(
+    "--chaos-events",
+    multiple=True,
+    metavar="NAME,...",
+    help="Run --chaos with exactly these events.",
+)
+@click.option(
+    "--chaos-exclude", multiple=True, metavar="NAME,...", help="Run --chaos without these events."
+)
+@click.option(
+    "--chaos-clients",
+    multiple=True,
+    metavar="ID,...",
+    help="Run --chaos only for these client ids, in which * matches any text.",
+)
+@click.option(
+    "--chaos-exclude-clients",
+    multiple=True,
+    metavar="ID,...",
+    help="Run --chaos, but spare these client ids.",
+)
 def serve(
     path: str | None,
     assignments: tuple[str, ...],
@@ -86,6 +110,7 @@ def serve(
     chaos: bool,
     chaos_seed: int | None,
     port: int | None,
+    **chaos_lists: tuple[str, ...],
 ) -> int:
     """Run a broker until it receives SIGTERM or SIGINT.
 
@@ -102,7 +127,8 @@ def serve(
                 f"{option} requires --ephemeral. For a regular broker, "
                 "configure the listeners setting instead"
             )
-    chaos = chaos or chaos_seed is not None
+    selection = _chaos_selection(chaos_lists, ephemeral)
+    chaos = chaos or chaos_seed is not None or selection is not None
     if chaos and not ephemeral:
         raise click.UsageError("--chaos and --chaos-seed require --ephemeral")
     if port is not None:
@@ -135,7 +161,13 @@ def serve(
     if ephemeral:
         settings = loaded.config.static
         return _serve_ephemeral(
-            settings, security or "PLAINTEXT", also_at or "", ready_file, chaos, chaos_seed
+            settings,
+            security or "PLAINTEXT",
+            also_at or "",
+            ready_file,
+            chaos,
+            chaos_seed,
+            selection,
         )
     from kavka.broker.server import run
 
@@ -146,6 +178,20 @@ def serve(
     return run(loaded.config, partial(serving.run, topics=topics, ready_file=ready_file))
 
 
+def _chaos_selection(lists: dict[str, tuple[str, ...]], ephemeral: bool) -> "Selection | None":
+    given = {name.removeprefix("chaos_"): ",".join(each) for name, each in lists.items() if each}
+    if not given:
+        return None
+    if not ephemeral:
+        raise click.UsageError("The --chaos options require --ephemeral")
+    from kavka.testing.chaos_plan import Selection
+
+    try:
+        return Selection.parse(**given)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
+
+
 def _serve_ephemeral(
     settings: Mapping[str, str],
     security: str,
@@ -153,6 +199,7 @@ def _serve_ephemeral(
     ready_file: str | None,
     chaos: bool,
     seed: int | None,
+    selection: "Selection | None",
 ) -> int:
     from kavka.broker.server import StartupError
     from kavka.testing import ephemeral
@@ -163,7 +210,9 @@ def _serve_ephemeral(
 
         readiness = partial(serving.readiness, ready_file)
     try:
-        return ephemeral.serve(settings, security, also_at, readiness, chaos=chaos, seed=seed)
+        return ephemeral.serve(
+            settings, security, also_at, readiness, chaos=chaos, seed=seed, selection=selection
+        )
     except StartupError as error:
         _print_errors([str(error)])
         return 1
