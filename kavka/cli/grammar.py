@@ -25,6 +25,7 @@ class _Line(NamedTuple):
     words: list[str]  # with the options under their own names
     bare: list[int]  # the positions of the words that belong to no option
     given: dict[str, str]  # the options and their values
+    renamed: list[int]  # the positions of the values of options that had another spelling
 
 
 def options_of(command: click.Command) -> dict[str, click.Option]:
@@ -52,7 +53,7 @@ def translate(context: click.Context, arguments: Sequence[str]) -> list[str]:
             (done if stays else carried).extend(words[:count])
             del words[:count]
         if words and (phrase := vocabulary.PHRASES.get(f"{path} {words[0]}")):
-            return translate(root, [*carried, *phrase.split(), *words[1:]])
+            return translate(root, [*carried, *_expand(root, phrase.split(), words[1:])])
         if not isinstance(command, click.Group):
             return [*done, *_translate_arguments(context, [*carried, *words])]
         names = command.list_commands(context)
@@ -70,9 +71,30 @@ def translate(context: click.Context, arguments: Sequence[str]) -> list[str]:
         del words[0]
 
 
+def explain(error: click.UsageError) -> str:
+    """Return a usage error's message, with the equivalent of another tool's option."""
+    if isinstance(error, click.NoSuchOption) and error.ctx:
+        name = error.option_name
+        if hint := vocabulary.OPTION_HINTS.get((path_of(error.ctx), name)):
+            return f"No such option {name!r}. Use {hint}"
+    return error.format_message()
+
+
 def path_of(context: click.Context) -> str:
     """Return the words that name a command, without the program."""
     return f"{path_of(context.parent)} {context.info_name}".lstrip() if context.parent else ""
+
+
+def _expand(root: click.Context, phrase: list[str], arguments: list[str]) -> list[str]:
+    """Join a phrase and its arguments. An option that ends it takes the NAME, wherever that is."""
+    assert isinstance(root.command, click.Group)
+    command = root.command.get_command(root, phrase[0])
+    if command and _is_option(phrase[-1]):
+        arguments, bare, _, _ = _scan(arguments, options_of(command))
+        if not bare:
+            return [*phrase[:-1], *arguments]
+        arguments.insert(0, arguments.pop(bare[0]))
+    return [*phrase, *arguments]
 
 
 def _known(word: str, names: Collection[str]) -> str | None:
@@ -96,7 +118,12 @@ def _wrong_word(context: click.Context, word: str, names: Collection[str]) -> cl
 
 def _translate_arguments(context: click.Context, arguments: Sequence[str]) -> list[str]:
     path, options = path_of(context), options_of(context.command)
-    words, bare, given = _scan(arguments, options)
+    words, bare, given, renamed = _scan(arguments, options)
+    actions = {*given, *(f"--{_known(words[at], ['alter', 'delete'])}" for at in bare[:1])}
+    # Only Kafka's own --topic may select the topics to change by a pattern.
+    if literal := path == "topics" and bool(actions & {"--alter", "--delete"}):
+        for at in (each for each in renamed if words[each - 1] == "--topic"):
+            words[at] = _only_topic(context, words[at])
     # Without a cluster or an entity, "configs alter" searches the settings for that word.
     if not bare or "--help" in words or (path == "configs" and not _names_a_target(given)):
         return words
@@ -111,8 +138,14 @@ def _translate_arguments(context: click.Context, arguments: Sequence[str]) -> li
     option = vocabulary.NAMES.get(path)
     if option and option not in given:
         names = [words[at] for at in bare[len(added) :]]
-        if path == "topics" and added[0] in ("--alter", "--delete"):
+        if literal:
             names = [_only_topic(context, name) for name in names]
+        elif added == ["--delete"] and names[1:] and _known(names[0], ["offsets"]):
+            raise click.UsageError(
+                f"This would delete whole groups, including one named {names[0]!r}. "
+                "Say what you mean with --group, or with the verb delete-offsets",
+                context,
+            )
         added += [f"{option}={name}" for name in (names if options[option].multiple else names[:1])]
     used = bare[: len(added)]
     return [*added, *(word for at, word in enumerate(words) if at not in used)]
@@ -130,7 +163,7 @@ def _only_topic(context: click.Context, name: str) -> str:
 
 
 def _scan(arguments: Sequence[str], options: Mapping[str, click.Option]) -> _Line:
-    line, rest = _Line([], [], {}), list(arguments)
+    line, rest = _Line([], [], {}, []), list(arguments)
     while rest:
         word = rest.pop(0)
         if word == "--":
@@ -166,6 +199,7 @@ def _scan(arguments: Sequence[str], options: Mapping[str, click.Option]) -> _Lin
         if name not in option.opts:
             value = with_default_port(value) if name in _CONNECTION else value
             spelled = [option.opts[0], value] if attached or spelled[1:] else [option.opts[0]]
+            line.renamed.extend(range(len(line.words) + 1, len(line.words) + len(spelled)))
         line.given[option.opts[0]] = value
         line.words.extend(spelled)
     line.words.extend(rest)

@@ -146,7 +146,8 @@ def _run(
         )
     except click.UsageError as error:
         where = error.ctx.command_path if error.ctx is not None else program
-        return error.exit_code, f"{error.format_message().rstrip('.')} (see {where} --help)"
+        message = error.format_message() if is_script() else grammar.explain(error)
+        return error.exit_code, f"{message.rstrip('.')} (see {where} --help)"
     except click.ClickException as error:
         return report(error)
     except click.Abort:  # Ctrl-C, unless the command takes it as its normal end

@@ -34,6 +34,7 @@ SYNONYMS: Final = {
     "get": "list",
     "ls": "list",
     "show": "describe",
+    "start": "serve",
 }
 """Replacements for a noun or verb that does not exist in its place."""
 
@@ -71,12 +72,25 @@ HINTS: Final = {
     **dict.fromkeys(("brokers", "nodes", "status", "cluster info"), "doctor"),
     **dict.fromkeys(("groups seek", "groups commit", "reset"), "groups reset-offsets"),
     **dict.fromkeys(("users add", "users create"), "users set"),
-    **dict.fromkeys(("run", "start"), "serve"),
     "groups lag": "groups describe",
+    "run": "serve",
     "topics add-partitions": "topics alter NAME --partitions TOTAL",
     "topics set-config": "configs alter --topic NAME --add-config KEY=VALUE",
 }
 """Commands that are only suggested, because their effect or arguments differ from the guess."""
+
+OPTION_HINTS: Final = {
+    (path, option): hint
+    for path, options, hint in (
+        ("consume", "-e --exit", "--timeout-ms 1000, or 'kavka records find TOPIC'"),
+        ("groups", "--to", "--to-earliest, --to-latest, --to-offset or --to-datetime"),
+        ("produce", "-k --key", "--property parse.key=true and lines of KEY<tab>VALUE"),
+        ("produce", "-H --header", "--property parse.headers=true and lines of K:V<tab>VALUE"),
+        ("users set", "-p --password", "--password-file or the prompt"),
+    )
+    for option in options.split()
+}
+"""What to use instead of an option that a command lacks."""
 
 DESTRUCTIVE: Final = frozenset({
     "abort", "cancel", "delete", "delete-offsets", "forceTerminateTransaction", "prune", "recover",

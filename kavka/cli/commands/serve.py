@@ -42,6 +42,7 @@ def _expand_abbreviation(token: str) -> str:
     metavar="PORT",
     help="Listen on this port instead of 9092.",
 )
+@click.option("--data-dir", metavar="DIR", help="Store the data here. Same as --set log.dirs=DIR.")
 @click.option(
     "--kafka-env",
     is_flag=True,
@@ -110,6 +111,7 @@ def serve(
     chaos: bool,
     chaos_seed: int | None,
     port: int | None,
+    data_dir: str | None,
     **chaos_lists: tuple[str, ...],
 ) -> int:
     """Run a broker until it receives SIGTERM or SIGINT.
@@ -131,6 +133,12 @@ def serve(
     chaos = chaos or chaos_seed is not None or selection is not None
     if chaos and not ephemeral:
         raise click.UsageError("--chaos and --chaos-seed require --ephemeral")
+    if data_dir is not None:
+        if ephemeral:
+            raise click.UsageError("--data-dir cannot be used with --ephemeral")
+        if not data_dir.strip():
+            raise click.UsageError("--data-dir must not be empty")
+        assignments += (f"log.dirs={data_dir}",)
     if port is not None:
         assignments += (f"port={port}",)
     loaded = load.read(path, os.environ, assignments, kafka_env=kafka_env)

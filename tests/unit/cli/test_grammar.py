@@ -6,9 +6,9 @@ from pathlib import Path
 import click
 import pytest
 
-from kavka.cli import help_pages
+from kavka.cli import help_pages, vocabulary
 from kavka.cli.connection import ConnectionOptions
-from kavka.cli.grammar import translate
+from kavka.cli.grammar import options_of, translate
 from kavka.cli.main import cli
 from kavka.cli.script_mode import as_script
 from tests.support.cli import run
@@ -39,6 +39,13 @@ def commands(command: click.Command = cli, path: str = "") -> Iterator[tuple[str
         ("topic consume t -o start", "consume --topic=t --from-beginning"),
         ("export t -o json", "export --topic=t --output json"),
         ("configs alter -t t --set a=1", "configs --alter --topic t --add-config a=1"),
+        ("topic alter-config --set a=1 t", "configs --alter --topic t --add-config a=1"),
+        ("groups delete offsets", "groups --delete --group=offsets"),
+        ("start --port 1", "serve --port 1"),
+        ("topics delete -t a.b", r"topics --delete --topic a\.b"),
+        ("topics --alter -ta.b", r"topics --alter --topic a\.b"),
+        ("topics delete --topic a.b", "topics --delete --topic a.b"),
+        ("topics create -t a.b", "topics --create --topic a.b"),
         ("users --list", "users list"),
         ("instances describe a", "instance show a"),
         ("help topic", "topics --help"),
@@ -90,6 +97,12 @@ def test_no_option_or_value_is_translated() -> None:
         ("topic add-partitions a -n 2", "--partitions TOTAL"),
         ("get brokers", "'kavka doctor'"),
         ("topics delete .*", "For a pattern, use --topic"),
+        ("groups delete offsets g -b 127.0.0.1:1", "or with the verb delete-offsets"),
+        ("delete group offset g -b 127.0.0.1:1", "or with the verb delete-offsets"),
+        ("topic produce t -k a", "parse.key=true"),
+        ("consume t --exit", "Use --timeout-ms"),
+        ("users set a --password=b", "Use --password-file"),
+        ("serve --ephemeral --data-dir a", "--data-dir cannot be used"),
         ("topics delete a b", "extra argument"),
         ("serve --port 1 --set listeners=PLAINTEXT://127.0.0.1:2", "--port cannot be used"),
         ("users list -b 127.0.0.1:1 --config a", "can't be used with"),
@@ -99,6 +112,24 @@ def test_no_option_or_value_is_translated() -> None:
 def test_usage_errors(line: str, said: str) -> None:
     done = run(*line.split())
     assert done.returncode == 2 and said in done.stderr
+
+
+def test_option_hints_name_real_options() -> None:
+    by_path = dict(commands())
+    for (path, wrong), hint in vocabulary.OPTION_HINTS.items():
+        options = options_of(by_path[path])
+        assert wrong not in options
+        assert {each.rstrip(",") for each in hint.split() if each[0] == "-"} <= options.keys()
+
+
+def test_data_dir_overrides_the_setting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    started = []
+    monkeypatch.setattr("kavka.broker.server.run", started.append)
+    monkeypatch.setattr("gc.disable", lambda: None)
+    monkeypatch.setenv("KAVKA_CFG_LOG_DIRS", str(tmp_path / "other"))
+    assert run("serve", "--data-dir", str(tmp_path)).returncode == 0
+    assert [Path(each) for each in started[0].log_dirs] == [tmp_path]
+    assert "must not be empty" in run("serve", "--data-dir", "").stderr
 
 
 def test_help_lists_every_command_with_its_whole_summary() -> None:
