@@ -175,7 +175,7 @@ class LogDirectories:
                 return DataLoss.NONE
             syncs = found.config.flush_messages <= 1 and not directory.may_be_snapshot
             synced = syncs or not directory.lost_unsynced_writes
-            is_short = lost is not None and lost.end_offset > found.log_end_offset
+            is_short = lost and (lost.had_intact or lost.end_offset > found.log_end_offset)
             if synced and not (directory.is_replaced or is_short):
                 return DataLoss.UNACKNOWLEDGED
             if not found.log_end_offset:

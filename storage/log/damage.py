@@ -29,6 +29,7 @@ class LostTail(NamedTuple):
     end_offset: int  # according to the checkpoints, or the present log end offset if that is higher
     is_certain: bool  # a file of the log confirms that they had been flushed
     may_be_new: bool  # the directory was empty, so the checkpoints may be those of a deleted topic
+    had_intact: bool = False  # intact batches were truncated, so it may have been damage
 
 
 def placeholder(first: int, last: int, leader_epoch: int, timestamp: int) -> bytes:

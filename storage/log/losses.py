@@ -44,7 +44,10 @@ def cut_tear(log: Log, recovery_point: int, evidence: Evidence) -> int:
             if size is None:
                 continue
             later = len(log.segments.reaching(segment.base_offset)) - 1
+            had_intact = size > found.size
             truncate(log, found.base_offset)
+            if size:
+                log.lost_tail = LostTail(log.log_end_offset, False, False, had_intact)
             logger.warning(
                 "Log recovery truncated a corrupt segment: %s partition=%s file=%s position=%d "
                 "offset=%d bytes=%d later_segments_set_aside=%d",
@@ -163,20 +166,18 @@ def note_lost_head(log: Log) -> None:
 
 
 def note_lost_tail(
-    log: Log, recovery_point: int, evidence: Evidence, names: Collection[str], *, was_cut: bool
+    log: Log, recovery_point: int, evidence: Evidence, names: Collection[str]
 ) -> None:
-    """Set ``lost_tail`` if the log was cut, or ends before records that no crash can have taken.
+    """Set ``lost_tail`` if the log ends before records that no crash can have taken.
 
     ``names`` are the files that its directory had.
     """
     known_end = recovery_point
     if not evidence.lost_writes or log.config.flush_messages <= 1:
         known_end = max(known_end, evidence.high_watermark)
-    if was_cut:
-        log.lost_tail = LostTail(log.log_end_offset, False, False)
     if known_end > log.log_end_offset:
         named = max((found[0] for found in map(parse_segment_file, names) if found), default=0)
-        is_torn = was_cut and DAMAGE_FILE not in names  # as far as anyone can tell
+        is_torn = log.lost_tail is not None and DAMAGE_FILE not in names  # see cut_tear
         log.lost_tail = LostTail(
             known_end, min(named, recovery_point) > log.log_end_offset and not is_torn, not names
         )

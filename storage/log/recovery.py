@@ -195,7 +195,7 @@ def load_log(
     if clean or repair.orphans:  # after a crash, the leader epochs may not know of retention yet
         note_lost_head(result)
     read_lost_head(result, repair.names)
-    note_lost_tail(result, recovery_point, evidence, repair.names, was_cut=cut_bytes > 0)
+    note_lost_tail(result, recovery_point, evidence, repair.names)
     segments.watch(result.found_damage)
     for segment, found in damage_in(segments, result.log_end_offset):
         result.found_damage(segment.path, found)

@@ -10,8 +10,9 @@ from binascii import crc32
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from kavka.protocol.records.batch import HEADER_SIZE, LOG_OVERHEAD, MAGIC_OFFSET, crc_ok
-from kavka.storage.encryption.batches import ENCRYPTED, checksum_ok
+from kavka.protocol.records.batch import CRC_START, HEADER_SIZE, LOG_OVERHEAD, MAGIC_OFFSET
+from kavka.protocol.records.crc import crc32c
+from kavka.storage.encryption.batches import CRC_OF_FORMAT, ENCRYPTED
 from kavka.storage.fs import PAGE_SIZE, File, FileSystem
 from kavka.storage.log.batch_scan import BatchPosition, parse_batch
 
@@ -136,12 +137,23 @@ class BatchReader:
         return ""
 
     def _checksum_ok(self, batch: BatchPosition) -> bool:
-        at = self._need(batch.position, batch.size)
-        if batch.header is not None:
-            holds = checksum_ok if batch.header.magic == ENCRYPTED else crc_ok
-            return holds(self._chunk, at, batch.size)
-        crc = int.from_bytes(self._chunk[at + LOG_OVERHEAD : at + MAGIC_OFFSET], "big")
-        return crc32(self._chunk[at + MAGIC_OFFSET : at + batch.size]) == crc
+        position, end, header = batch.position, batch.position + batch.size, batch.header
+        if header is None:
+            at = self._need(position, MAGIC_OFFSET)
+            stored = int.from_bytes(self._chunk[at + LOG_OVERHEAD : at + MAGIC_OFFSET], "big")
+            position, crc = position + MAGIC_OFFSET, 0
+        else:
+            stored, position = header.crc, position + CRC_START
+            crc = CRC_OF_FORMAT if header.magic == ENCRYPTED else 0
+        while position < end:  # in parts, because a damaged length can span the whole segment
+            size = end - position if end - position < _LARGEST_READ else _LARGEST_READ
+            at = self._need(position, size)
+            part = self._chunk[at : at + size]
+            crc, position = (
+                crc32(part, crc) if header is None else crc32c(part, crc),
+                position + size,
+            )
+        return crc == stored
 
     def _next_intact(self, position: int, expected: int) -> BatchPosition | None:
         """Return the first intact batch after the damaged one at ``position``.

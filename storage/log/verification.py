@@ -21,6 +21,7 @@ from kavka.storage.log.survey import Damage, read_around_errors
 _HEAD: Final = Struct(">qiIbI2xi")  # offset, length, leader epoch, magic, CRC, last offset delta
 _BATCH_COST: Final = 2048  # a batch takes about as much CPU as this many bytes
 _CHUNK: Final = 1 << 19  # bounds the memory of each thread, unless a batch is larger
+SCREENED_BATCH_MAX: Final = 100 << 20  # a larger length is probably damaged, and only a suspect
 
 
 class Screened(NamedTuple):
@@ -82,7 +83,7 @@ def screen_slice(log: Log, part: FetchSlice) -> Screened:
         first = int.from_bytes(data[8:LOG_OVERHEAD], "big") + LOG_OVERHEAD
         if done and left < first <= part.available - done:
             break  # the next read starts with it
-        if size < first <= left:
+        if size < first <= min(left, SCREENED_BATCH_MAX):
             data = read_around_errors(log.fs, part.file, size := first, position)
         found = screen(data, offset, part.available - done)
         done, cost, offset = done + found.size, cost + found.cost, found.next_offset

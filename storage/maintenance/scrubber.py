@@ -14,6 +14,7 @@ from typing import Final, Protocol, TypeVar
 
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import KafkaError
+from kavka.protocol.records.batch import LOG_OVERHEAD
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
@@ -23,7 +24,7 @@ from kavka.storage.log.fetch_slice import FetchSlice
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.survey import read_around_errors
-from kavka.storage.log.verification import Screened, confirm, screen
+from kavka.storage.log.verification import SCREENED_BATCH_MAX, Screened, confirm, screen
 
 logger = get_logger("kavka.storage.scrubber")
 
@@ -197,7 +198,8 @@ class DirectoryScrub:
             data, size = b"", min(_CHUNK, left)
             with suppress(OSError):
                 data = fs.read_uncached(path, size, position)
-                if size < (first := int.from_bytes(data[8:12], "big") + 12) <= left:
+                first = int.from_bytes(data[8:LOG_OVERHEAD], "big") + LOG_OVERHEAD
+                if size < first <= min(left, SCREENED_BATCH_MAX):
                     data = fs.read_uncached(path, size := first, position)
             found = screen(data, offset, left)
             if not found.suspects:

@@ -8,10 +8,11 @@ import os
 import pytest
 
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.storage.directories.log_directories import DataLoss
 from kavka.storage.fs import DiskSpace
 from kavka.storage.log import verification
 from kavka.storage.log.log import Log
-from tests.support.logs import batch
+from tests.support.logs import TP, batch, new_manager
 from tests.unit.storage.cleaner_support import end_transaction, put
 from tests.unit.storage.damage_matrix import START, Cell
 from tests.unit.storage.manager_support import crash, disk_done
@@ -253,3 +254,16 @@ async def test_a_slice_is_verified_in_chunks(cell, chunk, monkeypatch):
     overwrite(log.segments[0].path, found.position + 65, b"!")
     verification.confirm(log, verification.screen_slice(log, part).suspects)
     assert [each[:4] for each in log.segments[0].damage] == [found[:4]]
+
+
+@pytest.mark.parametrize(("index", "loss"), [(-1, DataLoss.UNACKNOWLEDGED), (-2, DataLoss.TAIL)])
+@filled
+async def test_a_replica_that_cut_intact_batches_is_not_eligible(cell, index, loss):
+    segment = cell.log.segments.last
+    position = [*segment.batches()][index].position
+    await crash(cell.manager)
+    overwrite(segment.path, position + 65, b"!")
+    cell.manager = new_manager(cell.config, cell.fs, cell.clock, boot=cell.boot)
+    cell.manager.directories.open()
+    await cell.manager.start(cell.topic)
+    assert cell.manager.directories.loss(TP) is loss
