@@ -294,3 +294,15 @@ def test_a_long_start_logs_its_progress(home, monkeypatch, caplog):
         assert (await task)[0].loaded
 
     asyncio.run(start())
+
+
+def test_recovery_skips_trailing_holes_but_finds_the_batches_after_one(home):
+    home.fs = FileSystem()
+    fill(log := home.open(), 3)
+    log.abandon()
+    path, last = log.segments.last.path, log.size // 3 * 2
+    data = Path(path).read_bytes()[last : log.size]
+    os.truncate(path, last // 2)
+    change(path, 1 << 20, data)
+    os.truncate(path, 1 << 24)
+    assert home.open(clean=False, recovery_point=3).log_end_offset == 3
