@@ -9,6 +9,9 @@ from typing import Final, NamedTuple, TypeAlias
 Names: TypeAlias = str | Collection[str]
 """Several names, or one string in which commas separate them."""
 
+RANDOM_SEEDS: Final = range(6_000_000, 7_000_000)
+"""The seeds that can yield every event. Tests pin the others, so those keep the plans of 0.5.0."""
+
 LATE_PARTITIONS_MAX: Final = 8  # per topic
 STALL_SECONDS: Final = 1.2  # longer than the usual poll timeout
 _LATE_SECONDS: Final = (0.0, 0.0, 0.15, 0.3)
@@ -39,6 +42,9 @@ class Event(Enum):
 
     def __str__(self) -> str:
         return self.name.lower().replace("_", "-")
+
+
+_SINCE_0_6: Final = (Event.ANOTHER_MEMBER, Event.EARLY_REBALANCE, Event.ILLEGAL_GENERATION)
 
 
 class Selection(NamedTuple):
@@ -93,7 +99,8 @@ class ChaosPlan:
         """The number of the occasion on which each event fires."""
         self.fetch_records = 0  # per partition; 0: no limit
         self.lateness = [0.0] * LATE_PARTITIONS_MAX
-        random = Random(seed)
+        has_all_events = seed in RANDOM_SEEDS
+        random = Random(seed - RANDOM_SEEDS.start if has_all_events else seed)
         for event in Event:
             named = str(event) in selection.events  # then every seed has it
             allowed = (named or not selection.events) and str(event) not in selection.exclude
@@ -105,5 +112,5 @@ class ChaosPlan:
                 self.lateness = lateness if allowed else self.lateness
             else:
                 turn = random.choice(_TURNS) if random.random() < event.value[0] else int(named)
-                if turn and allowed:
+                if turn and allowed and (named or has_all_events or event not in _SINCE_0_6):
                     self.turns[event] = turn

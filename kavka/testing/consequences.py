@@ -25,8 +25,9 @@ _DISCONNECTS: Final = (Event.LOST_ACK, Event.LOST_WRITE, Event.LOST_END_ACK)
 _LIBRDKAFKA, _KAFKAJS = "librdkafka", "KafkaJS"
 
 _NOT_IDEMPOTENT: Final = (
-    "The producer retried without idempotence: set enable.idempotence=true. If its library has no "
-    "such setting, tolerate duplicates, or exclude lost-ack and lost-write"
+    "Unless the application sent it twice, the producer retried without idempotence: set "
+    "enable.idempotence=true. If its library has no such setting, tolerate duplicates, or exclude "
+    "lost-ack and lost-write"
 )
 _NEW_EPOCH: Final = "The producer sent it again under a new epoch, which no broker can recognize"
 _LIBRDKAFKA_4953: Final = (
@@ -76,12 +77,15 @@ class Consequences:
         self._disturbed: dict[str, None] = {}  # group ids
         self._writers: dict[tuple[str, Target], _Writer] = {}
         self._readers: dict[tuple[str, Target], _Reader] = {}
+        self._latest_groups: dict[tuple[str, Target], str | None] = {}
         self._sending_offsets: dict[str, str] = {}  # client ids by transactional id
         self._findings: dict[object, str] = {}
 
     def forget(self) -> None:
         """Drop what has been found so far."""
         self._findings.clear()
+        self._disconnected.clear()
+        self._disturbed.clear()
         self._writers.clear()
         self._sending_offsets.clear()
 
@@ -136,7 +140,7 @@ class Consequences:
                     _put(self._libraries, client, _KAFKAJS)  # it does not send its name
             case "AddOffsetsToTxn" if request.targets:
                 _put(self._sending_offsets, request.body.transactional_id, client)
-            case "TxnOffsetCommit" if request.targets:
+            case "TxnOffsetCommit" | "EndTxn" | "InitProducerId" if request.targets:
                 self._sending_offsets.pop(request.body.transactional_id, None)
             case "Produce":
                 self._written(request)
@@ -175,7 +179,11 @@ class Consequences:
     def _on_offset_fetch(self, request: ClientRequest) -> None:
         registry = request.broker.groups.registry
         for name, topic, index in request.targets:
-            reader = self._readers.get((request.client_id, Target(None, topic, index)))
+            key = request.client_id, Target(None, topic, index)
+            if self._latest_groups.pop(key, name) != name:  # groups often share a client id
+                self._readers.pop(key, None)
+            _put(self._latest_groups, key, name)
+            reader = self._readers.get(key)
             if reader is None or name not in self._disturbed or registry.status(name):
                 continue
             if (group := registry.find(name)) is not None:
@@ -238,7 +246,7 @@ def _first_duplicate(
             record = next(iter(batch.iter_records(data, position, header, _BATCH_BYTES_MAX)), None)
             if record is None or header.is_transactional:
                 continue
-            content = header.producer_id, hash((record.key, record.value))
+            content = header.producer_id, hash((record.key, record.value, *record.headers))
             first = seen.get((content, record.timestamp)) or seen.get(content)
             if first and (header.producer_id < 0 or first.producer_epoch != header.producer_epoch):
                 return first, header

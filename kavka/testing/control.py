@@ -31,7 +31,6 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _TIMEOUT_SECONDS: Final = 60.0
-_RANDOM_SEEDS: Final = 1_000_000
 _DISK_ERRORS: Final = {"none": 0, "full": errno.ENOSPC, "failing": errno.EIO}
 
 
@@ -197,10 +196,10 @@ class LocalControl:
 
     def start_chaos(self, seed: int | None = None, **selection: "Names") -> int:
         from kavka.testing.chaos import ChaosRun
-        from kavka.testing.chaos_plan import Selection
+        from kavka.testing.chaos_plan import RANDOM_SEEDS, Selection
 
         if seed is None:
-            seed = Random().randrange(_RANDOM_SEEDS)
+            seed = Random().choice(RANDOM_SEEDS)
         if type(seed) is not int:
             raise ValueError(f"the seed must be an integer, not {seed!r}")
         chaos = ChaosRun(seed, Selection.parse(**selection), self._interceptor.expelled)

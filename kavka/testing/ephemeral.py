@@ -84,7 +84,9 @@ def _print_chaos(control: "Control", seed: int | None, selection: "Selection | N
 
     if (running := control.chaos().seed) is None:
         return
-    report = control.report()
+    report = {"chaos": control.chaos().lines()}
+    with suppress(Exception):  # the reset that follows must not depend on the broker's state
+        report = control.report()
     text = as_text({key: report.get(key, []) for key in ("chaos", "event_names", "consequences")})
     if running == seed:  # a test can start a plan of its own
         options = [f"--chaos-seed={seed}", *(selection.options("--chaos") if selection else ())]

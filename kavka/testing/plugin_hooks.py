@@ -155,11 +155,12 @@ def _earlier_seed(item: pytest.Item) -> int | None:
     seed: int | None = getattr(item, _SEED, None)
     config = item.config
     if seed is None and any(config.getoption(each, False) for each in ("lf", "stepwise")):
-        seed = config.cache.get(_cache_key(item), None)
+        with suppress(Exception):  # the test may have patched the file system
+            seed = config.cache.get(_cache_key(item), None)
     return seed
 
 
-def _keep_seed(item: pytest.Item, seed: int) -> None:
+def _keep_seed(item: pytest.Item, seed: int | None) -> None:
     setattr(item, _SEED, seed)
     if hasattr(item.config, "cache"):
         with suppress(Exception):  # the test's patches of the file system are still active
@@ -221,6 +222,8 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
                 text += f"\nRepeat this plan with --kavka-chaos-seed={seed}"
                 text += f"\n  {_repeat_command(item, seed)}"
             report.sections.append(("Kavka", text))
+        elif report.passed and seed is not None and seed == _earlier_seed(item):
+            _keep_seed(item, None)
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -27,7 +27,7 @@ def for_records(
 ) -> list[Record]:
     """Return a topic's records once there are enough. Raises KafkaError or TimeoutError."""
     found: list[Record] = []
-    for _ in _attempts(control, timeout):
+    for _ in (attempts := _attempts(control, timeout)):
         try:
             found = control.records(topic)
         except KafkaError as error:
@@ -39,7 +39,7 @@ def for_records(
         if len(found) >= at_least:
             if at_least and timeout > 0 and not control.settle_chaos():
                 # Otherwise a short test would end before a redelivery could have any effect.
-                any(control.settle_chaos() for _ in poll(timeout))
+                any(control.settle_chaos() for _ in attempts)
                 return control.records(topic)
             return found
     problem = f"{topic!r} has {len(found)} records after {timeout} s, expected at least {at_least}"
