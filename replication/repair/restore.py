@@ -108,6 +108,8 @@ class Restore:
         if (segment, found) not in self._damage():  # truncated or deleted meanwhile
             return False
         data, file, path = segment.as_stored(data), segment.file(), segment.path
+        if len(data) != found.size:  # no intact batch names the segment's key
+            return False
         try:
             log.fs.pwrite(file, data, position)
         except OSError:

@@ -1,6 +1,6 @@
 """Glue between batches and producer state: validation before an append, and log replay."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from kavka.protocol.errors import KafkaError
@@ -87,6 +87,25 @@ def skip_in_replay(producers: ProducerStateManager, segment: Segment, found: Dam
     segment.mark(found._replace(unreplayed_from=min([found.base_offset, *begun])))
 
 
+def _verified(segment: Segment, offset: int, end_offset: int) -> Iterator[BatchPosition]:
+    """Yield the undamaged batches from ``offset``, verifying those that name a producer.
+
+    A wrong producer id would open a transaction that no marker and no later repair ends.
+    """
+    batches, reader = segment.batches(segment.find_position(offset), skip_damage=True), None
+    while offset < end_offset and (batch := next(batches, None)):
+        if batch.header is not None and batch.header.producer_id != -1:
+            reader, known = reader or segment.reader(), segment.damage
+            if reader.flaw(batch, offset, batch.leader_epoch):
+                passed = (each.last_offset + 1 for each in known if each.position < batch.position)
+                segment.verify(max(offset, segment.base_offset, *passed))
+                if segment.damage is not known:
+                    batches = segment.batches(batch.position, skip_damage=True)
+                    continue
+        offset = batch.last_offset + 1
+        yield batch
+
+
 def rebuild_producers(
     producers: ProducerStateManager,
     segments: Segments,
@@ -113,7 +132,7 @@ def rebuild_producers(
             if segment.base_offset >= end_offset:
                 break
             try:
-                for batch in segment.batches(segment.find_position(start), skip_damage=True):
+                for batch in _verified(segment, start, end_offset):
                     if batch.last_offset >= end_offset:
                         break
                     if segment.damage:

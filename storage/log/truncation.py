@@ -58,6 +58,10 @@ def _write_snapshot(log: Log, offset: int) -> SlicedWork[None]:
     last: deque[tuple[BatchHeader, EndMarker | None]] = deque()
     for segment, batches in walk(log, start, offset):
         with log.health.during("read"):
+            if named := [each for each in batches if each.header and each.header.producer_id != -1]:
+                reader = segment.reader()
+                if any(reader.flaw(each, each.base_offset, each.leader_epoch) for each in named):
+                    return  # the truncation's own replay marks the damage
             last += [(each.header, marker_of(segment, each)) for each in batches if each.header]
         while len(last) > _REPLAYED_AT_ONCE:
             header, marker = last.popleft()

@@ -9,6 +9,7 @@ from kavka.protocol.errors import ErrorCode
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.protocol.topics import GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, TopicPartition
 from kavka.replication.repair.restore import Restore
+from kavka.storage.log.truncation import truncate
 from tests import encryption
 from tests.simulator.clients import History, Producer, values_of
 from tests.simulator.cluster import TP, Cluster
@@ -246,3 +247,24 @@ def test_a_client_cannot_start_a_repair_with_a_record_that_looks_damaged():
     assert all(cluster.consume(1, offset).records for offset in range(12))
     scrub(cluster, 1)
     assert repairs(cluster) == [0, 0, 0] and not cluster.log(1).is_damaged
+
+
+def test_a_repair_is_encrypted_even_if_the_only_key_id_of_a_segment_is_damaged():
+    cluster = filled(log_encryption_enable="true", log_encryption_key_location=encryption.ONE)
+    for index in range(len(RECORDS)):
+        flip(cluster, 1, index, byte=62)
+    cluster.log(1).segments.first._key_id = None  # as after a restart
+    scrub(cluster, 1)
+    cluster.wait(lambda: repairs(cluster) == [1, 0, 0])
+    assert not any(b"record" in each.content() for each in segment_files(cluster.nodes[1], TP))
+    assert read(cluster) == RECORDS
+
+
+def test_a_damaged_producer_id_does_not_enter_the_producer_state():
+    cluster = filled()
+    log, file = cluster.log(2), segment_files(cluster.nodes[2], TP)[0]
+    overwrite(file, batches_in(file)[4].position + 43, bytes(14))
+    cluster.nodes[2].process.loop.call_soon(truncate, log, 9)
+    pass_time(cluster, 3)
+    assert not [*cluster.log(2).producers.entries()]
+    assert repairs(cluster) == [0, 1, 0]

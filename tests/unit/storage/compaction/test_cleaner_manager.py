@@ -140,7 +140,7 @@ def test_an_uncleanable_partition_does_not_block_others(
             file.write(b"?" * 20)
         log.roll()
         fill(make(manager, disks, B))
-        await until(lambda: A in cleaner.uncleanable and is_clean(manager, B))
+        await until(lambda: log.is_damaged and is_clean(manager, B))
         assert not is_clean(manager, A)
         await flushed(manager)
         manager.delete(A)
@@ -149,7 +149,8 @@ def test_an_uncleanable_partition_does_not_block_others(
         await until(lambda: is_clean(manager, A))
 
     disks.run(work)
-    [logged] = [each for each in caplog.records if each.levelname == "ERROR"]
+    [logged, found] = [each for each in caplog.records if each.levelname == "ERROR"]
+    assert "Found damaged records" in found.getMessage()
     assert "Partition marked uncleanable" in logged.getMessage()
     assert "partition=a-0" in logged.getMessage()
 
