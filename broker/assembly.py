@@ -202,7 +202,8 @@ class Assembly:
                 self.failed.set()
 
         directories.on_offline(fail_if_all_offline)
-        known_id = directories.open(world.mount_id if world.disk.is_persistent else None)
+        has_history = world.disk.is_persistent or not config.embedded
+        known_id = directories.open(world.mount_id if has_history else None)
         self._teardown.push_async_callback(logs.stop)
         return logs, known_id
 

@@ -374,6 +374,7 @@ def test_unknown_records_of_internal_topics_are_skipped(record: Record, expected
 def test_output_matches_kafkas_tool_for_all_partition_files(tmp_path: Path) -> None:
     directory = Path(write_directory(str(tmp_path / "data")))
     names = [name for name in FS.listdir(str(directory)) if name[0].isdigit()]
+    names = [name for name in names if not name.endswith(".txncrc")]  # Kafka has no such file
     assert {Path(name).suffix for name in names} == {
         ".index",
         ".log",
