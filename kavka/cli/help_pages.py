@@ -45,7 +45,6 @@ EXAMPLES: Final = {
 def write_sections(formatter: click.HelpFormatter, commands: Mapping[str, click.Command]) -> None:
     """Write the commands by task. Those without a section come last."""
     left, width = dict(commands), max(map(len, commands))
-    formatter.write("\nCommands:\n")  # programs find the list by click's usual heading
     for title, names in {**_SECTIONS, "Other commands": " ".join(commands)}.items():
         if rows := [(n.ljust(width), _summary(left.pop(n))) for n in names.split() if n in left]:
             with formatter.section(title):

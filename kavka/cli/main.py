@@ -84,6 +84,7 @@ class _LazyGroup(click.Group):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         commands = {name: each for name in _MODULES if (each := self.get_command(ctx, name))}
+        formatter.write("\nCommands:\n")  # programs find the list by click's usual heading
         help_pages.write_sections(formatter, commands)
 
     def resolve_command(

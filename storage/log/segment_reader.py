@@ -91,9 +91,9 @@ class SegmentReader(SegmentFile):
         self.mark(Damage(0, self.size, self.base_offset, self.offset_limit - 1, MISSING_FILE))
         raise self.error_at(self.damage[0])
 
-    def reader(self) -> BatchReader:
-        """Return a verifying reader for the segment's present size."""
-        return BatchReader(self._fs, self.file(), self.size, self.offset_limit)
+    def reader(self, end: int = 0) -> BatchReader:
+        """Return a verifying reader up to position ``end``, or the segment's present size."""
+        return BatchReader(self._fs, self.file(), end or self.size, self.offset_limit)
 
     def anchor(self, offset: int) -> tuple[int, int]:
         """Return a verified batch boundary shortly before ``offset``, and the offset there."""

@@ -59,7 +59,7 @@ def _write_snapshot(log: Log, offset: int) -> SlicedWork[None]:
     for segment, batches in walk(log, start, offset):
         with log.health.during("read"):
             if named := [each for each in batches if each.header and each.header.producer_id != -1]:
-                reader = segment.reader()
+                reader = segment.reader(named[-1].position + named[-1].size)
                 if any(reader.flaw(each, each.base_offset, each.leader_epoch) for each in named):
                     return  # the truncation's own replay marks the damage
             last += [(each.header, marker_of(segment, each)) for each in batches if each.header]

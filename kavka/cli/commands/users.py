@@ -109,7 +109,11 @@ def users() -> None:
 
     Without --bootstrap-server, these commands use the metadata store that the broker's settings
     name, so they can create the first user. If a standalone broker is running there, they connect
-    to it, with the login in $KAVKA_COMMAND_CONFIG if it needs one.
+    to it, with the login in $KAVKA_COMMAND_CONFIG if it needs one. Kafka's form also works:
+
+    \b
+    kavka configs --bootstrap-server HOST:PORT --alter \\
+    --entity-type users --entity-name NAME --add-config-file FILE
     """
 
 
