@@ -90,7 +90,7 @@ OPTION_HINTS: Final = {
     )
     for option in options.split()
 }
-"""What to use instead of an option that a command lacks."""
+"""Alternatives to an option that a command lacks."""
 
 DESTRUCTIVE: Final = frozenset({
     "abort", "cancel", "delete", "delete-offsets", "forceTerminateTransaction", "prune", "recover",

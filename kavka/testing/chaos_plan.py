@@ -92,7 +92,7 @@ class Selection(NamedTuple):
 
 
 class ChaosPlan:
-    """What one seed does. A selection leaves the remaining events as the seed has planned them."""
+    """The plan of one seed. A selection does not change the remaining events."""
 
     def __init__(self, seed: int, selection: Selection) -> None:
         self.turns: dict[Event, int] = {}

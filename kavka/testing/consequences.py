@@ -1,4 +1,4 @@
-"""What clients did after the events of chaos, and the setting or client bug that explains it."""
+"""Consequences of chaos events, and the setting or client bug that explains each."""
 
 from collections.abc import Iterator
 from contextlib import suppress
