@@ -76,7 +76,7 @@ def _write(brokers: list[Broker], count: int, acks: int = -1) -> None:
                 (topic,) = client.receive(ProduceResponse, PRODUCE_VERSION).responses
                 if not any(each.error_code for each in topic.partition_responses):
                     return
-        time.sleep(0.02)
+        time.sleep(0.02)  # polls until a leader is elected
     raise TimeoutError
 
 
