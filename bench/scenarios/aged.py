@@ -10,7 +10,10 @@ import os
 import signal
 import tempfile
 import time
+import traceback
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from itertools import product
 from pathlib import Path
 from typing import Final
 
@@ -24,22 +27,47 @@ from kavka.protocol.messages.k00_produce import ProduceResponse
 
 TOPIC: Final = "aged"
 SEGMENT_BYTES: Final = 950_000_000
-SIZES: Final = (1, 10)  # partitions, and so about as many GB
 WIDE: Final = 200  # partitions
 RECENT: Final = 50_000  # batches that are written just before a failure, in all partitions together
+LIMIT: Final = 90  # seconds for a start after a kill, and for a failover
+ROWS: Final = ("first-writes", "kill-1", "kill-10", "failover-0", "failover-1", "failover-10")
+"""The numbers count full partitions, and so about as many GB."""
 
 
 def run(run: Run) -> None:
+    rows = [row for row in run.options.rows or ROWS if row in ROWS]
+    if not rows:
+        return
     with tempfile.TemporaryDirectory(prefix="kavka-bench-") as name:
         write_log(source := Path(name), int(SEGMENT_BYTES * min(run.options.scale, 1)))
-        for make in run.full:
-            _first_writes(run, make, source)
-            for count in SIZES:
-                _kill(run, make, source, count)
-            _failover(run, make, None, 1)
-            for count in SIZES:
-                _failover(run, make, source, count)
+        for row, make in product(rows, run.full):
+            try:
+                _measure(run, make, source, row)
+            except Exception as error:  # the other rows take too long to lose them
+                traceback.print_exc()
+                run.results.note(f"{make.name}, {row}: not measured ({type(error).__name__}).")
             run.save()
+
+
+def _measure(run: Run, make: BrokerFactory, source: Path, row: str) -> None:
+    match row.split("-"):
+        case "kill", count:
+            _kill(run, make, source, int(count))
+        case "failover", "0":
+            _failover(run, make, None, 1)
+        case "failover", count:
+            _failover(run, make, source, int(count))
+        case _:
+            _first_writes(run, make, source)
+
+
+@contextlib.contextmanager
+def _limited(run: Run, make: BrokerFactory, label: str) -> Iterator[None]:
+    """Note a timeout of the block below the table."""
+    try:
+        yield
+    except TimeoutError:
+        run.results.note(f"{make.name}, {label} was not finished after {LIMIT} s.")
 
 
 def _add(run: Run, make: BrokerFactory, label: str, value: float) -> None:
@@ -63,15 +91,15 @@ def _age(brokers: list[Broker], source: Path | None, *, hollow: bool = False) ->
             snapshot.unlink()
 
 
-def _write(brokers: list[Broker], count: int, acks: int = -1) -> None:
+def _write(brokers: list[Broker], count: int, acks: int = -1, limit: float = LIMIT) -> None:
     """Wait until one of the brokers accepts a batch for all ``count`` partitions."""
     frame, end = (
         produce_many_frame(TOPIC, range(count), small_batch(), acks),
-        time.monotonic() + 600,
+        time.monotonic() + limit,
     )
     while time.monotonic() < end:
         for broker in brokers:
-            with contextlib.suppress(OSError), Client(broker.bootstrap) as client:
+            with contextlib.suppress(OSError), Client(broker.bootstrap, timeout=limit) as client:
                 client.socket.sendall(frame)
                 (topic,) = client.receive(ProduceResponse, PRODUCE_VERSION).responses
                 if not any(each.error_code for each in topic.partition_responses):
@@ -114,9 +142,21 @@ def _kill(run: Run, make: BrokerFactory, source: Path, count: int) -> None:
         _add(run, make, f"{count} GB: private MB", private_mb(broker.pid))
         time.sleep(2)  # the kill must not precede the broker's first maintenance
         broker.kill()
-        broker.start()
-        _write([broker], count)
-        _add(run, make, f"{count} GB: start after a kill, CPU s", cpu_seconds(broker.pid))
+        with _limited(run, make, f"{count} GB: the start after a kill"):
+            broker.start(LIMIT)
+            _write([broker], count)
+            _add(run, make, f"{count} GB: start after a kill, CPU s", cpu_seconds(broker.pid))
+
+
+def _settle(cluster: Cluster, count: int) -> None:
+    """Wait until broker 1 leads with full ISRs. After a restart, leaders may move several times."""
+    for _ in range(4):
+        with contextlib.suppress(AssertionError, OSError):  # the timeouts of the waits
+            cluster.elect_preferred(TOPIC)
+            _write([cluster.brokers[1]], count, limit=10)
+            cluster.await_in_sync()
+            return
+    raise TimeoutError
 
 
 def _failover(run: Run, make: BrokerFactory, source: Path | None, count: int) -> None:
@@ -124,7 +164,7 @@ def _failover(run: Run, make: BrokerFactory, source: Path | None, count: int) ->
     with running_cluster(make, settings={"controlled.shutdown.enable": "false"}) as cluster:
         cluster.create(TOPIC, count, replicas=[1, 2, 3])
         _age([*cluster.brokers.values()], source)
-        cluster.elect_preferred(TOPIC)
+        _settle(cluster, count)
         leader, successor, follower = cluster.brokers.values()
         _write_recent(leader, count)
         os.kill(successor.pid, signal.SIGSTOP)
@@ -135,7 +175,8 @@ def _failover(run: Run, make: BrokerFactory, source: Path | None, count: int) ->
         leader.kill()
         os.kill(successor.pid, signal.SIGCONT)
         began = time.monotonic()
-        _write([successor, follower], count)
         label = f"{count} GB" if source else "empty"
-        _add(run, make, f"{label}: failover, s", time.monotonic() - began)
-        _add(run, make, f"{label}: failover, follower's CPU s", cpu_seconds(follower.pid) - cpu)
+        with _limited(run, make, f"{label}: the failover"):
+            _write([successor, follower], count)
+            _add(run, make, f"{label}: failover, s", time.monotonic() - began)
+            _add(run, make, f"{label}: failover, follower's CPU s", cpu_seconds(follower.pid) - cpu)
