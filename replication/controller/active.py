@@ -39,6 +39,7 @@ from kavka.replication.store.base import (
 )
 from kavka.replication.store.sizes import split
 from kavka.replication.znodes import BadNode, Registration, StateNode
+from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.time_slicing import gather_in_batches, iterate_in_slices
 
@@ -80,6 +81,7 @@ class ActiveController:
         store: MetadataStore,
         override_store: OverrideStore,
         config: BrokerConfig,
+        clock: Clock,
         random: Random,
         open_channel: OpenChannel,
         enqueue: Callable[[Event], None],
@@ -90,6 +92,7 @@ class ActiveController:
         self.store = store
         self.override_store = override_store
         self.config = config
+        self.clock = clock
         self.random = random
         self.known_topic_id = known_topic_id
         """A function that returns the id that this broker remembers for a topic name.

@@ -62,7 +62,7 @@ from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.signal import Signal
 from kavka.runtime.supervision import start_essential
-from kavka.runtime.time_slicing import iterate_in_slices
+from kavka.runtime.time_slicing import iterate_timed
 
 logger = get_logger("kavka.controller")
 
@@ -255,6 +255,7 @@ class Controller:
                 self._store,
                 self._override_store,
                 self._config,
+                self._clock,
                 self._random,
                 self._open_channel,
                 self._enqueue,
@@ -373,7 +374,7 @@ class Controller:
         except KafkaError as error:
             return [CreatedTopic(topic.name, error) for topic in topics]
         missing_keys = await self._admin.missing_keys(topics)
-        async for topic in iterate_in_slices(topics):
+        async for topic in iterate_timed(topics, self._clock.monotonic):
             try:
                 plan = self._admin.plan(topic, brokers, missing_keys)
                 remaining -= len(plan.node.partitions)

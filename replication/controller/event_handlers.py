@@ -14,7 +14,7 @@ from kavka.protocol.messages.k05_stop_replica import StopReplicaRequest, StopRep
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import known_brokers, znodes
-from kavka.replication.controller.active import PARTITIONS_PER_BATCH, ActiveController
+from kavka.replication.controller.active import ActiveController
 from kavka.replication.controller.admin_znodes import AdminZNodes
 from kavka.replication.controller.channels import ControlRequest, ControlResponse
 from kavka.replication.controller.context import ControllerPartition, ControllerTopic, LiveBroker
@@ -41,7 +41,7 @@ from kavka.replication.store.base import (
 )
 from kavka.replication.znodes import BadNode
 from kavka.runtime.loggers import get_logger
-from kavka.runtime.time_slicing import gather_in_batches, iterate_in_slices
+from kavka.runtime.time_slicing import gather_in_batches, iterate_in_slices, iterate_timed
 
 logger = get_logger("kavka.controller")
 
@@ -289,8 +289,8 @@ class EventHandlers:
         )
         added: list[TopicPartition] = []
         without_id: list[str] = []
-        async for name, node in iterate_in_slices(
-            zip(names, nodes, strict=True), PARTITIONS_PER_BATCH
+        async for name, node in iterate_timed(
+            zip(names, nodes, strict=True), self._controller.clock.monotonic
         ):
             if isinstance(node, NoNode):
                 continue  # deleted between the two reads

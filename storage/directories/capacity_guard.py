@@ -17,7 +17,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import INTERNAL_TOPICS, TopicPartition
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
-from kavka.runtime.time_slicing import iterate_in_slices
+from kavka.runtime.time_slicing import iterate_timed
 from kavka.storage.directories.capacity import (
     RESUME_BELOW,
     Capacity,
@@ -336,8 +336,8 @@ class CapacityGuard(Capacity):
         data = sum(each.size for each in candidates)
         deletable = sum(each.size for each in candidates if _is_deletable(each))
         trim = DeletionPlanner()
-        if can_help(gauge, deletable, self._rules):
-            async for each in iterate_in_slices(candidates):
+        if candidates and can_help(gauge, deletable, self._rules):
+            async for each in iterate_timed(candidates, candidates[0].clock.monotonic):
                 if _is_deletable(each):
                     trim.offer(each, _old_segments(each))
         freed = 0
