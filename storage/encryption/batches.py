@@ -67,13 +67,6 @@ def encrypt(parts: Iterable[Buffer], keys: Keyring, key: Key) -> list[Buffer]:
     return written
 
 
-def checksum_ok(data: Buffer, position: int, size: int) -> bool:
-    """Return whether the CRC of the encrypted batch at ``position`` is valid. Needs no key."""
-    view = memoryview(data)[position : position + size]
-    stored: int = _CRC.unpack_from(view, MAGIC_OFFSET + 1)[0]
-    return len(view) == size and crc32c(view[CRC_START:], CRC_OF_FORMAT) == stored
-
-
 def decrypt(data: Buffer, keys: Keyring) -> bytes:
     """Decrypt the complete batches in ``data``, all of which must be encrypted.
 

@@ -4,10 +4,11 @@ import pytest
 
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.records.batch import HEADER_SIZE, Record, build_batch, crc_ok, read_header
+from kavka.protocol.records.crc import crc32c
 from kavka.storage.encryption.batches import (
+    CRC_OF_FORMAT,
     ENCRYPTED,
     OVERHEAD,
-    checksum_ok,
     decrypt,
     decrypt_first,
     encrypt,
@@ -18,6 +19,10 @@ from kavka.storage.encryption.keys import Key, Keyring
 
 KEY = Key(bytes(range(32)))
 KEYS = Keyring((KEY,))
+
+
+def checksum_ok(data: bytes) -> bool:
+    return crc32c(data[21:], CRC_OF_FORMAT) == int.from_bytes(data[17:21], "big")
 
 
 def batch(offset: int = 0, value: bytes = b"a secret", **fields: int) -> bytes:
@@ -49,7 +54,7 @@ def test_encryption_round_trips_byte_for_byte(plain: bytes) -> None:
 def test_header_and_crc_are_readable_without_a_key() -> None:
     data, plain = stored(batch(5)), read_header(batch(5))
     header = read_header(data)
-    assert checksum_ok(data, 0, len(data))
+    assert checksum_ok(data)
     assert header.size == len(data)
     assert header.magic == ENCRYPTED
     assert header._replace(magic=2, batch_length=plain.batch_length, crc=plain.crc) == plain
@@ -90,7 +95,7 @@ def test_every_changed_byte_is_detected() -> None:
             assert not crc_ok(changed, 0, len(changed)), at
             continue
         # A larger length makes the batch look incomplete, and the CRC is not authenticated.
-        assert read == b"" or not checksum_ok(changed, 0, len(changed)), at
+        assert read == b"" or not checksum_ok(changed), at
     assert decrypt(bytes(data), KEYS) == batch()
 
 

@@ -8,7 +8,7 @@ import pytest
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.crc import crc32c
 from kavka.storage.compaction.workers import ProcessWorker
-from kavka.storage.encryption.batches import CRC_OF_FORMAT, checksum_ok
+from kavka.storage.encryption.batches import CRC_OF_FORMAT
 from kavka.storage.encryption.keys import Key
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.fetch_slice import EncryptedSlice, FetchSlice
@@ -161,7 +161,6 @@ def forged(data: bytes) -> bytes:
     changed = bytearray(data)
     changed[-1] ^= 1
     changed[17:21] = crc32c(changed[21:], CRC_OF_FORMAT).to_bytes(4, "big")
-    assert checksum_ok(changed, 0, len(changed))
     return bytes(changed)
 
 
