@@ -12,9 +12,10 @@ from kavka.storage.log.batch_scan import BatchPosition
 from kavka.storage.log.checkpoint import Checkpoint
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments
-from kavka.storage.log.survey import Damage
+from kavka.storage.log.survey import BatchReader, Damage
 from kavka.storage.producers.entry import AppendOrigin, CompletedTxn, Duplicate
 from kavka.storage.producers.manager import ProducerStateManager
+from kavka.storage.producers.state import ProducerState
 
 log = get_logger("kavka.storage.log.recovery")
 
@@ -71,7 +72,7 @@ def check_producers(
 
 
 def replay_batch(
-    producers: ProducerStateManager, segment: Segment, batch: BatchPosition
+    producers: ProducerState, segment: Segment, batch: BatchPosition
 ) -> CompletedTxn | None:
     """Apply a stored batch to the producer state; return the transaction it completes, if any."""
     header = batch.header
@@ -87,21 +88,26 @@ def skip_in_replay(producers: ProducerStateManager, segment: Segment, found: Dam
     segment.mark(found._replace(unreplayed_from=min([found.base_offset, *begun])))
 
 
-def _verified(segment: Segment, offset: int, end_offset: int) -> Iterator[BatchPosition]:
-    """Yield the undamaged batches from ``offset``, verifying those that name a producer.
+def is_suspect(reader: BatchReader, batch: BatchPosition, expected: int) -> bool:
+    """Return whether a batch fails verification. A replay verifies only those that name a producer.
 
     A wrong producer id would open a transaction that no marker and no later repair ends.
     """
+    is_named = batch.header is not None and batch.header.producer_id != -1
+    return is_named and bool(reader.flaw(batch, expected, batch.leader_epoch))
+
+
+def _verified(segment: Segment, offset: int, end_offset: int) -> Iterator[BatchPosition]:
+    """Yield the undamaged batches from ``offset``, and mark the damage of suspect ones."""
     batches, reader = segment.batches(segment.find_position(offset), skip_damage=True), None
     while offset < end_offset and (batch := next(batches, None)):
-        if batch.header is not None and batch.header.producer_id != -1:
-            reader, known = reader or segment.reader(), segment.damage
-            if reader.flaw(batch, offset, batch.leader_epoch):
-                passed = (each.last_offset + 1 for each in known if each.position < batch.position)
-                segment.verify(max(offset, segment.base_offset, *passed))
-                if segment.damage is not known:
-                    batches = segment.batches(batch.position, skip_damage=True)
-                    continue
+        reader, known = reader or segment.reader(), segment.damage
+        if is_suspect(reader, batch, offset):
+            passed = (each.last_offset + 1 for each in known if each.position < batch.position)
+            segment.verify(max(offset, segment.base_offset, *passed))
+            if segment.damage is not known:
+                batches = segment.batches(batch.position, skip_damage=True)
+                continue
         offset = batch.last_offset + 1
         yield batch
 

@@ -4,47 +4,37 @@ These functions destroy records. Unless the leader has deleted those records on 
 go through ``maintenance/truncated.py``, which sets them aside first.
 """
 
-from collections import deque
 from contextlib import suppress
 from typing import Final
 
 from kavka.protocol.errors import KafkaError
-from kavka.protocol.records.batch import BatchHeader
+from kavka.runtime.clock_jumps import expiry_time_ms
 from kavka.runtime.time_slicing import SlicedWork
 from kavka.storage.log.damage import save_damage
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.log import Log
-from kavka.storage.log.replay import EndMarker, marker_of, rebuild_producers
+from kavka.storage.log.replay import is_suspect, rebuild_producers, replay_batch
 from kavka.storage.log.walk import walk
 from kavka.storage.producers.entry import ProducerEntry
-from kavka.storage.producers.snapshots import CorruptSnapshot, decode_snapshot, encode_snapshot
+from kavka.storage.producers.snapshots import CorruptSnapshot, decode_snapshot
 from kavka.storage.producers.state import ProducerState
 
-_REPLAYED_AT_ONCE: Final = 2_000
-"""The number of batches between the truncation point and the producer snapshot taken before it.
-
-``prepare_truncation`` writes the snapshot. The truncation loads it and replays these batches. A
-snapshot exactly at the truncation point would not be enough, because a snapshot holds only each
-producer's last batch. The broker needs each producer's last five batches to recognize retries as
-duplicates.
-"""
+_BYTES_PER_STEP: Final = 1 << 19
 
 
 def prepare_truncation(log: Log, offset: int) -> SlicedWork[None]:
-    """Write a producer snapshot shortly before ``offset``, so that :func:`truncate` is quick.
+    """Build the producer state at ``offset`` in short steps, so that :func:`truncate` is quick.
 
-    Without this snapshot, the truncation would replay every batch since the previous checkpoint at
-    once. This function is a generator that does a little work each time it is resumed. If the log
-    is truncated in the meantime, the caller must not resume the generator.
+    The truncation would otherwise replay and verify every batch since the previous checkpoint at
+    once. If this stops early, the truncation replays the rest.
     """
-    if log.log_start_offset + _REPLAYED_AT_ONCE < offset < log.log_end_offset:
-        with suppress(KafkaError):  # the truncation hits the same error, or needs no snapshot
-            yield from _write_snapshot(log, offset)
+    if log.log_start_offset < offset < log.log_end_offset:
+        with suppress(KafkaError):  # the truncation hits the same error, or skips the damage
+            yield from _prepare_producers(log, offset)
 
 
-def _write_snapshot(log: Log, offset: int) -> SlicedWork[None]:
+def _prepare_producers(log: Log, offset: int) -> SlicedWork[None]:
     log.health.require_online()
-    log_start = log.log_start_offset
     producers = log.producers
     with log.health.during("read a snapshot of"):
         start, entries = _snapshot_before(log, offset)
@@ -55,27 +45,23 @@ def _write_snapshot(log: Log, offset: int) -> SlicedWork[None]:
         state.restore_saved(start, checkpoint.producers)
     else:
         state.restore(entries, start)
-    last: deque[tuple[BatchHeader, EndMarker | None]] = deque()
-    for segment, batches in walk(log, start, offset):
+        state.remove_expired(expiry_time_ms(log.clock))
+    producers.prepared = state
+    for segment, batches in walk(log, start, offset, step_bytes=_BYTES_PER_STEP):
+        reader = None
         with log.health.during("read"):
-            if named := [each for each in batches if each.header and each.header.producer_id != -1]:
-                reader = segment.reader(named[-1].position + named[-1].size)
-                if any(reader.flaw(each, each.base_offset, each.leader_epoch) for each in named):
-                    return  # the truncation's own replay marks the damage
-            last += [(each.header, marker_of(segment, each)) for each in batches if each.header]
-        while len(last) > _REPLAYED_AT_ONCE:
-            header, marker = last.popleft()
-            if header.has_producer_id:
-                state.update(header, header.base_offset, header.max_timestamp, marker)
-            state.end_offset = header.next_offset
+            for batch in batches:
+                reader = reader or segment.reader(batches[-1].position + batches[-1].size)
+                if not state.end_offset <= batch.last_offset < offset or is_suspect(
+                    reader, batch, batch.base_offset
+                ):
+                    return
+                replay_batch(state, segment, batch)
+                state.end_offset = batch.last_offset + 1
         state.on_high_watermark(state.end_offset)  # otherwise completed transactions pile up
         yield
-        if log.log_start_offset != log_start:  # the scan may now skip batches
+        if producers.prepared is not state or log.log_start_offset > state.end_offset:
             return
-    if state.end_offset > start:
-        log.health.require_online()
-        with log.health.during("write a snapshot of"):
-            producers.snapshots.write(state.end_offset, encode_snapshot(state.entries()))
 
 
 def _snapshot_before(log: Log, offset: int) -> tuple[int, list[ProducerEntry]]:

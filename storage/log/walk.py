@@ -1,7 +1,6 @@
 """Iteration over a log's batch headers, in steps that are short enough for the event loop."""
 
 from collections.abc import Iterator
-from itertools import islice
 from typing import Final
 
 from kavka.storage.log.batch_scan import BatchPosition
@@ -12,14 +11,14 @@ _BATCHES_PER_STEP: Final = 128  # about 0.3 ms
 
 
 def walk(
-    log: Log, start: int, end: int, timestamp: int | None = None
+    log: Log, start: int, end: int, timestamp: int | None = None, step_bytes: int = 2**31
 ) -> Iterator[tuple[Segment, list[BatchPosition]]]:
     """Yield the batches with offsets in ``[start, end)``, a few at a time, with their segment.
 
     A yielded list may be empty. If ``timestamp`` is given, the time indexes are used to skip older
     batches. A yielded segment and its batch positions are valid only until the caller returns
-    control to the event loop, because the segment may then be deleted or compacted. Raises
-    KafkaError.
+    control to the event loop, because the segment may then be deleted or compacted. A step ends
+    with the batch that reaches ``step_bytes``. Raises KafkaError.
     """
     offset, position = start, 0
     segment: Segment | None = None
@@ -32,9 +31,12 @@ def walk(
                 passed = (each for each in current.damage if each.position < position)
                 offset = max([offset, *(each.last_offset + 1 for each in passed)])
             limit = current.readable_end(offset, position)
-            batches = [
-                *islice(current.batches(position, limit, skip_damage=True), _BATCHES_PER_STEP)
-            ]
+            batches = []
+            for batch in current.batches(position, limit, skip_damage=True):
+                batches.append(batch)
+                size = batch.position + batch.size - position
+                if len(batches) == _BATCHES_PER_STEP or size >= step_bytes:
+                    break
             limit = current.readable_end(offset, position)  # the scan may have found damage
             batches = [each for each in batches if each.position < limit]
         if batches:

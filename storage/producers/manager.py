@@ -30,7 +30,7 @@ class ProducerStateManager(ProducerState):
     finally sets ``end_offset``.
     """
 
-    __slots__ = ("_snapshot_offset", "snapshots")
+    __slots__ = ("_snapshot_offset", "prepared", "snapshots")
 
     def __init__(
         self,
@@ -48,6 +48,7 @@ class ProducerStateManager(ProducerState):
         super().__init__(name, expiration_ms=expiration_ms)
         self.snapshots = SnapshotFiles(fs, directory)
         self._snapshot_offset = -1  # offset of the newest snapshot
+        self.prepared: ProducerState | None = None  # an earlier state, for the next reload
 
     def reload(
         self,
@@ -72,9 +73,11 @@ class ProducerStateManager(ProducerState):
             else:
                 snapshots.delete(offset)
         self._snapshot_offset = max(kept, default=-1)
-        if self.end_offset == log_end_offset:
-            self.on_log_start(log_start_offset)
-        else:
+        prepared, self.prepared = self.prepared, None
+        stored = max(log_start_offset, self._snapshot_offset, saved[0] if saved else 0)
+        if prepared is not None and stored <= prepared.end_offset <= log_end_offset:
+            self.restore(prepared.entries(), prepared.end_offset)
+        elif self.end_offset != log_end_offset:
             if saved is not None and not log_start_offset <= saved[0] <= log_end_offset:
                 saved = None
             newest = snapshots.load_newest([each for each in kept if not saved or each > saved[0]])
@@ -87,7 +90,7 @@ class ProducerStateManager(ProducerState):
             else:
                 self.restore(entries, offset)
                 self.remove_expired(now_ms)
-            self.on_log_start(log_start_offset)
+        self.on_log_start(log_start_offset)
         return self.end_offset
 
     def take_snapshot(self) -> bool:
@@ -124,4 +127,5 @@ class ProducerStateManager(ProducerState):
         for found in self.snapshots.offsets():
             self.snapshots.delete(found)
         self.clear(offset)
+        self.prepared = None
         self._snapshot_offset = -1

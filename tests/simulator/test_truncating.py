@@ -2,15 +2,14 @@
 
 import pytest
 
-from kavka.storage.log import replay, truncation
+from kavka.storage.log import replay
 from tests.simulator.cluster import Cluster
 from tests.support.logs import append
 
 pytestmark = pytest.mark.simulator
 
 
-def test_a_former_leader_replays_only_the_last_batches_in_one_step(monkeypatch):
-    monkeypatch.setattr(truncation, "_REPLAYED_AT_ONCE", 5)
+def test_a_former_leader_leaves_no_replay_to_the_truncation_itself(monkeypatch):
     cluster = Cluster(log_segment_bytes="1000000")
     for _ in range(50):
         cluster.produce(b"replicated")
@@ -23,4 +22,4 @@ def test_a_former_leader_replays_only_the_last_batches_in_one_step(monkeypatch):
     cluster.nodes[1].start()
     cluster.wait(lambda: cluster.isr() == {1, 2, 3})
     assert cluster.log(1).log_end_offset == 50
-    assert len(replayed) == 5
+    assert not replayed

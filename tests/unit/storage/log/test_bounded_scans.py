@@ -170,8 +170,7 @@ def test_a_read_from_a_compacted_gap_lists_only_the_aborts_near_it(new_partition
 # -- truncation -----------------------------------------------------------------------------
 
 
-def test_a_prepared_truncation_replays_little_and_leaves_the_same_producers(tmp_path, monkeypatch):
-    monkeypatch.setattr(truncation, "_REPLAYED_AT_ONCE", 100)
+def test_a_prepared_truncation_replays_little_and_leaves_the_same_producers(tmp_path):
     results = []
     for prepared in (False, True):
         partition_dir = PartitionDir(str(tmp_path / f"orders-{prepared:d}"), CountingFileSystem())
