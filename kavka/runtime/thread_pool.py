@@ -1,15 +1,21 @@
 """A small thread pool for blocking system calls."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from queue import SimpleQueue
 from threading import Event, Lock, Thread
-from typing import Final, Protocol, TypeAlias
+from time import process_time
+from typing import Final, Protocol, TypeAlias, TypeVar
 
+from kavka.runtime.clock import real_monotonic
 from kavka.runtime.loggers import get_logger
 
 log = get_logger("kavka.storage.workers")
 
+T = TypeVar("T")
+
 _STOP: Final = None
+_TURN_SECONDS: Final = 0.05
+_BUSY_SHARE: Final = 0.6  # of one core
 
 
 class Workers(Protocol):
@@ -89,3 +95,22 @@ ThreadPoolFactory: TypeAlias = Callable[[str, int], ThreadPool]
 
 It is :class:`ThreadPool` in production, and a substitute in simulations.
 """
+
+
+def take_turns(items: Iterable[T], turn: Lock) -> Iterator[T]:
+    """Iterate in one of several threads, which run one at a time while the process is CPU-bound.
+
+    Busy threads would pass the GIL back and forth at every system call, which costs more than the
+    calls. Threads that wait for a disk do run in parallel.
+    """
+    is_busy, since, used = True, real_monotonic(), process_time()
+    for item in items:
+        has_turn = is_busy and turn.acquire(timeout=_TURN_SECONDS)
+        try:
+            yield item
+        finally:
+            if has_turn:
+                turn.release()
+        if (elapsed := real_monotonic() - since) >= _TURN_SECONDS:
+            is_busy = process_time() - used > elapsed * _BUSY_SHARE
+            since, used = since + elapsed, process_time()

@@ -2,11 +2,13 @@
 
 import asyncio
 from collections.abc import Callable, Iterable
+from threading import Lock
 from typing import Final, NamedTuple
 
 from kavka.config.topic import TopicConfig
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.thread_pool import take_turns
 from kavka.storage.directories.log_directory import LogDirectory
 from kavka.storage.directories.meta import LogDirectoryError
 from kavka.storage.log.bulk_flush import flush_all
@@ -62,9 +64,10 @@ async def load_all(
         shares.setdefault((one.directory, number % threads_per_directory), []).append(one)
 
     parts: list[list[LoadResult]] = [[] for _ in shares]
+    turn = Lock()
 
     def load_share(share: list[DiscoveredLog], results: list[LoadResult]) -> None:
-        for one in share:
+        for one in take_turns(share, turn):
             try:
                 results.append(LoadResult(one, load(one)))
             except PermissionError:

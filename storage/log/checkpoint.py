@@ -12,7 +12,7 @@ match is deleted, which only costs time.
 import os
 from binascii import crc32
 from collections import deque
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from contextlib import closing, suppress
 from struct import Struct
 from threading import Lock
@@ -119,8 +119,7 @@ class Checkpoints:
 
     __slots__ = ("_directory", "_fs", "_offsets", "_pending", "_syncs", "backlog", "is_requested")
 
-    def __init__(self, fs: FileSystem, directory: str, names: Collection[str]) -> None:
-        """Read the offsets of the checkpoints among the directory's files, ``names``."""
+    def __init__(self, fs: FileSystem, directory: str) -> None:
         self._fs = fs
         self._directory = directory
         self._pending: PendingCheckpoint | None = None
@@ -129,24 +128,31 @@ class Checkpoints:
         self.backlog = 0
         """The work that recovery would redo: bytes, plus :data:`BATCH_COST` for each batch."""
         self._offsets = [_NONE, _NONE]
+
+    def load(self, names: Collection[str]) -> dict[int, Checkpoint]:
+        """Read the checkpoints among the directory's files, ``names``, and return them by slot."""
+        loaded = {}
         for slot, name in enumerate(CHECKPOINT_FILES):
             if name in names:
                 if found := self._read(slot):
-                    self._offsets[slot] = found.offset
+                    self._offsets[slot], loaded[slot] = found.offset, found
                 else:
                     self._delete(slot)
+        return loaded
 
     @property
     def newest(self) -> int:
         """The offset of the newest checkpoint, or -1."""
         return max(self._offsets)
 
-    def find(self, segments: Segments, offset: int) -> Checkpoint | None:
+    def find(
+        self, segments: Segments, offset: int, loaded: Mapping[int, Checkpoint] = {}
+    ) -> Checkpoint | None:
         """Return the newest checkpoint at or below ``offset`` that matches its segment."""
         for slot in sorted((0, 1), key=self._offsets.__getitem__, reverse=True):
             is_busy = self._pending is not None and self._pending.slot == slot
             if 0 <= self._offsets[slot] <= offset and not is_busy:
-                found = self._read(slot)
+                found = loaded.get(slot) or self._read(slot)
                 if found and found.offset == self._offsets[slot] and self._matches(found, segments):
                     return found
                 self._delete(slot)
@@ -154,7 +160,7 @@ class Checkpoints:
 
     def _read(self, slot: int) -> Checkpoint | None:
         with suppress(OSError):
-            data = self._fs.read_bytes(os.path.join(self._directory, CHECKPOINT_FILES[slot]))
+            data = self._fs.read_bytes(f"{self._directory}/{CHECKPOINT_FILES[slot]}")
             body, size = data[_CRC_SIZE:], _HEADER.size + _MARK.size
             if len(body) >= size and crc32(body) == int.from_bytes(data[:_CRC_SIZE], "big"):
                 version, offset, last_batch, fingerprint = _HEADER.unpack_from(body)

@@ -103,7 +103,7 @@ class _Index:
     def __len__(self) -> int:
         raise NotImplementedError
 
-    def _check_last(self, entry: bytes, entries: int) -> None:
+    def _check_last(self, entry: bytes, entries: int) -> int:
         raise NotImplementedError
 
     # -- the file -------------------------------------------------------------------------
@@ -253,8 +253,8 @@ class _Index:
             self._fs.rename(self.path, path)
         self.path = path
 
-    def sanity_check(self) -> None:
-        """Check the file's size and last entry, like Kafka's ``sanityCheck``.
+    def sanity_check(self) -> int:
+        """Check the file like Kafka's ``sanityCheck``; return its last offset, or the base offset.
 
         Raises CorruptIndex if the size is not a multiple of the entry size or the last entry is
         invalid, and FileNotFoundError if there is no file.
@@ -269,7 +269,8 @@ class _Index:
                 )
             if size:
                 last = self._fs.pread(file, self._ENTRY_SIZE, size - self._ENTRY_SIZE)
-                self._check_last(last, size // self._ENTRY_SIZE)
+                return self._check_last(last, size // self._ENTRY_SIZE)
+            return self.base_offset
         finally:
             file.close()
 
@@ -373,13 +374,14 @@ class OffsetIndex(_Index):
             part.byteswap()
         return part.tobytes()
 
-    def _check_last(self, entry: bytes, entries: int) -> None:
+    def _check_last(self, entry: bytes, entries: int) -> int:
         relative = int.from_bytes(entry[:4], "big", signed=True)
         if relative <= 0:
             raise CorruptIndex(
                 f"index {self.path} has {entries} entries, but its last offset "
                 f"{self.base_offset + relative} is not larger than the base offset"
             )
+        return self.base_offset + relative
 
 
 class TimeIndex(_Index):
@@ -489,7 +491,7 @@ class TimeIndex(_Index):
         words[2::3] = offsets
         return words.tobytes()
 
-    def _check_last(self, entry: bytes, entries: int) -> None:
+    def _check_last(self, entry: bytes, entries: int) -> int:
         timestamp = int.from_bytes(entry[:8], "big", signed=True)
         relative = int.from_bytes(entry[8:], "big", signed=True)
         if timestamp < 0 or relative < 0:
@@ -497,3 +499,4 @@ class TimeIndex(_Index):
                 f"time index {self.path} has {entries} entries, but the last one is "
                 f"({timestamp}, {self.base_offset + relative})"
             )
+        return self.base_offset + relative if any(entry) else self.last_entry.offset

@@ -44,7 +44,7 @@ from kavka.storage.log.topic_id import (
     read_topic_id,
     write_topic_id,
 )
-from kavka.storage.names import LOG_SUFFIX, SNAPSHOT_SUFFIX
+from kavka.storage.names import LOG_SUFFIX
 from kavka.storage.open_files import OpenFiles
 from kavka.storage.producers.manager import ProducerStateManager
 
@@ -93,14 +93,14 @@ def load_log(
     ``flush`` is false, the caller must pass the log to ``flush_all`` before using it. *Blocks.*
     Raises OSError.
     """
-    fs.mkdir(directory)
     producers = ProducerStateManager(
         fs,
         directory,
         str(topic_partition),
         expiration_ms=producer_expiration_ms,
     )
-    evidence = evidence._replace(lost_writes=evidence.lost_writes and not clean)
+    if clean and evidence.lost_writes:
+        evidence = evidence._replace(lost_writes=False)
     repair = LogRepair(
         topic_partition,
         directory,
@@ -114,7 +114,6 @@ def load_log(
         evidence,
     )
     swaps = repair.clear_leftovers()
-    repair.load_epochs()
     first_epoch = repair.epochs.earliest
     confirmed_start = MAX_OFFSET if first_epoch is None else first_epoch.start_offset
     segments = repair.load_segments()
@@ -159,6 +158,7 @@ def load_log(
         segment.last_batch = None
     repair.checkpoints.truncate_to(end_offset)
     _load_producers(repair, segments, start_offset, end_offset, clean, checkpoint)
+    producers.snapshots.listed = None
     found_id = ZERO_TOPIC_ID
     if PARTITION_METADATA in repair.names:
         found_id = read_topic_id(fs, directory)
@@ -233,12 +233,11 @@ def _load_producers(
     checkpoint: Checkpoint | None,
 ) -> None:
     producers = repair.producers
-    names = repair.names
-    if not repair.recovery.recovered and not any(name.endswith(SNAPSHOT_SUFFIX) for name in names):
+    if not repair.recovery.recovered and not producers.snapshots.offsets():
         if start_offset == end_offset or not segments.size:
             producers.end_offset = end_offset
             return
-        if clean and LEADER_EPOCHS not in names:
+        if clean and LEADER_EPOCHS not in repair.names:
             # The log was written by a version without snapshots, or copied without them. A log that
             # has leader epochs had snapshots too and lost them in a power loss, so it is replayed.
             producers.write_empty_snapshot(end_offset)

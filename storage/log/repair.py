@@ -79,21 +79,26 @@ class LogRepair:
         self._keys = keys
         self.clock = clock
         self.now_ms = clock.wall_ms()
-        self.names = set(fs.listdir(directory))
-        self.epochs = LeaderEpochCache(os.path.join(directory, LEADER_EPOCHS))
+        try:
+            self.names = set(fs.listdir(directory))
+        except FileNotFoundError:
+            fs.mkdir(directory)
+            self.names = set()
         self.epochs_lost = False
+        self.epochs = self._load_epochs(self.path(LEADER_EPOCHS))
         self.recovery = SegmentRecovery(producers, self.epochs)
         self.recovery_point = recovery_point
         self._evidence = evidence
         self._known = read_damage(fs, directory) if DAMAGE_FILE in self.names else {}
-        self.checkpoints = Checkpoints(fs, directory, self.names)
+        self.checkpoints = Checkpoints(fs, directory)
+        self._loaded = self.checkpoints.load(self.names)
         self._lost_aborts: list[AbortedTxn] = []  # from the indexes of vanished segments
         self._witnesses: list[str] = []  # the files of vanished inner segments
         self.orphans: set[int] = set()
         """The base offsets of the indexes whose ``.log`` file has vanished."""
 
     def path(self, name: str) -> str:
-        return os.path.join(self.directory, name)
+        return f"{self.directory}/{name}"
 
     def remove(self, name: str) -> None:
         if name in self.names:
@@ -104,9 +109,11 @@ class LogRepair:
 
     def clear_leftovers(self) -> list[int]:
         """Remove temporary files, and return the base offsets of the valid ``.log.swap`` files."""
+        leftovers = sorted([name for name in self.names if name.endswith(_LEFTOVER_SUFFIXES)])
+        if not leftovers:
+            return []
         cleaned: list[int] = []
         swaps: list[tuple[int, str]] = []
-        leftovers = sorted(name for name in self.names if name.endswith(_LEFTOVER_SUFFIXES))
         for name in leftovers:
             stem, suffix = split_suffix(name)
             found = parse_segment_file(stem)
@@ -195,6 +202,7 @@ class LogRepair:
         """Return all segments in the directory, and remove the files of those that are gone."""
         files = sorted(filter(None, map(parse_segment_file, self.names)))
         bases = {base for base, suffix in files if suffix == LOG_SUFFIX}
+        self.producers.snapshots.listed = [at for at, suffix in files if suffix == SNAPSHOT_SUFFIX]
         for base, suffix in files:
             if suffix != SNAPSHOT_SUFFIX and base not in bases:
                 name = segment_file(base, suffix)
@@ -260,10 +268,10 @@ class LogRepair:
             return base
         if segment_file(base, INDEX_SUFFIX) not in self.names:
             raise CorruptIndex("the offset index is missing")
-        segment.offset_index.sanity_check()
+        indexed = segment.offset_index.sanity_check()
         if segment_file(base, TIME_INDEX_SUFFIX) not in self.names:
             raise CorruptIndex("the time index is missing")
-        segment.time_index.sanity_check()
+        indexed = max(indexed, segment.time_index.sanity_check())
         if (end := segment.read_end()) != (segment.next_base or self.recovery_point):
             segment.verify(segment.offset_limit)
             end = segment.read_end()
@@ -276,8 +284,7 @@ class LogRepair:
                 elif unreplayed_from >= 0 and offset < end:
                     raise CorruptIndex("it was built while the segment was damaged")
         if segment.next_base is None and (
-            segment.offset_index.lookup(base + MAX_RELATIVE_OFFSET).offset >= end
-            or segment.time_index.last_entry.offset >= end
+            indexed >= end
             or any(each.position + each.size == segment.size for each in segment.damage)
         ):
             raise CorruptIndex("it does not end with the last batch")
@@ -329,7 +336,7 @@ class LogRepair:
 
     def find_checkpoint(self, segments: Segments) -> Checkpoint | None:
         """Return the checkpoint to start from, if any, and delete the newer ones."""
-        found = self.checkpoints.find(segments, MAX_OFFSET)
+        found = self.checkpoints.find(segments, MAX_OFFSET, self._loaded)
         if found is not None:
             self.recovery_point = max(self.recovery_point, found.offset)
         if self._known or not self.epochs:  # only the batches can confirm or replace those
@@ -354,10 +361,10 @@ class LogRepair:
             indexed = self._indexed_beyond_file(segment)
             self.recovery.recover(segment, self.recovery_point, start if segment is first else None)
             self._check_gap(segment, max(self.producers.end_offset, segment.base_offset), indexed)
-            segment.write_indexes()
-            segment.shrink_indexes()
             if start is None or segment is not segments.last:
+                segment.write_indexes()
                 self.producers.take_snapshot()
+            segment.shrink_indexes()
         segments.recount()
 
     def _indexed_beyond_file(self, segment: Segment) -> int:
@@ -442,12 +449,10 @@ class LogRepair:
 
     # -- leader epochs ------------------------------------------------------------------------
 
-    def load_epochs(self) -> None:
-        if LEADER_EPOCHS not in self.names:
-            return
+    def _load_epochs(self, path: str) -> LeaderEpochCache:
         try:
-            self.epochs = LeaderEpochCache.load(self.fs, self.epochs.path)
-            self.recovery = SegmentRecovery(self.producers, self.epochs)
+            if LEADER_EPOCHS in self.names:
+                return LeaderEpochCache.load(self.fs, path)
         except CorruptCheckpoint as error:
             log.warning(
                 "Found a corrupt leader epoch checkpoint, rebuilding it from the log: %s "
@@ -456,6 +461,7 @@ class LogRepair:
                 self.topic_partition,
             )
             self.epochs_lost = True
+        return LeaderEpochCache(path)
 
     def complete_epochs(self, segments: Segments, start_offset: int, end_offset: int) -> None:
         """Fit the epoch cache to the log, rebuilding it if it lacks the last batch's epoch."""

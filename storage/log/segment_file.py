@@ -149,9 +149,7 @@ class SegmentFile:
     @property
     def path(self) -> str:
         """The path of the ``.log`` file."""
-        return os.path.join(self.directory, segment_file(self.base_offset, LOG_SUFFIX)) + (
-            self.suffix
-        )
+        return f"{self.directory}/{segment_file(self.base_offset, LOG_SUFFIX)}{self.suffix}"
 
     @property
     def reserved(self) -> int:

@@ -130,6 +130,9 @@ class SegmentReader(SegmentFile):
         return self.size
 
     def _first_intact(self) -> int:
+        first = (reader := self.reader()).batch_at(0)
+        if first and not self.damage and not reader.flaw(first, self.base_offset):
+            return 0  # without an index search, because every log's first append gets here
         self.verify(self.base_offset)
         return next((each.position for each in self.batches(skip_damage=True)), 0)
 

@@ -38,10 +38,11 @@ class SegmentRecovery:
             segment.rewind(start.mark)
             expected = start.offset
         segment.damage = ()
-        for batch in reader.survey(segment.size, expected):
+        data_end, batches = reader.data_end(segment.size), reader.survey(segment.size, expected)
+        while segment.size < data_end and (batch := next(batches, None)):
             if isinstance(batch, Damage):
                 is_last = batch.position + batch.size == end
-                size = reader.data_end(batch.position) - batch.position if is_last else batch.size
+                size = data_end - batch.position if is_last else batch.size
                 self._skip(segment, batch._replace(size=size))
                 expected = batch.last_offset + 1
                 continue

@@ -64,12 +64,12 @@ class BatchReader:
     ``offset_limit`` is the first offset that the file cannot hold.
     """
 
-    __slots__ = ("_chunk", "_end", "_file", "_fs", "_limit", "_read_size", "_start")
+    __slots__ = ("_chunk", "_data_end", "_end", "_file", "_fs", "_limit", "_read_size", "_start")
 
     def __init__(self, fs: FileSystem, file: File, end: int, offset_limit: int) -> None:
         self._fs = fs
         self._file = file
-        self._end = end
+        self._end = self._data_end = end  # reading ahead would cache the preallocated space
         self._limit = offset_limit
         self._chunk = b""
         self._start = 0  # file position of the chunk
@@ -102,7 +102,7 @@ class BatchReader:
     def _need(self, position: int, size: int) -> int:
         """Buffer ``size`` bytes from ``position``, and return their index in the buffer."""
         if position < self._start or position + size > self._start + len(self._chunk):
-            size = max(size, min(self._read_size, self._end - position))
+            size = max(size, min(self._read_size, self._data_end - position))
             self._read_size = min(2 * self._read_size, _LARGEST_READ)
             data = read_around_errors(self._fs, self._file, size, position)
             self._chunk, self._start = data.ljust(size, b"\xff"), position  # the file may be cut
@@ -192,7 +192,7 @@ class BatchReader:
 
     def data_end(self, position: int) -> int:
         """Return the position after the file's last non-zero byte, but at least ``position``."""
-        end = self._fs.written_end(self._file, position, self._end)
+        end = self._data_end = self._fs.written_end(self._file, position, self._end)
         while end > position:
             start = max(position, end - _LARGEST_READ)
             data = read_around_errors(self._fs, self._file, end - start, start)

@@ -21,7 +21,7 @@ def read_topic_id(fs: FileSystem, directory: str) -> bytes:
 
     If the stored id is invalid, logs a warning and returns the all-zero id.
     """
-    path = os.path.join(directory, PARTITION_METADATA)
+    path = f"{directory}/{PARTITION_METADATA}"
     for line in fs.read_bytes(path).decode(errors="replace").splitlines():
         name, _, value = line.partition(":")
         if name.strip() == "topic_id":

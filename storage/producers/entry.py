@@ -3,9 +3,8 @@
 from collections.abc import Collection, Iterator, Sequence
 from enum import Enum
 from itertools import starmap
-from operator import attrgetter
 from struct import Struct
-from typing import Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 from kavka.protocol.records.batch import MAX_SEQUENCE, NO_SEQUENCE, NO_TIMESTAMP, BatchHeader
 
@@ -54,15 +53,9 @@ class BatchMetadata(NamedTuple):
 
 _PACKED: Final = Struct("<iiqiq")  # the fields of BatchMetadata
 _OLDER_BATCHES: Final = slice(-(BATCHES_KEPT - 1) * _PACKED.size, None)  # kept when one is added
-_SAVED_FIELDS: Final = (
-    "producer_id",
-    "epoch",
-    "last_timestamp",
-    "coordinator_epoch",
-    "txn_first_offset",
-    "_batches",
-)
-_SAVED: Final = Struct("<qhqiqB")  # those fields, with the length of the batches, which follow
+_SAVED: Final = Struct(
+    "<qhqiqB"
+)  # see save_entries; ends with the length of the batches, which follow
 
 
 class Duplicate(NamedTuple):
@@ -137,7 +130,12 @@ class ProducerEntry:
     @property
     def last_offset(self) -> int:
         """Last offset of the last data batch; -1 when only a marker is known."""
-        return self.batches[-1].last_offset if self._batches else NO_OFFSET
+        return self.last_span()[0]
+
+    def last_span(self) -> tuple[int, ...]:
+        """Return the last offset and the offset delta of the last data batch, or (-1, 0)."""
+        batches = self._batches
+        return _PACKED.unpack_from(batches, -_PACKED.size)[2:4] if batches else (NO_OFFSET, 0)
 
     def copy(self) -> "ProducerEntry":
         """Return an independent copy."""
@@ -197,9 +195,13 @@ class ProducerEntry:
 
 
 def save_entries(entries: Collection[ProducerEntry]) -> Iterator[bytes]:
-    """Copy the entries now, at C speed, and return an iterator that encodes them in any thread."""
-    columns = [[*map(attrgetter(name), entries)] for name in _SAVED_FIELDS]
-    return (_SAVED.pack(*row[:-1], len(row[-1])) + row[-1] for row in zip(*columns, strict=True))
+    """Copy the entries now, and return an iterator that encodes them in any thread."""
+    fields: list[Any] = []  # flat, because a tuple for each entry would set off garbage collections
+    for each in entries:
+        fields += each.producer_id, each.epoch, each.last_timestamp
+        fields += each.coordinator_epoch, each.txn_first_offset, each._batches
+    rows = zip(*[iter(fields)] * 6, strict=True)
+    return (_SAVED.pack(*row[:-1], len(row[-1])) + row[-1] for row in rows)
 
 
 def load_entries(data: bytes, at: int) -> Iterator[ProducerEntry]:
@@ -207,13 +209,9 @@ def load_entries(data: bytes, at: int) -> Iterator[ProducerEntry]:
     while at < len(data):
         producer_id, epoch, timestamp, coordinator, txn, size = _SAVED.unpack_from(data, at)
         at += _SAVED.size + size
-        entry = ProducerEntry(
-            producer_id,
-            epoch,
-            last_timestamp=timestamp,
-            coordinator_epoch=coordinator,
-            txn_first_offset=txn,
-        )
+        entry = ProducerEntry(producer_id, epoch)  # keyword arguments are slower
+        entry.last_timestamp, entry.coordinator_epoch = timestamp, coordinator
+        entry.txn_first_offset = txn
         if size:
             entry._batches = data[at - size : at]
             entry.last_sequence = _PACKED.unpack_from(data, at - _PACKED.size)[1]

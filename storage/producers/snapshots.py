@@ -8,7 +8,6 @@ An entry's timestamp is that of the last batch or marker. (Kafka 2.3 stores the 
 producer known only from a marker expires immediately there.)
 """
 
-import os
 from collections.abc import Iterable
 from struct import Struct
 from typing import Final
@@ -41,11 +40,7 @@ def encode_snapshot(entries: Iterable[ProducerEntry]) -> bytes:
     """Return the contents of a snapshot file."""
     packed = []
     for entry in entries:
-        if entry.batches:
-            batch = entry.batches[-1]
-            last_offset, delta = batch.last_offset, batch.offset_delta
-        else:
-            last_offset, delta = -1, 0
+        last_offset, delta = entry.last_span()
         packed.append(
             _ENTRY.pack(
                 entry.producer_id,
@@ -107,21 +102,24 @@ def _last_batch(last_sequence: int, last_offset: int, delta: int, timestamp: int
 class SnapshotFiles:
     """The snapshot files of one partition's directory."""
 
-    __slots__ = ("_fs", "directory")
+    __slots__ = ("_fs", "directory", "listed")
 
     def __init__(self, fs: FileSystem, directory: str) -> None:
         self._fs = fs
         self.directory = directory
+        self.listed: list[int] | None = None  # the offsets, if known while the log is loaded
 
     def offsets(self) -> list[int]:
         """Return the offsets of all snapshots in ascending order."""
+        if self.listed is not None:
+            return self.listed
         names = self._fs.listdir(self.directory)
         parsed = (parse_segment_file(name) for name in names if name.endswith(SNAPSHOT_SUFFIX))
         return sorted(found[0] for found in parsed if found and found[1] == SNAPSHOT_SUFFIX)
 
     def path(self, offset: int) -> str:
         """Return the path of the snapshot for ``offset``, whether or not it exists."""
-        return os.path.join(self.directory, segment_file(offset, SNAPSHOT_SUFFIX))
+        return f"{self.directory}/{segment_file(offset, SNAPSHOT_SUFFIX)}"
 
     def write(self, offset: int, data: bytes) -> None:
         """Write an encoded snapshot. Raises OSError.
@@ -129,6 +127,7 @@ class SnapshotFiles:
         The file is not synced: the CRC detects a torn write, and the state can be rebuilt from the
         log.
         """
+        self.listed = None
         file = self._fs.open(self.path(offset), write=True, create=True)
         try:
             self._fs.truncate(file, 0)
@@ -170,4 +169,5 @@ class SnapshotFiles:
 
     def delete(self, offset: int) -> None:
         """Delete a snapshot if it exists."""
+        self.listed = None
         self._fs.unlink(self.path(offset), missing_ok=True)

@@ -7,6 +7,7 @@ import random
 import threading
 import tracemalloc
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -131,6 +132,30 @@ def test_truncation_starts_at_the_checkpoint_below_the_high_watermark(home):
     truncate(log, 3_005)
     assert home.fs.read[".log"] < 50_000
     check_indexes(log)
+
+
+def test_a_truncation_verifies_large_batches_in_short_steps(home):
+    log = home.open()
+    for sequence in range(30):
+        append(log, "v" * 200_000, producer_id=7, producer_epoch=0, base_sequence=sequence)
+    for _ in prepare_truncation(log, 29):
+        assert home.fs.read.pop(".log", 0) < 1_500_000
+    truncate(log, 29)
+    assert home.fs.read[".log"] < 100_000
+    assert [send(log, each).first_offset for each in range(24, 30)] == [*range(24, 30)]
+
+
+@pytest.mark.parametrize("offset", [6, 8, 10])
+def test_a_truncation_may_differ_from_the_prepared_one(home, offset):
+    log = home.open()
+    for sequence in range(12):
+        send(log, sequence)
+    list(prepare_truncation(log, 8))
+    truncate(log, offset)
+    assert log.producers.get(7).last_sequence == offset - 1
+    fill(log, 10)
+    truncate(log, 12)
+    assert log.producers.get(7).last_sequence == offset - 1
 
 
 @pytest.mark.parametrize("is_written", [True, False])
@@ -294,6 +319,22 @@ def test_a_long_start_logs_its_progress(home, monkeypatch, caplog):
         assert (await task)[0].loaded
 
     asyncio.run(start())
+
+
+def test_a_log_that_waits_for_its_disk_does_not_hold_up_the_other_threads(home):
+    loaded, both = home.load(), threading.Barrier(2)
+    found = [loading.DiscoveredLog(None, A0, home.config)] * 2
+    assert len(asyncio.run(loading.load_all(found, lambda _: (both.wait(30), loaded)[1], 2))) == 2
+
+
+def test_a_clean_start_repeats_no_read(home, monkeypatch):
+    send(log := home.open(), 0)
+    log.close()
+    for name in ("listdir", "read_bytes"):
+        monkeypatch.setattr(home.fs, name, Mock(wraps=getattr(home.fs, name)))
+    home.open()
+    paths = [each.args for each in home.fs.listdir.mock_calls + home.fs.read_bytes.mock_calls]
+    assert len(paths) == len(set(paths)) > 0
 
 
 def test_recovery_skips_trailing_holes_but_finds_the_batches_after_one(home):
