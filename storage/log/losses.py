@@ -69,7 +69,7 @@ def _is_tear(
     is_last = segment is log.segments.last
     if is_last and found.position + found.size == segment.size:
         return True  # its offsets are unknown, so the log cannot continue after it
-    if found.last_offset < recovery_point or (found.size and found.base_offset < recovery_point):
+    if (found.base_offset if found.size else found.last_offset) < recovery_point:
         return False
     # A kill can interrupt the copy into a memory mapping, which writes its bytes in any order.
     return evidence.lost_writes or (

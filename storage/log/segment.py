@@ -427,7 +427,8 @@ class Segment(SegmentReader):
         If ``offset`` is inside a batch, the whole batch is removed, so the result is less than
         ``offset``.
         """
-        position = self.find_position(offset)
+        torn = [each.position for each in self.damage if each.base_offset >= offset]
+        position = min([self.find_position(offset), *torn])  # damage may span no offset
         removed = [each for each in self.damage if each.position >= position]
         if removed and removed[0].position == position:
             offset = min(offset, removed[0].base_offset)

@@ -18,6 +18,7 @@ from kavka.storage.log.batch_scan import BatchPosition, parse_batch
 
 _FIRST_READ: Final = 1 << 13  # bytes; doubles with each read, because most surveys are short
 _LARGEST_READ: Final = 1 << 20
+_SECTOR: Final = 512
 _UNREADABLE_PAGES_MAX: Final = 16  # in one read; with more, the disk has failed
 
 
@@ -168,7 +169,7 @@ class BatchReader:
             batch = self.batch_at(at)
             if batch is None or batch.base_offset >= self._limit or self.flaw(batch, expected):
                 continue
-            if (
+            if not self._has_lost_offset(batch) and (
                 damaged is None
                 or at >= position + damaged.size
                 or (batch.base_offset - 1, batch.leader_epoch)
@@ -177,6 +178,14 @@ class BatchReader:
             ):
                 return batch
         return None
+
+    def _has_lost_offset(self, batch: BatchPosition) -> bool:
+        """Return whether the next batch shows that a zeroed sector took the start of the offset."""
+        zeroed = -batch.position % _SECTOR
+        if zeroed >= LOG_OVERHEAD or not (after := self.batch_at(batch.position + batch.size)):
+            return False
+        implied = batch.base_offset + after.base_offset - batch.last_offset - 1
+        return implied > batch.base_offset == implied % (1 << 8 * max(8 - zeroed, 0))
 
     def _candidates(self, position: int, expected: int) -> Iterator[int]:
         """Yield the positions whose bytes could start a batch, without Python code per byte."""
