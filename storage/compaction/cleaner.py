@@ -3,7 +3,7 @@
 The work is divided in three:
 * The event loop owns the logs. It chooses a log (``cleanable.py``), builds a job from plain values,
   and swaps in the resulting segments (``cleaning_pass.py``, ``swap.py``).
-* A worker *process* (``workers.py``) decodes every record twice (``rewrite.py``). It reads inactive
+* A worker *process* (``workers.py``) decodes the records (``rewrite.py``). It reads inactive
   segments and writes ``.cleaned`` files next to them.
 * One thread per worker relays messages between the two and waits for the disk.
 
@@ -21,7 +21,7 @@ milliseconds, on two shared cores, while 300,000 records (30 MB) were cleaned in
 
 The process takes 0.1 s to start and uses 17 MB plus its offset map. It exists only while there is
 something to clean, and runs at a lower priority. A 1 GB log with ten million keys needs two passes
-with the default 128 MiB map, which take 75 s and at most 145 MB.
+with the default 128 MiB map, and at most 150 MB.
 
 Progress is stored as the first dirty offset in ``cleaner-offset-checkpoint``. A pass is aborted if
 the log is truncated or deleted, a setting changes or the broker stops. The segments already swapped

@@ -32,6 +32,7 @@ Keep = Callable[[int, bytes | None, bool], bool]
 
 _NOTHING: Final = b""
 _NO_VALUE: Final = 1  # the varint of size -1
+_SIGNED: Final = [(raw >> 1) ^ -(raw & 1) for raw in range(1 << 14)]  # varints of one or two bytes
 
 
 class FilteredBatch(NamedTuple):
@@ -44,7 +45,7 @@ class FilteredBatch(NamedTuple):
 
 
 RecordSpan = tuple[int, int, int, int, bytes | None, bool]
-"""The location and key of one record: (start, end, offset, timestamp, key, has value).
+"""The location and key of one record: (start, end, offset, timestamp delta, key, has value).
 
 Start and end are positions in the decompressed payload. This is a plain tuple for speed, since a
 log may have ten million records.
@@ -54,65 +55,60 @@ log may have ten million records.
 def spans(payload: bytes, header: BatchHeader) -> Iterator[RecordSpan]:
     """Yield the location and key of each record in ``payload``, the records of a v2 batch.
 
-    Each item is (start, end, offset, timestamp, key, has value). Record values and headers are not
-    decoded. Raises KafkaError INVALID_RECORD for a malformed record.
+    Record values and headers are not decoded. Short varints are decoded inline, because this loop
+    runs for every record. Raises KafkaError INVALID_RECORD for a malformed record.
     """
-    base_offset, first_timestamp = header.base_offset, header.first_timestamp
-    size = len(payload)
-    at = 0
+    base_offset, size = header.base_offset, len(payload)
+    end = 0
     try:
         for _ in range(header.records_count):
-            start = at
-            raw = payload[at]
-            at += 1
-            if raw >= 0x80:
-                following = payload[at]
-                if following < 0x80:  # two-byte varint, the common case, is inlined
-                    raw += (following - 1) << 7
-                    at += 1
-                else:
-                    raw, at = long_varint(payload, at, raw, 5)
-            end = at + (raw >> 1)
-            if raw & 1 or end > size:
+            start = end
+            if (raw := payload[start]) < 0x80:
+                length, at = _SIGNED[raw], start + 1
+            elif (high := payload[start + 1]) < 0x80:
+                length, at = _SIGNED[raw + (high - 1) * 0x80], start + 2
+            else:
+                length, at = _long_signed(payload, start, 5)
+            end = at + length
+            if length < 0 or end > size:
                 raise _invalid("a record does not fit into its batch")
-            at += 1  # attributes
-            raw = payload[at]
-            at += 1
-            if raw >= 0x80:
-                raw, at = long_varint(payload, at, raw, 10)
-            timestamp = first_timestamp + ((raw >> 1) ^ -(raw & 1))
-            if not INT64_MIN <= timestamp <= INT64_MAX:
-                timestamp = wrap_int64(timestamp)
-            raw = payload[at]
-            at += 1
-            if raw >= 0x80:
-                following = payload[at]
-                if following < 0x80:
-                    raw += (following - 1) << 7
-                    at += 1
-                else:
-                    raw, at = long_varint(payload, at, raw, 5)
-            offset = base_offset + ((raw >> 1) ^ -(raw & 1))
-            raw = payload[at]
-            at += 1
-            if raw >= 0x80:
-                raw, at = long_varint(payload, at, raw, 5)
-            key = None
-            if not raw & 1:
-                stop = at + (raw >> 1)
-                key = payload[at:stop]
-                at = stop
-            elif raw != 1:
+            if (raw := payload[at + 1]) < 0x80:  # after the attributes
+                time_delta, at = _SIGNED[raw], at + 2
+            elif (high := payload[at + 2]) < 0x80:
+                time_delta, at = _SIGNED[raw + (high - 1) * 0x80], at + 3
+            else:
+                time_delta, at = _long_signed(payload, at + 1, 10)
+            if (raw := payload[at]) < 0x80:
+                offset_delta, at = _SIGNED[raw], at + 1
+            elif (high := payload[at + 1]) < 0x80:
+                offset_delta, at = _SIGNED[raw + (high - 1) * 0x80], at + 2
+            else:
+                offset_delta, at = _long_signed(payload, at, 5)
+            if (raw := payload[at]) < 0x80:
+                length, at = _SIGNED[raw], at + 1
+            else:
+                length, at = _long_signed(payload, at, 5)
+            if length >= 0:
+                value_at = at + length
+                key = payload[at:value_at]
+            elif length == -1:
+                key, value_at = None, at
+            else:
                 raise _invalid("a key has a negative size")
-            if at >= end:
+            if value_at >= end:
                 raise _invalid("a key extends past the end of its record")
-            has_value = payload[at] != _NO_VALUE
-            at = end
-            yield start, end, offset, timestamp, key, has_value
+            has_value = payload[value_at] != _NO_VALUE
+            yield start, end, base_offset + offset_delta, time_delta, key, has_value
     except IndexError:
         raise _invalid("a record ends too early") from None
-    if at != size:
+    if end != size:
         raise _invalid("bytes are left after a batch's last record")
+
+
+def _long_signed(payload: bytes, at: int, max_bytes: int) -> tuple[int, int]:
+    """Return the value of the multi-byte varint at ``at``, and the position after it."""
+    raw, at = long_varint(payload, at + 1, payload[at], max_bytes)
+    return (raw >> 1) ^ -(raw & 1), at
 
 
 def filter_batch(
@@ -127,8 +123,8 @@ def filter_batch(
     """
     payload = records_payload(data, position, header, DECOMPRESSED_BATCH_BYTES_MAX)
     kept = [
-        (start, end, timestamp, has_value)
-        for start, end, offset, timestamp, key, has_value in spans(payload, header)
+        (start, end, header.first_timestamp + delta, has_value)
+        for start, end, offset, delta, key, has_value in spans(payload, header)
         if keep(offset, key, has_value)
     ]
     last_offset, max_timestamp = header.last_offset, header.max_timestamp
@@ -145,7 +141,8 @@ def filter_batch(
         whole = memoryview(data)[position : position + header.size]
         return FilteredBatch(whole, len(kept), last_offset, max_timestamp)
     if not header.attributes & TIMESTAMP_TYPE_MASK:
-        max_timestamp = max(NO_TIMESTAMP, max(timestamp for _, _, timestamp, _ in kept))
+        times = [t if INT64_MIN <= t <= INT64_MAX else wrap_int64(t) for _, _, t, _ in kept]
+        max_timestamp = max(NO_TIMESTAMP, *times)
     body: Buffer
     if first_timestamp == header.first_timestamp:
         body = b"".join([payload[start:end] for start, end, _, _ in kept])

@@ -49,7 +49,7 @@ from kavka.storage.compaction.job import (
     SourceSegment,
 )
 from kavka.storage.compaction.new_segment import NewSegment
-from kavka.storage.compaction.offset_map import OffsetMap
+from kavka.storage.compaction.offset_map import LATEST, SUPERSEDED, OffsetMap
 from kavka.storage.compaction.record_filter import (
     FilteredBatch,
     Keep,
@@ -75,6 +75,7 @@ _OFFSETS: Final = Struct(">q15xi")  # the base offset and last offset delta of a
 _SMALLEST_BUFFER: Final = 4096  # bytes; lower bound for the configured size
 _SEGMENT_BYTES_MAX: Final = 2**31 - 1  # the largest position that an index can hold
 _ENCRYPTION_GROWTH: Final = 1.75  # worst-case size factor, reached by the smallest batches
+_REMOVED: Final = FilteredBatch(b"", 0, -1, -1)
 
 Events = Generator[CleanedGroup | CleanedLog, None, None]
 """The results that a log cleaner worker yields.
@@ -146,7 +147,7 @@ class Rewriter:
         self._control = control
         self._buffer = max(job.buffer_bytes, _SMALLEST_BUFFER)
         self._last_of = {each.producer_id: each for each in job.producers}
-        self._map = OffsetMap(job.map_bytes, job.first_uncleanable - job.first_dirty)
+        self._map = OffsetMap(job.map_bytes, job.map_load, job.first_dirty, job.first_uncleanable)
         self._end = job.first_dirty  # end of the range that the offset map covers
         bases = [each.base_offset for each in job.segments]
         self._limits = dict(pairwise([*bases, job.first_uncleanable]))  # the next base offsets
@@ -286,35 +287,27 @@ class Rewriter:
     def _build_map(self, transactions: CleanedTransactions) -> None:
         """Add the keys of the dirty range to the offset map, until the map is full."""
         job = self._job
-        max_keys = max(1, min(int(self._map.slots * job.map_load), self._map.slots - 1))
         for number, source in enumerate(job.segments):
             following = job.segments[number + 1 :]
             if following and following[0].base_offset <= job.first_dirty:
                 continue
             for data, batches in self._chunks(source):
                 for at, size, magic in batches:
-                    if not self._map_batch(data, at, size, magic, transactions, max_keys):
+                    if not self._map_batch(data, at, size, magic, transactions):
                         return
         self._end = job.first_uncleanable
 
     def _map_batch(
-        self,
-        data: bytes,
-        at: int,
-        size: int,
-        magic: int,
-        transactions: CleanedTransactions,
-        max_keys: int,
+        self, data: bytes, at: int, size: int, magic: int, transactions: CleanedTransactions
     ) -> bool:
         """Add a batch's keys to the offset map; return False if the map is full."""
-        first_dirty, offsets = self._job.first_dirty, self._map
+        first_dirty = self._job.first_dirty
         if magic < 2:
-            for record in read_records(data, at, size, magic, DECOMPRESSED_BATCH_BYTES_MAX):
-                if record.key is not None and record.offset >= first_dirty:
-                    if offsets.size >= max_keys:
-                        return False
-                    offsets.put(record.key, record.offset)
-                self._end = max(self._end, record.offset + 1)
+            for each in read_records(data, at, size, magic, DECOMPRESSED_BATCH_BYTES_MAX):
+                # The order of these offsets is unchecked; an empty range turns the marks off.
+                if self._map.put([(0, 0, each.offset, 0, each.key, True)], 0, -1) is not None:
+                    return False
+                self._end = max(self._end, each.offset + 1)
             return True
         header = self._header(data, at, size)
         if header.is_control:
@@ -330,13 +323,10 @@ class Rewriter:
             if header.is_transactional and header.records_count:
                 self._mapped.add(header.producer_id)
             payload = records_payload(data, at, header, DECOMPRESSED_BATCH_BYTES_MAX)
-            put = offsets.put
-            for _, _, offset, _, key, _ in spans(payload, header):
-                if key is not None and offset >= first_dirty:
-                    if offsets.size >= max_keys:
-                        return False
-                    put(key, offset)
-                    self._end = offset + 1
+            rest = self._map.put(spans(payload, header), header.base_offset, header.last_offset)
+            if rest is not None:
+                self._end = max(self._end, first_dirty + 1, min(rest, header.last_offset))
+                return False
         self._end = max(self._end, header.next_offset)
         return True
 
@@ -395,11 +385,17 @@ class Rewriter:
                 if self._keeps_deletes or must_stay:
                     left = self._filter(data, at, header, _keep_all)
                 else:
-                    left = left._replace(records=0)
+                    left = _REMOVED
         elif transactions.on_data(header):
-            left = left._replace(records=0)
+            left = _REMOVED
         elif header.base_offset < self._end:
-            left = self._filter(data, at, header, self._keep)
+            marks = self._map.marks(header.base_offset, left.last_offset)
+            if not marks:
+                left = self._filter(data, at, header, self._keep)
+            elif marks.count(SUPERSEDED) == left.records:
+                left = _REMOVED
+            elif marks.count(LATEST) < len(marks):
+                left = self._filter(data, at, header, self._keep_marked(marks, header.base_offset))
         self._records_kept += left.records
         if left.records:
             target.add_batch(left.data, header, left.max_timestamp)
@@ -436,6 +432,15 @@ class Rewriter:
             left = filter_batch(data, at, header, keep)
         self._spare_bytes -= len(left.data) - header.size
         return left
+
+    def _keep_marked(self, marks: bytes, base_offset: int) -> Keep:
+        """Return the equivalent of :meth:`_keep` for a batch with these marks."""
+
+        def keep(offset: int, key: bytes | None, has_value: bool) -> bool:
+            mark = marks[offset - base_offset]
+            return mark == LATEST or (mark != SUPERSEDED and self._keep(offset, key, has_value))
+
+        return keep
 
     def _keep(self, offset: int, key: bytes | None, has_value: bool) -> bool:
         if offset >= self._end:

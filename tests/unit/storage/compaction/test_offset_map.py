@@ -1,44 +1,101 @@
 """The log cleaner's offset map."""
 
+import random
+
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
 
-from kavka.storage.compaction.offset_map import SLOT_BYTES, OffsetMap
+from kavka.protocol.records.batch import Record, build_batch, read_header
+from kavka.storage.compaction import offset_map, rewrite
+from kavka.storage.compaction.offset_map import OffsetMap
+from tests.support.logs import DAY_MS, PartitionDir
 from tests.support.scale import scaled
+from tests.unit.storage.cleaner_support import Cleaning, contents, put, raw
 
 
-@given(
-    st.lists(st.tuples(st.binary(max_size=3), st.integers(0, 2**62)), max_size=200),
-    st.integers(201, 400),
-)
-@settings(max_examples=scaled(60), deadline=None)
-def test_the_map_behaves_like_a_dict(puts: list[tuple[bytes, int]], slots: int) -> None:
-    offsets = OffsetMap(slots * SLOT_BYTES + SLOT_BYTES * 20)
-    expected: dict[bytes, int] = {}
-    for key, offset in puts:
-        offsets.put(key, offset)
+def add(offsets: OffsetMap, key: bytes, offset: int) -> int | None:
+    return offsets.put([(0, 0, offset, 0, key, True)], offset, offset)
+
+
+@pytest.mark.parametrize("span", [400, 2**31 - 1, 2**62])
+@pytest.mark.parametrize("hashed", [hash, len], ids=["spread", "colliding"])
+def test_the_map_behaves_like_a_dict(span: int, hashed, monkeypatch) -> None:
+    monkeypatch.setattr(offset_map, "hash", hashed, raising=False)
+    rng, first = random.Random(1), 2**40
+    offsets, expected = OffsetMap(7_000, 1.0, first, first + span), {}
+    for offset in sorted(rng.sample(range(first, first + span), 350)):
+        key = rng.randbytes(rng.randrange(3))
+        assert add(offsets, key, offset) is None
         expected[key] = offset
     assert offsets.size == len(expected)
-    for key in [*expected, b"another", b"", bytes(100)]:
+    for key in [*expected, b"another", b"", b"no"]:
         assert offsets.get(key) == expected.get(key, -1)
 
 
-@pytest.mark.parametrize("memory", [0, 100, 1_000, 65_536, 1_000_003])
-def test_the_map_uses_its_memory_and_keeps_one_slot_free(memory: int) -> None:
-    offsets = OffsetMap(memory)
-    assert offsets.slots * SLOT_BYTES <= max(memory, 5 * SLOT_BYTES)
-    assert offsets.slots >= memory // SLOT_BYTES * 0.8
-    for number in range(offsets.slots - 1):
-        offsets.put(b"%d" % number, number)
-    assert offsets.utilization == pytest.approx(1, abs=0.21)
-    assert all(offsets.get(b"%d" % number) == number for number in range(offsets.slots - 1))
-    assert offsets.get(b"missing") == -1
-    offsets.put(b"0", 7)  # an existing key always fits
-    assert offsets.get(b"0") == 7
-    with pytest.raises(AssertionError):
-        offsets.put(b"one too many", 1)
+@pytest.mark.parametrize("span", [10**4, 10**9, 10**12])
+def test_the_map_uses_its_memory_and_keeps_one_slot_free(span: int) -> None:
+    offsets = OffsetMap(65_536, 1.0, 0, span)
+    assert 65_000 < len(offsets._entries) + len(offsets._tags) + len(offsets._marks) <= 65_536
+    most = offsets.slots - 1
+    assert all(add(offsets, b"%d" % number, number) is None for number in range(most))
+    assert add(offsets, b"one too many", most) == most
+    assert all(offsets.get(b"%d" % number) == number for number in range(most))
+    assert offsets.get(b"one too many") == -1
 
 
 def test_few_keys_take_little_memory() -> None:
-    assert 100 < OffsetMap(1 << 30, keys=100).slots <= 200
+    assert 1_000 < OffsetMap(1 << 30, 0.9, 0, 1_000).slots <= 2_000
+
+
+def test_overlapping_batches_have_no_marks() -> None:
+    offsets = OffsetMap(65_536, 0.9, 0, 10)
+    add(offsets, b"a", 0)
+    assert offsets.marks(0, 0)
+    add(offsets, b"b", 0)
+    assert not offsets.marks(0, 0)
+
+
+def compacted(directory) -> Cleaning:
+    directory.mkdir(exist_ok=True)
+    return Cleaning(PartitionDir(str(directory / "orders-0"), cleanup_policy=("compact",)))
+
+
+def test_batches_that_stay_or_go_whole_are_not_filtered(tmp_path, monkeypatch) -> None:
+    monkeypatch.delattr(rewrite, "filter_batch")
+    cleaning = compacted(tmp_path)
+    for value in (b"old", b"new"):
+        put(cleaning.log, (b"a", value), (b"b", value))
+    cleaning.log.roll()
+    assert cleaning.clean()
+    assert contents(cleaning.log) == {2: (b"a", b"new"), 3: (b"b", b"new")}
+
+
+def random_passes(directory, seed: int) -> list[bytes]:
+    """Return the log after each pass. With odd seeds, some records repeat an offset."""
+    rng, cleaning, logs = random.Random(seed), compacted(directory), []
+    log, keys = cleaning.log, [None, *(b"%d" % n for n in range(rng.choice([5, 30, 80])))]
+    for _ in range(2):
+        for _ in range(25):
+            count = rng.randint(1, 6)
+            deltas = [0 if seed % 2 and rng.random() < 0.05 else n for n in range(count)]
+            records = [
+                Record(n, 9, rng.choice(keys), rng.choice([b"", b"v", None])) for n in deltas
+            ]
+            data = bytearray(build_batch(records, base_offset=0, last_offset=count - 1))
+            log.append_as_leader([(read_header(data), memoryview(data))], 0)
+        log.advance_high_watermark(log.log_end_offset)
+        log.roll()
+        while cleaning.clean():
+            logs.append(raw(log))
+        assert cleaning.logs.checkpoint == log.log_end_offset
+        cleaning.partition_dir.clock.advance(2 * DAY_MS / 1000)
+    log.close()
+    return logs
+
+
+@pytest.mark.parametrize("seed", range(scaled(100, default=12)))
+def test_marks_give_the_same_log_as_lookups(tmp_path, monkeypatch, seed: int) -> None:
+    """The map has room for 25 keys and 60 marks, so both run out within batches."""
+    monkeypatch.setattr(rewrite, "OffsetMap", lambda _, __, *span: OffsetMap(480, 0.1, *span))
+    marked = random_passes(tmp_path / "marked", seed)
+    monkeypatch.setattr(OffsetMap, "marks", lambda *_: b"")
+    assert marked == random_passes(tmp_path / "looked-up", seed)
