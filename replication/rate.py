@@ -24,6 +24,7 @@ class Rate:
         "_sample",
         "_sample_start",
         "_samples",
+        "_shortest",
         "last_used",
     )
 
@@ -36,6 +37,7 @@ class Rate:
         assert samples >= 1 and sample_seconds > 0
         self._samples = samples
         self._sample = sample_seconds
+        self._shortest = (samples - 1) * sample_seconds  # no window is shorter
         self._sample_start = now
         self._current = 0.0  # the sum of the current sample
         self._older: deque[tuple[float, float]] = deque()  # (start, sum), oldest first
@@ -72,12 +74,26 @@ class Rate:
         """Return the rate per second."""
         return self.total(now) / self.window(now)
 
+    def headroom(self, bound: float, now: float) -> float:
+        """Return an amount that can be recorded now without the rate exceeding ``bound``.
+
+        Far below the bound, the result is a cheap underestimate.
+        """
+        used = self._older_sum + self._current
+        left = bound * self._shortest - used
+        if left > used:
+            return left
+        used = self.total(now)
+        return bound * self.window(now) - used
+
     def excess(self, bound: float, now: float) -> float:
         """Return how many seconds to throttle so that the rate falls to ``bound``; 0 if not above.
 
         The formula is Kafka's: ``(rate - bound) / bound * window``. If ``bound`` is 0, the result
         is the length of the whole measuring window.
         """
+        if self._older_sum + self._current < bound * self._shortest:
+            return 0.0
         total = self.total(now)
         if total <= 0:
             return 0.0

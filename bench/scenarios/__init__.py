@@ -22,6 +22,8 @@ SCENARIOS: Final = {
     "managed": 1,
     "counters": 1.5,
     "fast_path": 0.5,
+    "quota_cost": 1,
+    "compaction": 3,
     "console": 2,
     "console_pages": 0.5,
     "record_commands": 6,

@@ -226,6 +226,7 @@ class DelayedFetch(DelayedOperation):
         request.correlation_id = correlation_id  # the previous response is already encoded
         if broker.quotas is not None:
             broker.quotas.on_request(request, size)
+            broker.quotas.on_delayed(request)
         counter = broker.apis[FETCH]
         counter.count += 1
         counter.waited += 1

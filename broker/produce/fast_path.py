@@ -24,7 +24,7 @@ from kavka.broker.produce.response import build_response
 from kavka.broker.produce.transactions import is_verified
 from kavka.broker.produce.write import NO_RECORDS, ProduceServices, Write
 from kavka.broker.requests.deferred import park
-from kavka.broker.requests.request import Pending, Request
+from kavka.broker.requests.request import THROTTLE_EXEMPT, Pending, Request
 from kavka.config.limits import PRODUCE_PREFIXES_MAX, PRODUCE_REQUESTS_PER_APPEND_MAX
 from kavka.protocol import codec, headers
 from kavka.protocol.errors import KafkaError, MalformedFrame
@@ -203,6 +203,8 @@ class ProduceFastPath:
         "_now",
         "_now_ms",
         "_prefix_ends",
+        "_started",
+        "_taken_bytes",
         "_targets",
         "_targets_by_partition",
         "_timeout_ms",
@@ -231,6 +233,8 @@ class ProduceFastPath:
         self._targets_by_partition: dict[Partition, _Target] = {}
         self._last: _Target | None = None
         self.taken: list[_TakenRequest] = []  # since the last run()
+        self._taken_bytes = 0  # their sizes; counted only if there are quotas
+        self._started = 0.0  # when the first of them was read; likewise
         self._to_append: list[_Target] = []  # the targets that have batches
         self._counter = broker.apis[PRODUCE]
         self._now = broker.clock.monotonic
@@ -297,7 +301,12 @@ class ProduceFastPath:
         most = PRODUCE_REQUESTS_PER_APPEND_MAX - len(taken)
         quotas, first = self._broker.quotas, at
         if quotas is not None:
-            end = min(end, at + quotas.headroom(self._connection))
+            now = self._now()
+            if not taken:
+                self._started, self._taken_bytes = now, 0
+            headroom = quotas.headroom(self._connection, now) - self._taken_bytes
+            if headroom < end - at:
+                end = at + int(max(headroom, 0))
         trusted, max_frame = self._connection.trusted_records, self._connection.max_frame
         targets, version, now_ms, count = self._targets, self._version, self._now_ms, 0
         while at < end and count < most:
@@ -336,8 +345,8 @@ class ProduceFastPath:
             at = stop
             count += 1
         self._last = target
-        if quotas is not None and count:
-            quotas.record_fast_path(self._connection, at - first)
+        if quotas is not None:
+            self._taken_bytes += at - first - count * _SIZE_FIELD
         return at
 
     def _find(self, frame: memoryview) -> _Target | None:
@@ -372,6 +381,8 @@ class ProduceFastPath:
         self._to_append.clear()
         taken, self.taken = self.taken, []
         connection, acks, counter = self._connection, self._acks, self._counter
+        if (quotas := self._broker.quotas) is not None:
+            quotas.record_fast_path(connection, self._taken_bytes, self._started)
         connection.lane = lanes.PRODUCE
         counter.count += len(taken)
         responses: list[bytes] = []
@@ -423,6 +434,9 @@ class ProduceFastPath:
                 )
                 return
         target.next_offset, target.acknowledged = _FAILED, False
+        self._taken_bytes -= sum(  # the dispatcher charges these requests
+            stop - start - _SIZE_FIELD for each, *_, start, stop in self.taken if each is target
+        )
         for header, records in batches:  # the log has stamped offsets into them
             stamp(records, 0, header.base_offset, header.leader_epoch)
 
@@ -436,6 +450,7 @@ class ProduceFastPath:
         pending.request = Request(
             PRODUCE, self._version, correlation_id, connection.client_id, NO_RECORDS, connection
         )
+        pending.request.throttle = THROTTLE_EXEMPT
         if waiting:
             pending.since = waiting[0][0].since
         else:
@@ -481,7 +496,6 @@ def enable(
         or version < FIRST_VERSION
         or not connection.allows_fast_path
         or connection.trusted_records <= 0
-        or (broker.quotas is not None and not broker.quotas.is_unthrottled(connection))
     ):
         return
     path = connection.fast_path

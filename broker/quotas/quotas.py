@@ -5,15 +5,17 @@ the response is ready. In between, the handlers of Fetch and of the APIs that cr
 partitions check their own quotas. A client over its quota gets the response immediately, with
 ``throttle_time_ms`` set, and its connection is muted for that time (KIP-219).
 
-Requests that would not be throttled may take a fast path (:meth:`Quotas.headroom`). Otherwise a
-single limit, such as the bandwidth of a managed instance, would slow down all clients.
+Requests that would not be throttled may take a fast path (:meth:`Quotas.headroom`). It reserves
+nothing: it records its usage before any other connection runs, so shared and changed quotas hold.
 """
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from math import inf
 from struct import Struct
 from typing import TYPE_CHECKING, Final, cast
 
+from kavka.broker.network.writer import size_of as bytes_of
 from kavka.broker.quotas.entities import (
     CONSUMER_BYTE_RATE,
     CONTROLLER_MUTATION_RATE,
@@ -21,10 +23,10 @@ from kavka.broker.quotas.entities import (
     REQUEST_PERCENTAGE,
     ClientEntity,
 )
-from kavka.broker.quotas.meters import ClientQuota, Meter
+from kavka.broker.quotas.meters import ClientQuota
 from kavka.broker.quotas.rates import ByteRate, TokenBucket, exceeded
 from kavka.broker.quotas.usage import QuotaWindow
-from kavka.broker.requests.request import Raw
+from kavka.broker.requests.request import THROTTLE_EXEMPT, Raw
 from kavka.protocol import codec, keys
 from kavka.protocol.headers import PRODUCE
 from kavka.replication.rate import Rate
@@ -85,11 +87,7 @@ EXEMPT_APIS: Final = frozenset((4, 5, 6, 7, 17, 27, 36, 58, *range(83, 88)))
 The request inside an Envelope is charged to its original sender.
 """
 
-THROTTLE_EXEMPT: Final = -1.0
-"""The value of ``Request.throttle`` that exempts a single request, namely a follower's Fetch."""
-
 PERCENT_OF_SECOND: Final = 100.0  # request_percentage refers to the one request handler thread
-_UNLIMITED_HEADROOM: Final = 1 << 30  # bytes; more than one socket read returns
 _UNLIMITED: Final = 2**31 - 1  # the largest max_bytes of a Fetch
 _SHORTEST: Final = 0.0005  # seconds; anything shorter rounds to 0 ms
 
@@ -164,7 +162,7 @@ class Quotas:
 
     def on_delayed(self, request: "Request") -> None:
         """Record the handler time of a request whose response is delayed."""
-        if self._timing and _is_tracked(request):
+        if self._timing and request.key not in EXEMPT_APIS and request.throttle >= 0.0:
             self._count_time(request, self._now())
 
     def on_response(self, request: "Request", response: "Response") -> "Response":
@@ -177,17 +175,16 @@ class Quotas:
         except AttributeError:
             return response  # the request arrived before any quota was set
         key = request.key
-        if wait < 0 or key in EXEMPT_APIS:
+        if wait < 0.0 or key in EXEMPT_APIS:
             return response
         now = self._now()
         connection = request.connection
         if key == PRODUCE:
             meter = self.produce_quota.meter(connection.principal, request.client_id, now)
-            if meter is not None:
-                wait = max(wait, meter.usage.counter.count(request.size, meter.limit, now))
-        if self._timing:
-            self._count_time(request, now)
-            wait = max(wait, self._request_throttle(request, now))
+            if meter and (excess := meter.usage.counter.count(request.size, meter.limit, now)):
+                wait = max(wait, excess)
+        if self._timing and (excess := self._count_time(request, now)):
+            wait = max(wait, excess)
         if self.instance is not None:
             wait = max(wait, self.instance.take(connection, request.size, size_of(response), now))
         if wait < _SHORTEST:
@@ -196,54 +193,58 @@ class Quotas:
         connection.mute(ms / 1000)
         return with_throttle(key, request.version, response, ms)
 
-    def _count_time(self, request: "Request", now: float) -> None:
-        started, request.started = request.started, 0.0
-        if started and request.key not in EXEMPT_APIS and request.throttle != THROTTLE_EXEMPT:
-            meter = self.request_quota.meter(request.principal, request.client_id, now)
-            if meter is not None:
-                meter.usage.counter.record((now - started) * PERCENT_OF_SECOND, now)
-
-    def _request_throttle(self, request: "Request", now: float) -> float:
-        """Return the seconds to throttle a client for exceeding its ``request_percentage`` quota.
+    def _count_time(self, request: "Request", now: float) -> float:
+        """Record a request's handler time, and return the throttle time for ``request_percentage``.
 
         The result is at most ``quota.window.size.seconds``.
         """
-        meter = self.request_quota.meter(request.principal, request.client_id, now)
+        started, request.started = request.started, 0.0
+        meter = self.request_quota.meter(request.connection.principal, request.client_id, now)
         if meter is None:
             return 0.0
-        return min(meter.usage.counter.excess(meter.limit, now), self._window.seconds)
+        rate = meter.usage.counter
+        if started:
+            rate.record((now - started) * PERCENT_OF_SECOND, now)
+        excess = rate.excess(meter.limit, now)
+        return excess and min(excess, self._window.seconds)
 
     # -- fast paths -----------------------------------------------------------------------------
 
     def is_unthrottled(self, connection: "Connection") -> bool:
-        """Return whether a connection's requests can skip the client quota checks.
+        """Return whether a connection's empty Fetch responses can skip :meth:`charge_fetch`."""
+        principal, client_id, now = connection.principal, connection.client_id, self._now()
+        if self.fetch_quota.meter(principal, client_id, now):
+            return False
+        time = self.request_quota.meter(principal, client_id, now)
+        return time is None or not time.usage.counter.excess(time.limit, now)
 
-        They can if this client has no byte rate quota, and no client has a ``request_percentage``
-        quota.
+    def headroom(self, connection: "Connection", now: float) -> float:
+        """Return how many bytes of Produce requests a fast path may handle without throttling.
+
+        Their handler time is not known yet. If it exceeds the quota, the next request is throttled.
         """
-        for quota in (self.produce_quota, self.fetch_quota):
-            if quota.has_limits and (
-                quota.meter(connection.principal, connection.client_id, self._now()) is not None
-            ):
-                return False
-        return not self._timing
-
-    def headroom(self, connection: "Connection") -> int:
-        """Return how many request bytes a fast path may handle now without any throttling."""
-        if not self.is_unthrottled(connection):
-            return 0
+        principal, client_id = connection.principal, connection.client_id
+        time = self._timing and self.request_quota.meter(principal, client_id, now)
+        if time and time.usage.counter.headroom(time.limit, now) <= 0.0:
+            return 0.0
+        meter = self.produce_quota.meter(principal, client_id, now)
+        headroom = meter.usage.counter.headroom(meter.limit, now) if meter else inf
         if self.instance is None:
-            return _UNLIMITED_HEADROOM
-        return int(min(self.instance.headroom(connection, self._now()), _UNLIMITED_HEADROOM))
+            return headroom
+        return min(headroom, self.instance.headroom(connection, now))
 
-    def record_fast_path(self, connection: "Connection", size: int) -> None:
-        """Count ``size`` request bytes that a fast path has handled against the bandwidth limit.
+    def record_fast_path(self, connection: "Connection", size: int, started: float) -> None:
+        """Record ``size`` bytes of Produce requests, and the handler time since ``started``.
 
-        The responses are not counted, because they are small. A Produce request whose fast-path
-        append fails is passed to the regular handler, so its bytes are counted twice.
+        The responses do not count against the bandwidth limit, because they are small.
         """
+        principal, client_id, now = connection.principal, connection.client_id, self._now()
+        if meter := self.produce_quota.meter(principal, client_id, now):
+            meter.usage.counter.record(size, meter.limit, now)
+        if self._timing and (time := self.request_quota.meter(principal, client_id, now)):
+            time.usage.counter.record((now - started) * PERCENT_OF_SECOND, now)
         if self.instance is not None:
-            self.instance.take(connection, size, 0, self._now())
+            self.instance.take(connection, size, 0, now)
 
     # -- Fetch ----------------------------------------------------------------------------------
 
@@ -258,7 +259,7 @@ class Quotas:
         if replica_id >= 0 and self._is_replica(replica_id):
             request.throttle = THROTTLE_EXEMPT
             return None
-        meter = self._consumer(request)
+        meter = self.fetch_quota.meter(request.connection.principal, request.client_id, self._now())
         if meter is None:
             return _UNLIMITED
         # Kafka allows a whole window's worth (KAFKA-9677), since more would be throttled even
@@ -272,21 +273,17 @@ class Quotas:
         If the client is over its quota, nothing is counted and the result is False. The caller must
         then send an empty response.
         """
-        now = self._now()
-        wait = self._request_throttle(request, now) if self._timing else 0.0
-        passes = wait <= 0
-        meter = self._consumer(request)
-        if meter is not None and passes:
-            size = bytes_of(parts)
-            passes, wait = meter.usage.counter.try_count(size, meter.limit, now)
-        request.throttle = max(request.throttle, wait)
+        principal, client_id, now = request.connection.principal, request.client_id, self._now()
+        time = self._timing and self.request_quota.meter(principal, client_id, now)
+        if time and (excess := time.usage.counter.excess(time.limit, now)):
+            passes, wait = False, min(excess, self._window.seconds)
+        elif meter := self.fetch_quota.meter(principal, client_id, now):
+            passes, wait = meter.usage.counter.try_count(bytes_of(parts), meter.limit, now)
+        else:
+            return True
+        if wait:
+            request.throttle = max(request.throttle, wait)
         return passes
-
-    def _consumer(self, request: "Request") -> Meter[ByteRate] | None:
-        if not self.fetch_quota.has_limits:
-            return None
-        now = self._now()
-        return self.fetch_quota.meter(request.principal, request.client_id, now)
 
     # -- controller mutations ---------------------------------------------------------------------
 
@@ -332,11 +329,3 @@ def size_of(response: "Response") -> int:
     if isinstance(response, bytes):
         return len(response)
     return bytes_of(response.parts) if isinstance(response, Raw) else 0
-
-
-def bytes_of(parts: "Sequence[Part]") -> int:
-    """Return the total size of buffers and file slices."""
-    return sum(
-        len(part) if isinstance(part, bytes | bytearray | memoryview) else part.size
-        for part in parts
-    )

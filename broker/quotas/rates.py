@@ -38,12 +38,29 @@ class ByteRate:
         self._ahead = 0.0  # bytes transferred ahead of the limit's schedule
         self._at = now
 
+    def headroom(self, limit: float, now: float) -> float:
+        """Return a number of bytes that can be transferred now without throttling."""
+        headroom = self._rate.headroom(limit, now)
+        if self._burst is None:
+            return headroom
+        ahead = self._ahead - limit * (now - self._at)
+        burst = limit * self._burst - (ahead if ahead > 0.0 else 0.0)
+        return burst if burst < headroom else headroom  # min() and max() are slow for a hot path
+
+    def record(self, size: float, limit: float, now: float) -> None:
+        """Record transferred bytes."""
+        ahead = self._ahead - limit * (now - self._at) if limit > 0.0 else self._ahead
+        self._ahead = ahead + size if ahead > 0.0 else size
+        self._at = now
+        self._rate.record(size, now)
+
     def count(self, size: float, limit: float, now: float) -> float:
         """Record transferred bytes and return the throttle time."""
-        self._catch_up(limit, now)
-        self._ahead += size
-        self._rate.record(size, now)
-        return self._wait(limit, now)
+        self.record(size, limit, now)
+        wait = self._rate.excess(limit, now)
+        if self._burst is not None and limit > 0.0 and self._ahead > limit * self._burst:
+            return max(wait, self._ahead / limit - self._burst)
+        return wait
 
     def try_count(self, size: float, limit: float, now: float) -> tuple[bool, float]:
         """Record ``size`` bytes if the quota allows them, and return ``(allowed, throttle time)``.
@@ -51,7 +68,10 @@ class ByteRate:
         A transfer that exceeds the limit is still allowed if the client has no recent traffic.
         Without this exception, a transfer that is larger than the whole quota could never happen.
         """
-        self._catch_up(limit, now)
+        if size < self.headroom(limit, now):
+            self.record(size, limit, now)
+            return True, 0.0
+        self.record(0.0, limit, now)  # catches up with the schedule
         if self._burst is None:
             idle = not self._rate.total(now)
         else:
@@ -65,16 +85,6 @@ class ByteRate:
         self._ahead -= size
         self._rate.record(-size, now)
         return False, min(wait, owed) if owed > 0 else wait
-
-    def _catch_up(self, limit: float, now: float) -> None:
-        self._ahead = max(self._ahead - max(limit, 0.0) * (now - self._at), 0.0)
-        self._at = now
-
-    def _wait(self, limit: float, now: float) -> float:
-        wait = self._rate.excess(limit, now)
-        if self._burst is not None and limit > 0:
-            wait = max(wait, self._ahead / limit - self._burst)
-        return wait
 
     def _wait_for_idle(self, limit: float, now: float) -> float:
         """Return the seconds until earlier traffic no longer counts against the quota.

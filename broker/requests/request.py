@@ -3,7 +3,7 @@
 The types that a handler may return are re-exported from the network package.
 """
 
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.broker.network.responses import (
     Disconnect,
@@ -34,6 +34,10 @@ __all__ = [
     "RequestServices",
     "Response",
 ]
+
+
+THROTTLE_EXEMPT: Final = -1.0
+"""The ``Request.throttle`` of a follower's Fetch, and of a request that is already charged."""
 
 
 class Request:
@@ -107,9 +111,9 @@ class RequestQuotas(Protocol):
 
     def is_unthrottled(self, connection: "Connection") -> bool: ...
 
-    def headroom(self, connection: "Connection") -> int: ...
+    def headroom(self, connection: "Connection", now: float) -> float: ...
 
-    def record_fast_path(self, connection: "Connection", size: int) -> None: ...
+    def record_fast_path(self, connection: "Connection", size: int, started: float) -> None: ...
 
 
 class RequestServices(Protocol):

@@ -1,5 +1,6 @@
 """The Produce and Fetch fast paths stay enabled under quotas and ACLs, and enforce both."""
 
+import random
 from collections.abc import Iterator
 from typing import Final
 
@@ -7,6 +8,8 @@ import pytest
 
 from kavka.broker.controlled_time import ControlledClock
 from kavka.broker.embed import EmbeddedBroker
+from kavka.broker.network.connection import Connection
+from kavka.broker.produce.fast_path import ProduceFastPath
 from kavka.broker.world import World
 from kavka.client.admin.acls import Acl, create_acls
 from kavka.protocol import codec, headers
@@ -14,6 +17,7 @@ from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k00_produce import ProduceResponse
 from kavka.protocol.messages.k01_fetch import FetchResponse
 from kavka.protocol.records.batch import Record, build_batch
+from kavka.runtime.clock import ManualClock
 from tests.support import secured
 from tests.support.admin import run_admin
 from tests.support.broker_process import wait_for
@@ -44,7 +48,7 @@ def poll(client: WireClient) -> FetchResponse:
     return client.fetch("t", 0, max_wait_ms=5)
 
 
-def test_a_producer_quota_disables_only_that_producers_fast_path(broker, runs) -> None:
+def test_a_reached_quota_disables_only_that_producers_fast_path(broker, runs) -> None:
     with connect(broker) as free, connect(broker, "greedy") as greedy:
         for client in (free, greedy) * 2:
             assert client.produce("t", KILOBYTE).throttle_time_ms == 0
@@ -73,6 +77,73 @@ def test_the_fast_path_takes_at_most_the_remaining_bandwidth(runs, flush_message
     assert runs[0] == 4
     assert not any(response.throttle_time_ms for response in responses[:4])
     assert any(response.throttle_time_ms for response in responses[4:])
+
+
+def produce_under_quotas(burst: str, monkeypatch) -> tuple[list[bytes], list[float]]:
+    """Return the responses and mutes of two connections that share a changing quota."""
+    rng, clock, responses, mutes = random.Random(1), ManualClock(), [], []
+    monkeypatch.setattr(Connection, "mute", lambda _, seconds: mutes.append(seconds))
+    duplicate = build_batch(
+        [Record(0, -1, None, bytes(500))],
+        base_offset=0, producer_id=1, producer_epoch=0, base_sequence=0,
+    )  # fmt: skip
+    with (
+        EmbeddedBroker({"quota.burst.seconds": burst}, world=World(clock)) as broker,
+        connect(broker) as one,
+        connect(broker) as other,
+    ):
+        one.create_topics("t", partitions=2)
+        one.create_topics("synced", partitions=2, flush_messages="1")
+        limit(broker, "somebody", "request_percentage", 50)
+        for number in range(200):
+            if number % 20 == 0:
+                limit(broker, "somebody", "producer_byte_rate", rng.choice([4096, 16384, 65536]))
+            clock.advance(rng.choices([0, 0.125, 1, 16], [20, 20, 10, 1])[0])
+            client, topic = rng.choice([one, other]), rng.choice(["t"] * 9 + ["synced"])
+            count = rng.randint(1, 9) if topic == "t" else 1  # flushes complete in any order
+            batches = rng.choices([KILOBYTE, duplicate], [15, 1], k=count)
+            requests = [produce_request(topic, batch, rng.randrange(2)) for batch in batches]
+            frames = [headers.encode_request(0, 7, 1, "somebody", each) for each in requests]
+            client.socket.sendall(b"".join(frames))
+            responses += [client.receive_frame() for _ in frames]
+    return responses, mutes
+
+
+@pytest.mark.parametrize("burst", ["0.5", "-1"])
+def test_both_paths_throttle_the_same_requests_equally(runs, monkeypatch, burst: str) -> None:
+    responses, mutes = produce_under_quotas(burst, monkeypatch)
+    assert sum(runs) > 200 and len(mutes) > 50
+    monkeypatch.setattr(Connection, "allows_fast_path", False)
+    assert (responses, mutes) == produce_under_quotas(burst, monkeypatch)
+
+
+def test_the_fast_paths_time_counts_against_a_shared_quota(broker, runs, monkeypatch) -> None:
+    append = ProduceFastPath._append
+
+    def slow_append(*arguments) -> None:
+        broker.parts.clock.advance(4)
+        append(*arguments)
+
+    monkeypatch.setattr(ProduceFastPath, "_append", slow_append)
+    limit(broker, "somebody", "request_percentage", 30)
+    with connect(broker) as one, connect(broker) as other:
+        clients = (one, other, one, other, one)
+        throttles = [each.produce("t", KILOBYTE).throttle_time_ms for each in clients]
+    assert throttles == [0, 0, 0, 1000, 1000]
+    assert runs == [1]
+
+
+def test_the_wait_of_a_repeated_poll_is_not_request_time(broker, repeats) -> None:
+    limit(broker, "somebody", "request_percentage", 30)
+    limit(broker, "somebody", "producer_byte_rate", 1)
+    with connect(broker) as client:
+        for _ in range(3):
+            client.send(fetch_request("t", 0, max_wait_ms=20_000), 11)
+            wait_for("the fetch to wait", lambda: broker.parts.purgatory.watched)
+            broker.parts.clock.advance(0)  # lets the handler return
+            broker.parts.clock.advance(20)
+            assert client.receive(FetchResponse, 11).throttle_time_ms == 0
+    assert len(repeats) == 2
 
 
 def test_a_poll_repeats_until_its_permission_is_revoked(broker, repeats) -> None:

@@ -25,4 +25,5 @@ def limit(broker: EmbeddedBroker, name: str, key: str, value: float) -> None:
         request = AlterClientQuotasRequest(entries=[entry])
         assert not client.call(request, AlterClientQuotasResponse, 0).entries[0].error_code
     quotas = broker.parts.quotas
-    wait_for("the limit", lambda: quotas.produce_quota.limits or quotas.fetch_quota.limits)
+    kinds = (quotas.produce_quota, quotas.fetch_quota, quotas.request_quota)
+    wait_for("the limit", lambda: any(value in kind.limits.values() for kind in kinds))
