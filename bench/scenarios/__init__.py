@@ -23,7 +23,7 @@ SCENARIOS: Final = {
     "counters": 1.5,
     "fast_path": 0.5,
     "quota_cost": 1,
-    "compaction": 3,
+    "compaction": 4,
     "console": 2,
     "console_pages": 0.5,
     "record_commands": 6,

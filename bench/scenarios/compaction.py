@@ -77,7 +77,8 @@ def _compact(broker: Broker, log: Sequence[bytes]) -> float:
     resource = AlterConfigsResource(resource_type=_TOPIC, resource_name=topic, configs=[compact])
     with Client(broker.bootstrap) as client:
         client.create_topic(topic, 1, {"segment.ms": _MINUTE_MS, "min.cleanable.dirty.ratio": 0})
-        client.pump((produce_frame(topic, 0, batch) for batch in (*log, rolling)), 5, topic)
+        client.pump((produce_frame(topic, 0, batch) for batch in log), 5, topic)
+        client.pump([produce_frame(topic, 0, rolling)], 1, topic)  # in a write of its own
         for path in (broker.directory / "data" / f"{topic}-0").glob("*.log"):
             with path.open("rb") as file:
                 os.fsync(file.fileno())  # so that the broker's flush does not count

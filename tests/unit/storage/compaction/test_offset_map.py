@@ -54,6 +54,12 @@ def test_overlapping_batches_have_no_marks() -> None:
     assert not offsets.marks(0, 0)
 
 
+def test_the_batch_that_fills_the_map_has_no_marks() -> None:
+    offsets = OffsetMap(65_536, 0.0, 0, 10)
+    assert offsets.put([(0, 0, n, 0, b"%d" % n, True) for n in range(3)], 0, 2) == 1
+    assert not offsets.marks(0, 2)
+
+
 def compacted(directory) -> Cleaning:
     directory.mkdir(exist_ok=True)
     return Cleaning(PartitionDir(str(directory / "orders-0"), cleanup_policy=("compact",)))
