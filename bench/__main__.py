@@ -13,7 +13,7 @@ import time
 from pathlib import Path
 
 from bench import machine
-from bench.brokers import BrokerFactory, Kafka, Kavka, Mesh, installed_for
+from bench.brokers import DATA_DIRS, BrokerFactory, Kafka, Kavka, Mesh, installed_for
 from bench.measure import warm_memory
 from bench.results import ResultsFile
 from bench.run import Run
@@ -47,6 +47,13 @@ def _parse() -> argparse.Namespace:
         type=Path,
         metavar="PYTHON",
         help="also measure the Kavka installed for this Python interpreter",
+    )
+    parser.add_argument(
+        "--data-dirs",
+        type=lambda text: [Path(each).expanduser().absolute() for each in text.split(",")],
+        default=[],
+        metavar="DIR,...",
+        help="directories that the brokers take in turn (default: the temporary directory)",
     )
     parser.add_argument(
         "--count",
@@ -86,6 +93,9 @@ def _parse() -> argparse.Namespace:
     unknown = [name for name in options.rows if name not in ROWS]
     if unknown:
         parser.error(f"unknown row {unknown[0]}; known: {', '.join(ROWS)}")
+    for each in options.data_dirs:
+        if not each.is_dir():
+            parser.error(f"--data-dirs: {each} is not a directory")
     options.scenario = [known[name] for name in options.scenario] or list(SCENARIOS)
     return options
 
@@ -98,6 +108,7 @@ def _purpose(name: str) -> str:
 
 def main() -> None:
     options = _parse()
+    DATA_DIRS.extend(options.data_dirs)
     contenders: list[BrokerFactory] = [Kavka]
     if options.before is not None:
         contenders.append(installed_for(options.before))
@@ -106,7 +117,7 @@ def main() -> None:
             contenders.append(PEERS[name])
         else:
             print(f"{name} is not installed: measuring without it", file=sys.stderr)
-    about = machine.description()
+    about = machine.description(*options.data_dirs[:1])
     print(about)
     warm_memory(math.ceil(3000 * min(options.scale, 1)))
     for name in options.scenario:

@@ -17,8 +17,8 @@ class Background(Generic[T]):
     def __init__(self, work: Callable[[], T]) -> None:
         gc.collect()  # a child that collected a librdkafka client would crash without its threads
         reading, writing = os.pipe()
-        self._pid = os.fork()
-        if self._pid == 0:
+        self.pid = os.fork()
+        if self.pid == 0:
             os.close(reading)
             status = 1
             try:
@@ -36,13 +36,13 @@ class Background(Generic[T]):
         """Wait for the process and return its value."""
         with self._pipe:
             data = self._pipe.read()
-        _, status = os.waitpid(self._pid, 0)
+        _, status = os.waitpid(self.pid, 0)
         assert status == 0, f"a load generator failed with wait status {status}"
         value: T = pickle.loads(data)
         return value
 
     def stop(self) -> None:
         """Kill the process."""
-        os.kill(self._pid, signal.SIGKILL)
-        os.waitpid(self._pid, 0)
+        os.kill(self.pid, signal.SIGKILL)
+        os.waitpid(self.pid, 0)
         self._pipe.close()

@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, Protocol
@@ -27,6 +28,14 @@ KAFKA_JVM: Final = (
     "-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent",
     "-XX:MaxInlineLevel=15", "-Djava.awt.headless=true",
 )  # fmt: skip
+
+DATA_DIRS: Final[deque[Path]] = deque()  # from --data-dirs
+
+
+def _new_directory(prefix: str) -> Path:
+    """Create a broker's directory, in each of the data directories in turn."""
+    DATA_DIRS.rotate(-1)
+    return Path(tempfile.mkdtemp(prefix=prefix, dir=DATA_DIRS[-1] if DATA_DIRS else None))
 
 
 class Broker(Protocol):
@@ -71,7 +80,7 @@ class Kavka:
 
     def __init__(self, settings: Mapping[str, str] | None = None) -> None:
         self.pid = 0
-        self.directory = Path(tempfile.mkdtemp(prefix="kavka-bench-"))
+        self.directory = _new_directory("kavka-bench-")
         self.bootstrap = f"127.0.0.1:{free_port()}"
         self.settings = {
             "listeners": f"PLAINTEXT://{self.bootstrap}",
@@ -155,7 +164,7 @@ class Kafka:
 
         self._java = java
         self.pid = 0
-        self.directory = Path(tempfile.mkdtemp(prefix="kafka-bench-"))
+        self.directory = _new_directory("kafka-bench-")
         port, controller = free_port(), free_port()
         self.bootstrap = f"127.0.0.1:{port}"
         self._config = self.directory / "server.properties"

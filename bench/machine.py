@@ -9,7 +9,7 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 
 
-def description() -> str:
+def description(data_dir: Path | None = None) -> str:
     """Return the processor, memory, file system, kernel, relevant versions and load."""
     cpus = Path("/proc/cpuinfo").read_text()
     model = re.search(r"model name\s*: (.+)", cpus)
@@ -19,7 +19,7 @@ def description() -> str:
         (
             f"{os.cpu_count()} × {model[1].strip() if model else platform.machine()}",
             f"{int(memory[1]) / 1e6:.0f} GB",
-            _file_system(),
+            _file_system(data_dir or Path(tempfile.gettempdir())),
             f"Linux {platform.release()}",
             f"{platform.python_implementation()} {platform.python_version()}",
             *(f"{name} {_version(name)}" for name in ("uvloop", "confluent-kafka")),
@@ -28,9 +28,9 @@ def description() -> str:
     )
 
 
-def _file_system() -> str:
-    where = Path(tempfile.gettempdir()).stat().st_dev
-    free = shutil.disk_usage(tempfile.gettempdir()).free
+def _file_system(directory: Path) -> str:
+    where = directory.stat().st_dev
+    free = shutil.disk_usage(directory).free
     for line in Path("/proc/self/mountinfo").read_text().splitlines():
         fields = line.split()
         major, minor = map(int, fields[2].split(":"))

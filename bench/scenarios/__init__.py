@@ -5,6 +5,8 @@ from typing import Final
 SCENARIOS: Final = {
     "workloads": 17,
     "overload": 50,
+    "flavour": 3,
+    "floor": 0.5,
     "batches": 2,
     "failover": 3,
     "startup": 0.5,

@@ -59,6 +59,9 @@ ROWS: Final = {
         brokers=3,
         topic_config={"min.insync.replicas": "2"},
     ),
+    "replicated": Workload(
+        "3 brokers, Java, 100 partitions, 1 KB, 2,000/s", "java", Load(100, 1024, 2_000), brokers=3
+    ),
     "throughput": Workload(
         "3 brokers, high throughput (1 KB, acks=1)",
         "java",
