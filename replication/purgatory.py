@@ -11,13 +11,15 @@ partition whose high watermark may advance. Three things keep it cheap:
 """
 
 import heapq
-from collections.abc import Callable, Hashable, Iterable
-from typing import Any, ClassVar, Final, Protocol
+from collections.abc import Callable, Collection, Hashable, Iterable
+from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
 
 from kavka.runtime.clock import Clock
 
 TICK_SECONDS: Final = 0.01
 _SPARE_BUCKETS: Final = 1000
+
+K = TypeVar("K", bound=Hashable)
 
 
 class TimerHandle(Protocol):
@@ -73,6 +75,20 @@ class DelayedOperation:
         raise NotImplementedError
 
 
+class KeyGroup(Generic[K]):
+    """Keys that are watched across many operations, such as the partitions of a fetch session.
+
+    The group is itself a key, which is notified with each of its members. A member is reported only
+    once until :meth:`Purgatory.take_changes`, so a group that nobody uses costs nothing.
+    """
+
+    __slots__ = ("changed", "members")
+
+    def __init__(self, members: Collection[K]) -> None:
+        self.members = members
+        self.changed = [*members]
+
+
 class Purgatory:
     """The delayed operations of one broker. Owned by the event loop; not thread-safe."""
 
@@ -81,6 +97,7 @@ class Purgatory:
         self._scheduler = scheduler
         # Dicts serve as ordered sets, so that operations complete in arrival order.
         self._by_key: dict[Hashable, dict[DelayedOperation, None]] = {}
+        self._groups: dict[Hashable, dict[KeyGroup[Any], None]] = {}  # by unchanged member
         self._buckets: dict[int, dict[DelayedOperation, None]] = {}
         self._ticks: list[int] = []
         self._timer: TimerHandle | None = None
@@ -159,11 +176,43 @@ class Purgatory:
 
     def notify(self, key: Hashable) -> None:
         """Schedule a check of the operations that watch ``key``."""
+        if key in self._groups:
+            for group in self._groups.pop(key):
+                if not group.changed:
+                    self.notify(group)
+                group.changed.append(key)
         if key in self._by_key:
             self._notified[key] = None
             if not self._run_scheduled:
                 self._run_scheduled = True
                 self._scheduler.call_soon(self._run)
+
+    def is_watched(self, key: Hashable) -> bool:
+        """Return whether any operation watches ``key``."""
+        return key in self._by_key
+
+    def take_changes(self, group: KeyGroup[K]) -> list[K]:
+        """Return the members that were notified since the last call, or all in the first call.
+
+        An operation must call this before it waits for the group, and whenever it goes on waiting.
+        """
+        changed, group.changed, groups = group.changed, [], self._groups
+        for key in changed:
+            if key in groups:
+                groups[key][group] = None
+            else:
+                groups[key] = {group: None}
+        return changed
+
+    def dissolve(self, group: KeyGroup[K]) -> None:
+        """Stop watching the members of ``group``, and notify it for the last time."""
+        for key in group.members:
+            if (groups := self._groups.get(key)) is not None:
+                groups.pop(group, None)
+                if not groups:
+                    del self._groups[key]
+        group.members, group.changed = (), []
+        self.notify(group)
 
     def expire_all(self) -> None:
         """Expire every parked operation, for shutdown."""

@@ -10,6 +10,7 @@ from collections.abc import Hashable, Sequence
 from struct import Struct
 from typing import Final
 
+from kavka.broker.fetch.changes import SessionChanges
 from kavka.broker.fetch.followers import has_stale_log_start
 from kavka.broker.fetch.model import FetchOptions, FetchResult, FetchServices
 from kavka.broker.fetch.reader import may_still_read, read_partitions
@@ -23,6 +24,7 @@ from kavka.replication.partition import NO_EPOCH, Partition
 from kavka.replication.purgatory import DelayedOperation
 
 _CACHED_READS_MAX: Final = 8  # with more partitions, a fetch rereads them on expiry
+TRACKED_PARTITIONS_MIN: Final = _CACHED_READS_MAX + 1  # fewer are read as quickly as tracked
 _REPEATED_BODY_BYTES_MAX: Final = 1 << 10
 
 _FIRST_WITH_SESSIONS: Final = 7
@@ -89,8 +91,14 @@ class DelayedFetch(DelayedOperation):
         self._options = options
         self._max_wait = max_wait_ms / 1000
         reads = result.reads
-        partitions = [read.partition for read in reads if read.partition is not None]
-        self._partitions = tuple(partitions + result.idle)
+        self._partitions: tuple[Partition, ...] = ()  # empty if the session tracks them already
+        if context.changes is not None:
+            context.changes.collect()
+        else:
+            partitions = [read.partition for read in reads if read.partition is not None]
+            self._partitions = tuple(partitions + result.idle)
+            if context.is_stable and len(self._partitions) >= TRACKED_PARTITIONS_MIN:
+                self._track_changes(result)
         self._read_in_round = -1  # the purgatory's round in which all partitions were last read
         # The cached result and the cached empty poll are valid until one of the partitions changes.
         self._result: FetchResult | None = None
@@ -104,17 +112,33 @@ class DelayedFetch(DelayedOperation):
         if len(result.reads) <= _CACHED_READS_MAX:
             self._result = result
             if (
-                len(self._partitions) <= _CACHED_READS_MAX
+                len(context.entries) <= _CACHED_READS_MAX
+                and context.changes is None
                 and not (context.incremental and result.reads)
                 and _is_repeatable(broker, options)
             ):
                 self._empty_poll = _EmptyPoll(broker, options.request, self._partitions)
 
+    def _track_changes(self, result: FetchResult) -> None:
+        """Let this and the session's later fetches skip the partitions that stay idle."""
+        context, session = self._context, self._context.session
+        entries = {
+            each: entry
+            for each in self._partitions
+            if (entry := context.find(each.topic, each.topic_id, each.index))
+        }
+        if session is not None and len(entries) == len(context.entries):
+            changes = SessionChanges(self._broker.purgatory, entries, session.last_used)
+            changes.due = {read.entry for read in result.reads}
+            context.changes = session.changes = changes
+
     def park(self) -> Pending:
         """Enter the purgatory, and return the ``Pending`` that will carry the response."""
         broker, options = self._broker, self._options
         pending = self._pending = Pending(exclusive=options.magic < 2)
-        pending.since = broker.purgatory.park(self, self._partitions, self._max_wait)
+        changes = self._context.changes
+        keys = self._partitions if changes is None else (changes.group,)
+        pending.since = broker.purgatory.park(self, keys, self._max_wait)
         if options.replica_id >= 0:
             broker.follower_fetches.track(options.request.connection, self)
         pending.on_disconnect(self._cancel)
@@ -125,15 +149,22 @@ class DelayedFetch(DelayedOperation):
         self._broker.follower_fetches.forget(self._options.request.connection, self)
 
     def try_complete(self, key: Hashable) -> bool:
-        assert isinstance(key, Partition)
         self._result = self._empty_poll = None
-        current_round = self._broker.purgatory.round
-        if self._read_in_round == current_round or (
-            self._options.min_bytes <= 1 and not self._has_more(key)
-        ):
+        changes, current_round = self._context.changes, self._broker.purgatory.round
+        if self._read_in_round == current_round:
+            return False
+        if changes is None:
+            assert isinstance(key, Partition)
+            has_more = self._has_more(key)
+        else:
+            has_more = any(map(self._has_more, changes.collect()))
+            if not changes.is_open:
+                self.expire()
+                return True
+        if not has_more and self._options.min_bytes <= 1:
             return False
         self._read_in_round = current_round
-        result = read_partitions(self._broker, self._context.partitions, self._options)
+        result = read_partitions(self._broker, self._context.due(), self._options)
         if must_wait(result, self._options):
             return False
         self._complete(result)
@@ -142,7 +173,7 @@ class DelayedFetch(DelayedOperation):
     def expire(self) -> None:
         broker, options, result, poll = self._broker, self._options, self._result, self._empty_poll
         if result is None:
-            self._complete(read_partitions(broker, self._context.partitions, options))
+            self._complete(read_partitions(broker, self._context.due(), options))
         elif poll is None:
             self._complete(result)
         else:
@@ -156,7 +187,7 @@ class DelayedFetch(DelayedOperation):
     def _has_more(self, partition: Partition) -> bool:
         """Return whether a changed partition has records or an error, without reading it."""
         options = self._options
-        if not partition.is_leader or partition.log.offline is not None:
+        if not partition.is_leader or partition.log.health.offline is not None:
             return True
         if options.selector is not None:
             return True  # a preferred replica or a new high watermark also completes the fetch

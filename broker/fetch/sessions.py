@@ -16,8 +16,11 @@ id > 0, epoch > 0       the next request of that session
 
 import random
 from collections.abc import Iterator
+from itertools import count
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from kavka.broker.fetch.changes import SessionChanges
 from kavka.config.limits import FETCH_SESSION_PARTITIONS_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.schema import ZERO_UUID
@@ -33,6 +36,8 @@ INITIAL_EPOCH: Final = 0
 FINAL_EPOCH: Final = -1
 NO_SESSION: Final = 0
 _MAX_EPOCH: Final = 2**31 - 1
+_orders: Final = count()
+_BY_ORDER: Final = attrgetter("order")
 
 TopicKey: TypeAlias = str | bytes  # name up to Fetch v12, topic id from v13 on
 
@@ -47,6 +52,7 @@ class FetchPartition:
         "last_fetched_epoch",
         "log_start_offset",
         "max_bytes",
+        "order",
         "sent_high_watermark",
         "sent_log_start_offset",
         "topic",
@@ -59,6 +65,7 @@ class FetchPartition:
         self.topic_id = topic_id
         self.topic_key: TopicKey = topic or topic_id
         self.index = index
+        self.order = next(_orders)  # the lowest is read first
         self.fetch_offset = 0
         self.log_start_offset = -1  # reported by followers only
         self.max_bytes = 0
@@ -72,9 +79,18 @@ PartitionMap: TypeAlias = dict[tuple[TopicKey, int], FetchPartition]
 
 
 class FetchSession:
-    """An incremental fetch session: one client's partitions, least recently served first."""
+    """An incremental fetch session: one client's partitions."""
 
-    __slots__ = ("by_id", "created", "epoch", "id", "last_used", "partitions", "privileged")
+    __slots__ = (
+        "by_id",
+        "changes",
+        "created",
+        "epoch",
+        "id",
+        "last_used",
+        "partitions",
+        "privileged",
+    )
 
     def __init__(
         self,
@@ -90,6 +106,7 @@ class FetchSession:
         self.by_id = by_id  # topics are identified by id (Fetch v13+)
         self.privileged = privileged  # belongs to a follower, so it is evicted last
         self.epoch = 1  # of the next request
+        self.changes: SessionChanges[FetchPartition] | None = None
         self.created = now
         self.last_used = now
 
@@ -101,29 +118,48 @@ class FetchSession:
     def advance(self) -> None:
         self.epoch = 1 if self.epoch == _MAX_EPOCH else self.epoch + 1
 
+    def in_order(self) -> list[FetchPartition]:
+        """Return the partitions, least recently served first."""
+        return sorted(self.partitions.values(), key=_BY_ORDER)
+
     def move_to_end(self, partition: FetchPartition) -> None:
         """Move a partition that returned records to the end of the session's reading order.
 
         Otherwise that partition could use up every response's size limit and starve the others.
         """
-        key = (partition.topic_key, partition.index)
-        entry = self.partitions.pop(key, None)
-        if entry is not None:
-            self.partitions[key] = entry
+        partition.order = next(_orders)
 
 
 class FetchContext:
     """The partitions and the session of one Fetch request."""
 
-    __slots__ = ("_entries", "incremental", "partitions", "session")
+    __slots__ = ("changes", "entries", "incremental", "is_stable", "session")
 
     def __init__(
         self, entries: PartitionMap, session: FetchSession | None, incremental: bool
     ) -> None:
-        self._entries = entries
-        self.partitions = list(entries.values())
+        self.entries = entries
         self.session = session
         self.incremental = incremental  # the response omits unchanged partitions
+        self.is_stable = False  # the request has neither added nor removed a partition
+        self.changes: SessionChanges[FetchPartition] | None = None
+
+    @property
+    def partitions(self) -> list[FetchPartition]:
+        """All partitions, in reading order."""
+        if self.session is None or len(self.entries) == 1:
+            return list(self.entries.values())
+        return self.session.in_order()
+
+    def due(self) -> list[FetchPartition]:
+        """Return :attr:`partitions`, without those that are known to be idle."""
+        if (changes := self.changes) is not None:
+            if changes.group.changed:
+                changes.collect()
+            if changes.is_open:
+                return sorted(changes.due, key=_BY_ORDER)
+            self.changes = None
+        return self.partitions
 
     @property
     def session_id(self) -> int:
@@ -131,7 +167,7 @@ class FetchContext:
 
     def find(self, topic: str, topic_id: bytes, index: int) -> FetchPartition | None:
         """Return the entry for a partition, or None if it is not requested."""
-        return self._entries.get((topic_id, index)) or self._entries.get((topic, index))
+        return self.entries.get((topic_id, index)) or self.entries.get((topic, index))
 
 
 class FetchSessions:
@@ -166,7 +202,8 @@ class FetchSessions:
         by_id = version >= 13
         if epoch in (INITIAL_EPOCH, FINAL_EPOCH):
             self._drop(session_id)
-            entries = _merge({}, request, by_id, follower)
+            entries: PartitionMap = {}
+            _merge(entries, request, by_id, follower)
             session = None
             if epoch == INITIAL_EPOCH and (by_id or _has_storable_names(request)):
                 session = self._create(entries, by_id=by_id, privileged=follower)
@@ -178,12 +215,12 @@ class FetchSessions:
             raise KafkaError(ErrorCode.INVALID_FETCH_SESSION_EPOCH)
         if session.by_id != by_id:
             raise KafkaError(ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR)
-        before = len(session.partitions)
+        before, named = len(session.partitions), []
         if request.topics:
             if not (by_id or _has_storable_names(request)):
                 self._drop(session_id)
                 raise KafkaError(ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
-            _merge(session.partitions, request, by_id, follower)
+            named = _merge(session.partitions, request, by_id, follower)
         for forgotten in request.forgotten_topics_data:
             topic: TopicKey = forgotten.topic_id if by_id else forgotten.topic
             for index in forgotten.partitions:
@@ -191,14 +228,22 @@ class FetchSessions:
         self.partitions += len(session.partitions) - before
         if not session.partitions:
             self._drop(session_id)
-            entries = _merge({}, request, by_id, follower)  # served as if it had no session
+            _merge(entries := {}, request, by_id, follower)  # served as if it had no session
             return FetchContext(entries, None, incremental=False)
         if self.partitions > FETCH_SESSION_PARTITIONS_MAX:
             self._drop(session_id)
             raise KafkaError(ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
         session.advance()
         session.last_used = self._clock.monotonic()
-        return FetchContext(session.partitions, session, incremental=True)
+        context = FetchContext(session.partitions, session, True)
+        context.is_stable = len(session.partitions) == before and not request.forgotten_topics_data
+        if (changes := session.changes) is not None and changes.is_open:
+            if context.is_stable and request.max_wait_ms > 0:
+                changes.on_request(named, session.last_used)
+                context.changes = changes
+            else:
+                changes.close()
+        return context
 
     def try_advance(self, session: FetchSession, epoch: int) -> bool:
         """Increment a session's epoch, and return True, if the session is open and at ``epoch``."""
@@ -241,6 +286,8 @@ class FetchSessions:
         session = self._sessions.pop(session_id, None)
         if session is not None:
             self.partitions -= len(session.partitions)
+            if session.changes is not None:
+                session.changes.close()
 
     def _evict(self, size: int, privileged: bool, now: float) -> bool:
         """Try to evict a session to make room for a new session of ``size`` partitions.
@@ -291,7 +338,9 @@ def _has_storable_names(request: "FetchRequest") -> bool:
 
 def _merge(
     entries: PartitionMap, request: "FetchRequest", by_id: bool, follower: bool
-) -> PartitionMap:
+) -> list[FetchPartition]:
+    """Add or update the entries of the request's partitions, and return those entries."""
+    named = []
     for topic in request.topics:
         key: TopicKey = topic.topic_id if by_id else topic.topic
         name, topic_id = ("", topic.topic_id) if by_id else (topic.topic, ZERO_UUID)
@@ -308,4 +357,5 @@ def _merge(
             entry.last_fetched_epoch = requested.last_fetched_epoch
             if follower:  # it discards responses while it truncates or flushes its log
                 entry.sent_high_watermark = -1
-    return entries
+            named.append(entry)
+    return named

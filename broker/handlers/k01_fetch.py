@@ -74,16 +74,18 @@ def handle(broker: "Broker", request: "Request", body: FetchRequest) -> Raw | by
         broker.apis[KEY].errors += 1
         return Raw(encode_response(version, error.code, 0, ()))
     options = _options(broker, request, body, replica_id, context.incremental)
-    result = read_partitions(broker, context.partitions, options, update_follower=is_follower)
+    result = read_partitions(broker, context.due(), options, update_follower=is_follower)
+    if context.changes is not None:
+        context.changes.due = {read.entry for read in result.reads}
     if is_follower:
         request.connection.lane = lanes.CLUSTER
     elif result.size > _BACKLOG_BYTES * (len(result.slices) or len(result.reads)):
         request.connection.lane = lanes.RESPONSES
     if (
         body.max_wait_ms > 0
-        and context.partitions
+        and context.entries
         and must_wait(result, options)
-        and broker.purgatory.watched + len(context.partitions) <= DELAYED_FETCH_PARTITIONS_MAX
+        and broker.purgatory.watched + len(context.entries) <= DELAYED_FETCH_PARTITIONS_MAX
     ):
         return DelayedFetch(broker, context, options, result, body.max_wait_ms).park()
     if must_defer(result, options):

@@ -111,7 +111,7 @@ class ClientRequest:
             target(each, each.index): each.fetch_offset
             for session in self.broker.fetch_sessions
             if session.id == body.session_id and body.session_epoch > 0
-            for each in session.partitions.values()
+            for each in session.in_order()
         }
         for topic in body.topics:
             offsets.update({target(topic, p.partition): p.fetch_offset for p in topic.partitions})
@@ -131,7 +131,7 @@ class ClientRequest:
         for session in self.broker.fetch_sessions:
             if session.id == body.session_id and body.session_epoch > 0:
                 topics: dict[object, FetchTopic] = {}
-                for each in session.partitions.values():
+                for each in session.in_order():
                     topic = FetchTopic(topic=each.topic, topic_id=each.topic_id, partitions=[])
                     topics.setdefault(each.topic_key, topic).partitions.append(
                         FetchPartition(

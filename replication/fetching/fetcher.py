@@ -250,4 +250,5 @@ class Fetcher:
             return
         self._session.on_response(generation, response.session_id)
         self.partitions.take(number, response)
-        self._wake()
+        if not self._woken:
+            self._step()  # at once, which saves an iteration of the event loop
