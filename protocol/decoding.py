@@ -170,7 +170,13 @@ class _DecoderWriter(SourceWriter):
         if self.flexible:
             self.pending.append(("B", count))
             self.flush()
-            with self.block(f"if {count} > 127:"):
+            branch = "if"
+            if field.kind == "records":  # their size usually takes two bytes
+                with self.block(f"if {count} > 127 and (high := buf[p]) < 128:"):
+                    self.line(f"{count} += high * 128 - 128")
+                    self.line("p += 1")
+                branch = "elif"
+            with self.block(f"{branch} {count} > 127:"):
                 self.line(f"{count}, p = read_uvarint(buf, p - 1)")
                 if field.kind == "string":  # the Java broker has the same limit
                     with self.block(f"if {count} > {STRING_BYTES_MAX + 1}:"):

@@ -21,7 +21,7 @@ from collections.abc import Container, Iterable, Sequence
 from kavka.config.topic import TopicConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.append_rules import AppendRules
-from kavka.protocol.records.batch import BatchHeader
+from kavka.protocol.records.batch import HeaderFields
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.isr import NEVER, Isr, IsrChange, RemoteReplica, StoredState, next_elr
 from kavka.runtime.clock import Clock, SystemClock
@@ -386,7 +386,7 @@ class Partition:
 
     def append_as_leader(
         self,
-        batches: Sequence[tuple[BatchHeader, memoryview]],
+        batches: Sequence[tuple[HeaderFields, memoryview]],
         acks: int,
         origin: AppendOrigin = AppendOrigin.CLIENT,
     ) -> AppendInfo:

@@ -28,7 +28,12 @@ from kavka.protocol.messages.k05_stop_replica import (
     StopReplicaRequest,
     StopReplicaResponse,
 )
-from kavka.protocol.records.batch import BatchHeader, read_header
+from kavka.protocol.records.batch import (
+    RECORDS_COUNT,
+    HeaderFields,
+    named_header,
+    read_header,
+)
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.isr import isr_without_elr
@@ -43,7 +48,7 @@ from kavka.replication.purgatory import Purgatory
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.storage.directories.capacity import Capacity
-from kavka.storage.log.append import AppendInfo, AppendOrigin
+from kavka.storage.log.append import AppendFields, AppendInfo, AppendOrigin
 from kavka.storage.log.log import Log
 from kavka.storage.log.losses import skip_lost_tail
 from kavka.storage.maintenance.truncated import TruncatedRecords
@@ -203,7 +208,7 @@ class ReplicaManager:
     def append(
         self,
         partition: Partition,
-        batches: Sequence[tuple[BatchHeader, memoryview]],
+        batches: Sequence[tuple[HeaderFields, memoryview]],
         acks: int,
         origin: AppendOrigin = AppendOrigin.CLIENT,
     ) -> AppendInfo:
@@ -218,7 +223,7 @@ class ReplicaManager:
         try:
             info = partition.append_as_leader(batches, acks, origin)
         except KafkaError as error:
-            partition.log.producers.note_rejected(batches[0][0], error.code)
+            partition.log.producers.note_rejected(named_header(batches[0][0]), error.code)
             raise
         size = info.size
         capacity.credit -= size
@@ -229,6 +234,32 @@ class ReplicaManager:
             traffic.messages_in += info.last_offset - info.first_offset + 1
         if partition.log.config.flush_messages != NEVER_SYNCED and partition.flush_due:
             self._request_flush(partition)
+        self.purgatory.notify(partition)
+        return info
+
+    def append_one(
+        self, partition: Partition, header: HeaderFields, batch: memoryview, acks: int
+    ) -> AppendFields:
+        """Do what :meth:`append` does for one batch of a client, on the append fast path."""
+        log, capacity, info = partition.log, self.capacity, None
+        if capacity.credit > 0 and not partition.under_min_isr:
+            info = log.try_append_next(header, batch, partition.leader_epoch)
+        if info is None:
+            return self.append(partition, ((header, batch),), acks)
+        _, _, _, _, size, _ = info
+        capacity.credit -= size
+        traffic = partition.traffic
+        traffic.produces += 1
+        traffic.bytes_in += size
+        traffic.messages_in += header[RECORDS_COUNT]
+        if log.config.flush_messages != NEVER_SYNCED:
+            partition.advance_high_watermark()
+            if partition.flush_due:
+                self._request_flush(partition)
+        elif partition.remotes:
+            partition.advance_high_watermark()
+        else:
+            log.advance_high_watermark(log.log_end_offset)
         self.purgatory.notify(partition)
         return info
 

@@ -30,6 +30,8 @@ _TRANSIENT_ERRNOS: Final = frozenset(
     {errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN}
 )
 
+_WRITE_BACK_STEP: Final = 1 << 18  # bytes
+
 TEMPORARY_SUFFIX: Final = ".tmp"  # of a file that is about to replace another
 
 _OVERWRITES_IN_PLACE: Final = frozenset({"ext4", "tmpfs"})
@@ -179,7 +181,21 @@ class FileSystem:
 
     def truncate(self, file: File, size: int) -> None:
         """Truncate the file to ``size``, or extend it with a hole."""
-        os.ftruncate(file.fileno(), size)
+        # After a truncation to 0, ext4 makes close() write the file, and wait for a busy disk.
+        if size or os.fstat(file.fileno()).st_size:
+            os.ftruncate(file.fileno(), size)
+
+    def write_in_steps(self, file: File, start: int, end: int) -> None:
+        """Write a range to the device in small steps, ahead of a sync. *May block long.*
+
+        A sync alone fills the device's queue. A commit of ext4's journal then waits behind that,
+        and every append waits for the commit. An error counts as a failed sync.
+        """
+        if type(self) is FileSystem:
+            for position in range(
+                start // _WRITE_BACK_STEP * _WRITE_BACK_STEP, end, _WRITE_BACK_STEP
+            ):
+                platform.write_back(file.fileno(), position, _WRITE_BACK_STEP)
 
     def fdatasync(self, file: File) -> None:
         """Flush the file's data and size to the device. *May block long.*"""

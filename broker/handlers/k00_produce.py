@@ -19,14 +19,14 @@ Versions:
 This is the normal path: decode, decide, append, respond. A single-partition request that repeats
 an earlier one on its connection takes :mod:`kavka.broker.produce.fast_path` instead.
 
-Requests are appended in arrival order. Conversion (message formats 0 and 1, a forced codec) and
-full validation of large batches run off the event loop, and the connection handles no other
-request meanwhile. The response is delayed if ``acks`` or ``flush.messages`` requires it.
+Requests are appended in arrival order. Conversion (message formats 0 and 1, a forced codec), disk
+reads and full validation of large batches run off the event loop, and the connection handles no
+other request meanwhile. The response is delayed if ``acks`` or ``flush.messages`` requires it.
 """
 
 from typing import TYPE_CHECKING
 
-from kavka.broker.produce import fast_path, transactions
+from kavka.broker.produce import cold_tails, fast_path, transactions
 from kavka.broker.produce.decision import NO_ACKS, decide
 from kavka.broker.produce.response import respond
 from kavka.broker.produce.validation import validate_rest
@@ -58,17 +58,24 @@ def _append(broker: "Broker", acks: int, writes: list[Write]) -> list[Write]:
 
     Returns the writes that must still wait before they can be acknowledged as ``acks`` requires.
     """
-    append, unacknowledged = broker.replicas.append, []
+    replicas, unacknowledged = broker.replicas, []
     for write in writes:
-        if write.error is None and write.batches:  # up to v2 a message set may be empty
-            partition = write.partition
-            try:
-                info = write.info = append(partition, write.batches, acks)
-            except KafkaError as error:
-                write.reject_records(error)
-                continue
-            if acks != NO_ACKS and not partition.acknowledged(acks, info.last_offset + 1):
-                unacknowledged.append(write)
+        if write.error is not None:
+            continue
+        partition = write.partition
+        try:
+            if write.header is not None:
+                write.info = replicas.append_one(partition, write.header, write.records, acks)
+            elif write.validated:
+                write.info = replicas.append(partition, write.validated, acks)
+            else:
+                continue  # up to v2 a message set may be empty
+        except KafkaError as error:
+            write.reject_records(error)
+            continue
+        _, last_offset, _, _, _, _ = write.info
+        if acks != NO_ACKS and not partition.acknowledged(acks, last_offset + 1):
+            unacknowledged.append(write)
     return unacknowledged
 
 
@@ -98,6 +105,7 @@ def _decide_later(
     async def run() -> None:
         try:
             version = request.version
+            await cold_tails.load(broker.logs, writes, now_ms)
             await validate_rest(broker.conversions, request.connection, writes, now_ms, version)
             await transactions.verify(
                 broker.transaction_verifier, body.transactional_id, writes, version

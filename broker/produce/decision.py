@@ -8,6 +8,7 @@ that follow from topic settings are in ``AppendRules``.
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.produce import transactions
+from kavka.broker.produce.cold_tails import PERIOD_MS, cold_tail
 from kavka.broker.produce.validation import validate_inline
 from kavka.broker.produce.write import NO_RECORDS, ProduceServices, Write
 from kavka.broker.security.authorization import (
@@ -19,7 +20,7 @@ from kavka.broker.security.authorization import (
 )
 from kavka.config.limits import RECORDS_PARSED_PER_TIME_SLICE_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.records.batch import TRANSACTIONAL_MASK
+from kavka.protocol.records.batch import ATTRIBUTES, TRANSACTIONAL_MASK
 from kavka.protocol.topics import INTERNAL_TOPICS
 
 if TYPE_CHECKING:
@@ -45,8 +46,8 @@ def decide(
     """Check a Produce request. Return a ``Write`` for each partition, and whether all are decided.
 
     A ``Write`` holds one partition's records, and is decided once it is accepted or rejected. If
-    some are undecided, the caller must finish validation or transaction verification before it
-    appends any records.
+    some are undecided, the caller must load cold logs, and finish validation and transaction
+    verification, before it appends any records.
 
     If ``body`` identifies topics by id, their names are filled in. The name of a topic with an
     unknown id stays empty.
@@ -58,7 +59,7 @@ def decide(
     )
     writes: list[Write] = []
     attributes, accepted_by_header, work, unfinished = 0, 0, 0, False
-    replicas = broker.replicas
+    replicas, period = broker.replicas, now_ms // PERIOD_MS
     by_id = version >= _FIRST_WITH_TOPIC_IDS
     if by_id:
         for topic in body.topic_data:
@@ -82,26 +83,28 @@ def decide(
             if (
                 partition is not None
                 and partition.is_leader
-                and partition.log.health.offline is None
+                and (log := partition.log).health.offline is None
                 and (topic_id is None or partition.topic_id == topic_id)
             ):
                 write.partition = partition
             else:
                 write.error = _partition_error(broker, write, topic_id, topic_error)
                 continue
-            if partition.log.config is not config:
-                config, rules = partition.log.config, partition.append_rules
+            if log.tail_cached_in != period and cold_tail(log, period):
+                unfinished = True
+            if log.config is not config:
+                config, rules = log.config, partition.append_rules
             header = rules.try_fast_path(records, now_ms, version, connection.trusted_records)
             if header is not None:
-                write.batches = ((header, records),)
-                attributes |= header.attributes
+                write.header = header
+                attributes |= header[ATTRIBUTES]
                 accepted_by_header += 1
                 continue
             if work < RECORDS_PARSED_PER_TIME_SLICE_MAX:
                 work += validate_inline(connection, write, now_ms, version)
-            if write.batches is not None:
-                for header, _ in write.batches:
-                    attributes |= header.attributes
+            if write.validated is not None:
+                for header, _ in write.validated:
+                    attributes |= header[ATTRIBUTES]
             elif write.error is None:
                 unfinished = True
     if (

@@ -39,9 +39,10 @@ class DelayedProduce(DelayedOperation):
         for write in self.unacknowledged.pop(key, ()):
             partition = write.partition
             assert write.info is not None
+            _, last_offset, _, _, _, _ = write.info
             try:
                 partition.require_leader()
-                if not partition.acknowledged(acks, write.info.last_offset + 1):
+                if not partition.acknowledged(acks, last_offset + 1):
                     partition.require_online()
                     remaining.append(write)
                 elif acks == ACKS_ALL:

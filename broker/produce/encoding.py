@@ -60,10 +60,9 @@ def encode_success(
             info = write.info
             if info is None or write.error is not None:
                 return None
-            result = _pack_result(
-                write.index, info.first_offset, info.log_append_time, info.log_start_offset
-            )
-            parts += result, no_errors
+            base_offset, _, append_time, log_start_offset, _, _ = info
+            parts.append(_pack_result(write.index, base_offset, append_time, log_start_offset))
+            parts.append(no_errors)
         parts.append(no_tags)
     parts += _NOT_THROTTLED, no_tags
     return b"".join(parts)

@@ -18,6 +18,7 @@ from struct import Struct
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kavka.broker.network import lanes
+from kavka.broker.produce.cold_tails import PERIOD_MS, cold_tail
 from kavka.broker.produce.decision import NO_ACKS, may_still_write
 from kavka.broker.produce.delayed_produce import DelayedProduce
 from kavka.broker.produce.response import build_response
@@ -38,10 +39,19 @@ from kavka.protocol.messages.k00_produce import (
     TopicProduceResponse,
 )
 from kavka.protocol.primitives import read_uvarint
-from kavka.protocol.records.batch import CODEC_MASK, HEADER_SIZE, NO_TIMESTAMP, BatchHeader, stamp
+from kavka.protocol.records.batch import (
+    ATTRIBUTES,
+    CODEC_MASK,
+    HEADER_SIZE,
+    NO_TIMESTAMP,
+    RECORDS_COUNT,
+    HeaderFields,
+    named_header,
+    stamp,
+)
 from kavka.protocol.records.record import INT64_MAX
 from kavka.replication.partition import Partition
-from kavka.storage.log.append import AppendInfo
+from kavka.storage.log.append import AppendFields
 
 if TYPE_CHECKING:
     from kavka.broker.network.connection import Connection
@@ -146,6 +156,7 @@ class _Target:
         "batches",
         "config",
         "info",
+        "log_start",
         "next_offset",
         "partition",
         "prefix_end",
@@ -166,10 +177,11 @@ class _Target:
         )
         self.config = partition.log.config
         self.rules = partition.append_rules  # derived from ``config``
-        self.batches: list[tuple[BatchHeader, memoryview]] = []  # taken, not appended yet
+        self.batches: list[tuple[HeaderFields, memoryview]] = []  # taken, not appended yet
         # The result of the last append.
         self.next_offset = _FAILED  # the base offset for the next response
-        self.info = AppendInfo(0, 0, NO_TIMESTAMP, 0, 0)
+        self.info: AppendFields | None = None
+        self.log_start = 0
         self.acknowledged = False
         self.waiting: _Waiting = []  # responses that wait for the append's acknowledgement
 
@@ -201,7 +213,6 @@ class ProduceFastPath:
         "_measured_since",
         "_name_length_at",
         "_now",
-        "_now_ms",
         "_prefix_ends",
         "_started",
         "_taken_bytes",
@@ -240,9 +251,6 @@ class ProduceFastPath:
         self._now = broker.clock.monotonic
         self._is_measured = False  # whether the next run is a latency sample
         self._measured_since = 0.0
-        # Timestamps are validated against this time, which is refreshed only occasionally. A stale
-        # value is stricter than the clock, and the normal path decides what it does not accept.
-        self._now_ms = 0
 
     def matches(self, version: int, body: ProduceRequest) -> bool:
         """Return whether a request has the version and parameters of this fast path."""
@@ -255,7 +263,6 @@ class ProduceFastPath:
 
     def add(self, partition: Partition) -> None:
         """Handle later requests for ``partition`` on this fast path."""
-        self._now_ms = self._broker.clock.wall_ms()
         target = self._targets_by_partition.get(partition)
         if target is None:
             prefix = self._prefix_for(partition)
@@ -297,7 +304,6 @@ class ProduceFastPath:
             counter = self._counter  # another connection may have taken the sample meanwhile
             self._is_measured = counter.count >= counter.due
             self._measured_since = self._now()
-            self._now_ms = self._broker.clock.wall_ms()
         most = PRODUCE_REQUESTS_PER_APPEND_MAX - len(taken)
         quotas, first = self._broker.quotas, at
         if quotas is not None:
@@ -308,7 +314,9 @@ class ProduceFastPath:
             if headroom < end - at:
                 end = at + int(max(headroom, 0))
         trusted, max_frame = self._connection.trusted_records, self._connection.max_frame
-        targets, version, now_ms, count = self._targets, self._version, self._now_ms, 0
+        targets, version, count = self._targets, self._version, 0
+        now_ms = self._broker.clock.wall_ms()
+        period = now_ms // PERIOD_MS
         while at < end and count < most:
             # First assume that the prefix has the same length as in the previous request. That is
             # usually true even if the partition differs.
@@ -332,16 +340,18 @@ class ProduceFastPath:
                 break
             header = target.rules.try_fast_path(records, now_ms, version, trusted)
             if header is None or (
-                header.attributes > CODEC_MASK  # transactional: no other flag passes the rules
-                and not (self._transactional_id and is_verified(target.partition, header))
+                header[ATTRIBUTES] > CODEC_MASK  # transactional: no other flag passes the rules
+                and not (
+                    self._transactional_id and is_verified(target.partition, named_header(header))
+                )
             ):
                 break
             if not target.batches:
-                if not self._may_write(target):
+                if not self._may_write(target, period):
                     break
                 self._to_append.append(target)
             target.batches.append((header, records))
-            taken.append((target, correlation_id, header.records_count, view, at, stop))
+            taken.append((target, correlation_id, header[RECORDS_COUNT], view, at, stop))
             at = stop
             count += 1
         self._last = target
@@ -357,8 +367,8 @@ class ProduceFastPath:
         target = self._targets.get(frame[_PREFIX_AT:prefix_end].tobytes())
         return target if target is not None and len(frame) > target.shortest else None
 
-    def _may_write(self, target: _Target) -> bool:
-        """Return whether the target's topic config is unchanged and the ACLs still allow a write.
+    def _may_write(self, target: _Target, period: int) -> bool:
+        """Return whether the log's config is unchanged, its end is cached and ACLs allow a write.
 
         One check is enough for all requests that the next :meth:`run` appends, because the ACLs and
         the config cannot change before then.
@@ -366,6 +376,8 @@ class ProduceFastPath:
         authorizer, partition = self._broker.authorizer, target.partition
         if partition.log.config is not target.config:
             return False  # the normal path applies the new config, and then calls add()
+        if partition.log.tail_cached_in != period and cold_tail(partition.log, period):
+            return False
         return authorizer is None or may_still_write(
             authorizer, self._connection, partition.topic, self._transactional_id
         )
@@ -391,7 +403,7 @@ class ProduceFastPath:
             if target.acknowledged:
                 target.next_offset = base_offset + count
                 if acks != NO_ACKS:
-                    log_start = target.info.log_start_offset
+                    log_start = target.log_start
                     responses.append(target.response.frame(correlation_id, base_offset, log_start))
                 continue
             if responses:
@@ -422,23 +434,25 @@ class ProduceFastPath:
         batches, target.batches = target.batches, []
         try:
             partition.require_leader()
-            info = self._broker.replicas.append(partition, batches, acks)
+            if len(batches) == 1:
+                header, records = batches[0]
+                info = self._broker.replicas.append_one(partition, header, records, acks)
+            else:
+                info = self._broker.replicas.append(partition, batches, acks)
         except KafkaError:
             pass
         else:
-            if not info.duplicate:
-                target.next_offset = info.first_offset
+            target.next_offset, last, _, target.log_start, _, is_duplicate = info
+            if not is_duplicate:
                 target.info, target.waiting = info, []
-                target.acknowledged = acks == NO_ACKS or partition.acknowledged(
-                    acks, info.last_offset + 1
-                )
+                target.acknowledged = acks == NO_ACKS or partition.acknowledged(acks, last + 1)
                 return
         target.next_offset, target.acknowledged = _FAILED, False
         self._taken_bytes -= sum(  # the dispatcher charges these requests
             stop - start - _SIZE_FIELD for each, *_, start, stop in self.taken if each is target
         )
-        for header, records in batches:  # the log has stamped offsets into them
-            stamp(records, 0, header.base_offset, header.leader_epoch)
+        for (base_offset, _, leader_epoch, *_), records in batches:
+            stamp(records, 0, base_offset, leader_epoch)  # the log has overwritten them
 
     def _delay(self, target: _Target, correlation_id: int, base_offset: int) -> Pending:
         """Return a pending response for a request that is appended but not acknowledged yet.
@@ -466,9 +480,10 @@ class ProduceFastPath:
 
     def _complete(self, waiting: _Waiting, write: Write, template: _ResponseTemplate) -> None:
         assert write.info is not None
+        _, _, _, log_start, _, _ = write.info
         for pending, base_offset in waiting:
             if write.error is None:
-                frame = template.frame(0, base_offset, write.info.log_start_offset)
+                frame = template.frame(0, base_offset, log_start)
                 pending.complete(frame[template.header_size :])
             else:
                 topics = _topics_of(write.partition)

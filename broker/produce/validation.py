@@ -77,7 +77,7 @@ async def validate_rest(
         rules = write.partition.append_rules
         header = rules.try_fast_path(write.records, now_ms, version, connection.trusted_records)
         if header is not None:
-            write.batches = ((header, write.records),)
+            write.header = header
             continue
         if not write.needs_conversion:
             work += validate_inline(connection, write, now_ms, version)
@@ -111,7 +111,7 @@ async def _convert(
 
 
 def _accept(connection: "Connection", write: Write, validated: ValidatedAppend) -> None:
-    write.batches = validated.batches
+    write.validated = validated.batches
     if validated.corrected:
         _distrust(connection, write, "wrong max timestamp or offset deltas")
     elif validated.parsed and connection.trusted_records not in (DISTRUSTED, ANY_COUNT):

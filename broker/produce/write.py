@@ -10,11 +10,11 @@ from kavka.protocol.messages.k00_produce import (
     BatchIndexAndErrorMessage,
     PartitionProduceResponse,
 )
-from kavka.protocol.records.batch import BatchHeader
+from kavka.protocol.records.batch import BatchHeader, HeaderFields, named_header
 from kavka.protocol.records.record_checks import RecordsRejected
 from kavka.protocol.records.validate import NotAllowedInVersion, error_code_for_version
 from kavka.replication.partition import Partition
-from kavka.storage.log.append import AppendInfo
+from kavka.storage.log.append import AppendFields
 
 if TYPE_CHECKING:
     from kavka.broker.transactions.verification import TransactionVerifier
@@ -53,8 +53,8 @@ class Write:
     """One partition's records in a Produce request, and the outcome of appending them."""
 
     __slots__ = (
-        "batches",
         "error",
+        "header",
         "index",
         "info",
         "log_start_offset",
@@ -62,6 +62,7 @@ class Write:
         "partition",
         "records",
         "topic",
+        "validated",
     )
 
     partition: Partition  # unset if the lookup failed or was skipped
@@ -70,22 +71,30 @@ class Write:
         self.topic = topic
         self.index = index
         self.records = records  # as received
-        self.batches: Batches | None = None  # ready to append; None until validated
+        self.header: HeaderFields | None = None  # if the records were accepted by it alone
+        self.validated: Batches | None = None  # the result of any other validation
         self.needs_conversion = False  # the headers are valid; a thread must do the rest
-        self.info: AppendInfo | None = None  # set by the append
+        self.info: AppendFields | None = None  # set by the append
         self.error: KafkaError | None = None  # may also be set after the append
         self.log_start_offset = -1  # reported with an error that precedes the append
+
+    @property
+    def batches(self) -> Batches | None:
+        """The batches to append, or None until they are validated."""
+        if self.header is None:
+            return self.validated
+        return ((named_header(self.header), self.records),)
 
     def copy_records(self) -> None:
         """Copy the records out of the receive buffer."""
         self.records = memoryview(bytearray(self.records))
-        if self.batches:
-            self.batches = [(header, memoryview(bytearray(view))) for header, view in self.batches]
+        if batches := self.validated:
+            self.validated = [(header, memoryview(bytearray(view))) for header, view in batches]
 
     def release_records(self) -> None:
         """Drop the records, which the response does not need."""
         self.records = NO_RECORDS
-        self.batches = ()
+        self.header, self.validated = None, ()
 
     def reject_records(self, error: KafkaError) -> None:
         """Reject this partition's records with a validation or append error.

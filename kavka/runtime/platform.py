@@ -16,7 +16,7 @@ import struct
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
-from functools import lru_cache
+from functools import cache, lru_cache
 from importlib import import_module
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
@@ -161,6 +161,7 @@ _F_FULLFSYNC: Final[int | None] = getattr(_fcntl, "F_FULLFSYNC", None)
 _F_OFD_SETLK: Final = 37  # on Linux; a Python built against an old C library lacks the name
 _PROBE_BUFFERS: Final = (bytearray(1),)  # the content is never used
 _SYNCFS_TYPES: Final = frozenset({"btrfs", "ext4", "tmpfs", "xfs"})
+_WRITE_AND_WAIT: Final = 7  # SYNC_FILE_RANGE_WAIT_BEFORE, _WRITE and _WAIT_AFTER
 _UNSUPPORTED: Final = frozenset(
     {errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS, errno.ENOTTY}
 )
@@ -214,6 +215,17 @@ def sync_data(fd: int) -> None:
         _sync(fd)
 
 
+def write_back(fd: int, offset: int, size: int) -> None:
+    """Write a range of a file to the device, if possible. That does not make it durable."""
+    if (call := _libc_function("sync_file_range")) is not None:
+        import ctypes
+
+        if call(fd, ctypes.c_int64(offset), ctypes.c_int64(size), _WRITE_AND_WAIT) != 0:
+            code = ctypes.get_errno()
+            if code not in _UNSUPPORTED | {errno.EPERM}:  # a later sync would not report it again
+                raise OSError(code, os.strerror(code))
+
+
 def sync_directory(path: str) -> None:
     """Sync a directory's entries to disk, if the platform supports that."""
     try:
@@ -261,15 +273,22 @@ def sync_volume(path: str) -> None:
 
 @lru_cache(maxsize=1)
 def _syncfs() -> Callable[[int], int] | None:
-    """Return the C library's ``syncfs``, which Python does not wrap, or None if it is unusable."""
+    """Return ``syncfs``, or None if it is unusable."""
+    with contextlib.suppress(AttributeError, ValueError):
+        major, minor = os.uname().release.split(".")[:2]
+        if (int(major), int(minor)) >= (5, 8):
+            return _libc_function("syncfs")
+    return None
+
+
+@cache
+def _libc_function(name: str) -> Callable[..., int] | None:
+    """Return a function of Linux's C library that Python does not wrap, or None."""
     try:
         import ctypes
 
-        major, minor = os.uname().release.split(".")[:2]
-        if (int(major), int(minor)) < (5, 8):
-            return None
-        return ctypes.CDLL(None, use_errno=True).syncfs
-    except (ImportError, AttributeError, OSError, ValueError):
+        return ctypes.CDLL(None, use_errno=True)[name] if LINUX else None
+    except (ImportError, AttributeError, OSError):
         return None
 
 

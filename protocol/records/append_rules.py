@@ -19,6 +19,7 @@ from kavka.protocol.records.batch import (
     TIMESTAMP_TYPE_MASK,
     TRANSACTIONAL_MASK,
     BatchHeader,
+    HeaderFields,
     header_fields,
 )
 from kavka.protocol.records.compression import ZSTD, codec_of_setting, has_usual_header
@@ -36,7 +37,6 @@ ANY_COUNT: Final = 2**31 - 1
 A batch with at most ``trusted_records`` records may be accepted without parsing them.
 """
 
-_new_tuple: Final = tuple.__new__  # three times as fast as a named tuple's own constructor
 _CHECKSUMMED: Final = slice(CRC_START, None)
 _NOT_FROM_PRODUCERS: Final = DELETE_HORIZON_MASK | TIMESTAMP_TYPE_MASK
 # Attribute values that the fast path accepts: any codec, with or without the transactional bit.
@@ -143,7 +143,7 @@ class AppendRules:
 
     def try_fast_path(
         self, data: memoryview, now_ms: int, produce_version: int, trusted_records: int = ANY_COUNT
-    ) -> BatchHeader | None:
+    ) -> HeaderFields | None:
         """Try to accept a produced batch by checking only its header and checksum.
 
         Return the header if the batch can be appended unchanged. Otherwise return None; the batch
@@ -163,26 +163,29 @@ class AppendRules:
             or length != size - LOG_OVERHEAD
             or base_offset
             or count != last_offset_delta + 1
-            or count <= 0
-            or count > trusted_records
-            or (
-                attributes
-                and (
-                    attributes not in _FAST_PATH_ATTRIBUTES
-                    or (attributes & CODEC_MASK == ZSTD and produce_version < FIRST_ZSTD_VERSION)
-                    or has_unusual_compression(attributes, data)
-                )
-            )
-            or (producer_id >= 0 and base_sequence < 0)
-            or count * MIN_RECORD_SIZE
-            > (self.decompressed_limit if attributes & CODEC_MASK else size - HEADER_SIZE)
+            or not 0 < count <= trusted_records
+            or (attributes and not self._accepts(attributes, data, count, produce_version))
+            or (count * MIN_RECORD_SIZE + HEADER_SIZE > size and not attributes & CODEC_MASK)
+            or (base_sequence < 0 and producer_id >= 0)
             or max_timestamp < NO_TIMESTAMP  # this line and the next inline is_plausible()
             or (max_timestamp != first_timestamp and (max_timestamp < first_timestamp or count < 2))
             or (max_timestamp > now_ms and max_timestamp - now_ms > self.after_max_ms)
             or crc32c(data[_CHECKSUMMED]) != crc
         ):
             return None
-        return _new_tuple(BatchHeader, fields)
+        return fields
+
+    def _accepts(self, attributes: int, data: memoryview, count: int, produce_version: int) -> bool:
+        """Return whether the fast path accepts a batch's flags and compression."""
+        codec = attributes & CODEC_MASK
+        return attributes in _FAST_PATH_ATTRIBUTES and (
+            not codec
+            or (
+                (codec != ZSTD or produce_version >= FIRST_ZSTD_VERSION)
+                and count * MIN_RECORD_SIZE <= self.decompressed_limit
+                and has_usual_header(codec, data, HEADER_SIZE)
+            )
+        )
 
     def must_parse_records(self, header: BatchHeader, now_ms: int) -> bool:
         """Return whether validating a batch requires parsing its records, not only its header."""

@@ -16,10 +16,11 @@ Layout, all big-endian::
     23 last_offset_delta int32       61 records, as one compressed stream unless codec is 0
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from struct import Struct
 from struct import error as StructError
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.crc import Buffer, WritableBuffer, crc32c
@@ -143,11 +144,17 @@ class BatchHeader(NamedTuple):
         return advance_sequence(self.base_sequence, self.last_offset_delta)
 
 
-header_fields: Final = _HEADER.unpack_from
-"""A function that unpacks a 61-byte batch header into a plain tuple.
+HeaderFields: TypeAlias = tuple[int, int, int, int, int, int, int, int, int, int, int, int, int]
+"""The fields of a :class:`BatchHeader` as a plain tuple, which is much faster to build and read."""
 
-The tuple has the same fields as :class:`BatchHeader`.
-"""
+ATTRIBUTES: Final = 5  # indexes into HeaderFields
+RECORDS_COUNT: Final = 12
+
+header_fields: Final = _HEADER.unpack_from
+"""A function that unpacks a 61-byte batch header into :data:`HeaderFields`."""
+
+named_header: Final[Callable[[HeaderFields], BatchHeader]] = partial(tuple.__new__, BatchHeader)
+"""A function that gives the fields their names, much faster than ``BatchHeader._make``."""
 
 
 def read_header(buf: Buffer, pos: int = 0) -> BatchHeader:

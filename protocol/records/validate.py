@@ -42,6 +42,7 @@ from kavka.protocol.records.batch import (
     TIMESTAMP_TYPE_MASK,
     BatchHeader,
     iter_batches,
+    named_header,
     read_header,
     set_log_append_time,
     set_max_timestamp,
@@ -288,7 +289,7 @@ def validate(
     """
     header = rules.try_fast_path(data, now_ms, produce_version)
     if header is not None:
-        return ValidatedAppend([(header, data)])
+        return ValidatedAppend([(named_header(header), data)])
     return validate_slow_path(data, rules, now_ms, produce_version)
 
 

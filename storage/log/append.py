@@ -1,9 +1,14 @@
 """The result of an append, and validation of the batches that a follower fetched."""
 
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.records.batch import CRC_START, BatchHeader, iter_batches, read_header
+from kavka.protocol.records.batch import (
+    CRC_START,
+    HeaderFields,
+    header_fields,
+    iter_batches,
+)
 from kavka.protocol.records.crc import crc32c
 from kavka.protocol.topics import TopicPartition
 from kavka.storage.producers.entry import AppendOrigin, Duplicate
@@ -37,38 +42,44 @@ class AppendInfo(NamedTuple):
         )
 
 
+AppendFields: TypeAlias = tuple[int, int, int, int, int, bool]
+"""The fields of an :class:`AppendInfo` as a plain tuple, which is much faster to build and read."""
+
+
 def read_leader_batches(
     data: memoryview, next_offset: int, topic_partition: TopicPartition, max_epoch: int
-) -> tuple[list[tuple[BatchHeader, memoryview]], int, int, int, int]:
+) -> tuple[list[HeaderFields], int, int, int, int]:
     """Validate the complete batches in ``data`` that a follower has fetched.
 
-    Returns the batches, their total size, the offset that follows them, their largest timestamp,
+    Returns their headers, their total size, the offset that follows them, their largest timestamp,
     and the last offset of the batch with that timestamp.
 
     Stops before the first batch whose leader epoch is above ``max_epoch``. Raises KafkaError:
     CORRUPT_MESSAGE for a corrupt batch, OFFSET_OUT_OF_RANGE if offsets go backwards.
     """
-    batches: list[tuple[BatchHeader, memoryview]] = []
+    headers: list[HeaderFields] = []
     end = 0
     timestamp, timestamp_offset = NO_TIMESTAMP, next_offset
     for position, size, magic in iter_batches(data):
-        view = data if size == len(data) else data[position : position + size]
-        if magic != 2 or crc32c(view[CRC_START:]) != (header := read_header(view)).crc:
+        if magic == 2:
+            header = header_fields(data, position)
+            base_offset, _, epoch, _, crc, _, delta, _, max_timestamp, _, _, _, _ = header
+        if magic != 2 or crc32c(data[position + CRC_START : position + size]) != crc:
             raise KafkaError(
                 ErrorCode.CORRUPT_MESSAGE,
                 f"corrupt batch for {topic_partition} at byte {position} of a Fetch response",
             )
-        if header.leader_epoch > max_epoch:
+        if epoch > max_epoch:
             break
-        if header.base_offset < next_offset or header.last_offset_delta < 0:
+        if base_offset < next_offset or delta < 0:
             raise KafkaError(
                 ErrorCode.OFFSET_OUT_OF_RANGE,
-                f"{topic_partition} received offset {header.base_offset} from its leader, but "
+                f"{topic_partition} received offset {base_offset} from its leader, but "
                 f"expected {next_offset} or later",
             )
-        next_offset = header.base_offset + header.last_offset_delta + 1
-        if header.max_timestamp > timestamp:
-            timestamp, timestamp_offset = header.max_timestamp, next_offset - 1
-        batches.append((header, view))
+        next_offset = base_offset + delta + 1
+        if max_timestamp > timestamp:
+            timestamp, timestamp_offset = max_timestamp, next_offset - 1
+        headers.append(header)
         end = position + size
-    return batches, end, next_offset, timestamp, timestamp_offset
+    return headers, end, next_offset, timestamp, timestamp_offset

@@ -39,6 +39,7 @@ class FlushJob:
         "_indexed",
         "_lock",
         "_names",
+        "_unwritten",
         "_wait",
         "checkpoint",
         "error",
@@ -57,6 +58,7 @@ class FlushJob:
         self.is_transient = False  # the error is transient (a full disk, say) and no data was lost
         self._fs = fs
         self._files: list[File] = []
+        self._unwritten: list[tuple[File, int, int]] = []
         self._full: list[tuple[Segment, File | None]] = []
         self._indexed: list[Segment] = []
         self._epochs: tuple[str, bytes] | None = None
@@ -107,6 +109,10 @@ class FlushJob:
         The job uses the open file and not its path, so the file may be renamed in the meantime.
         """
         self._files.append(file)
+
+    def add_write_back(self, file: File, start: int, end: int) -> None:
+        """Make the job write a range in small steps first, which disturbs appends less."""
+        self._unwritten.append((file, start, end))
 
     def add_indexes(self, segment: Segment) -> None:
         """Add a segment's indexes to the files to sync.
@@ -161,6 +167,7 @@ class FlushJob:
         self._complete()
         if self.checkpoint is not None:
             self.checkpoint.encode()
+        self._unwritten.clear()
         self._files.clear()  # otherwise thousands of jobs would keep their files open
         if self._epochs is not None:
             with self._retriable():
@@ -182,6 +189,8 @@ class FlushJob:
 
     def _run(self) -> None:
         self._wait_for_earlier_writes()
+        for unwritten in self._unwritten:
+            self._fs.write_in_steps(*unwritten)
         indexes = self._complete()
         for file in (*self._files, *indexes):
             self._fs.fdatasync(file)

@@ -16,7 +16,14 @@ from typing import Final, Protocol
 
 from kavka.config.topic import TopicConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.records.batch import CONTROL_MASK, TIMESTAMP_TYPE_MASK, BatchHeader
+from kavka.protocol.records.batch import (
+    CONTROL_MASK,
+    LOG_OVERHEAD,
+    TIMESTAMP_TYPE_MASK,
+    BatchHeader,
+    HeaderFields,
+    named_header,
+)
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
@@ -25,6 +32,7 @@ from kavka.storage.fs import FileSystem, is_transient
 from kavka.storage.log.append import (
     ANY_EPOCH,
     NO_TIMESTAMP,
+    AppendFields,
     AppendInfo,
     AppendOrigin,
     read_leader_batches,
@@ -102,6 +110,7 @@ class Log:
         "recovery_point",
         "segments",
         "swap",
+        "tail_cached_in",
         "topic_id",
         "topic_partition",
         "unsynced",
@@ -151,6 +160,7 @@ class Log:
         self.log_end_offset = log_end_offset
         self.lost_tail: LostTail | None = None  # set from loading until the replica has a leader
         self.old_before = self.aging_before = log_end_offset  # see Scrubber.must_verify
+        self.tail_cached_in = -1  # see broker/produce/cold_tails.py
         self.recovery_point = recovery_point
         self.high_watermark = log_start_offset
         self.last_flushed = clock.monotonic()  # seconds, for flush.ms
@@ -235,7 +245,7 @@ class Log:
 
     def append_as_leader(
         self,
-        batches: Sequence[tuple[BatchHeader, memoryview]],
+        batches: Sequence[tuple[HeaderFields, memoryview]],
         leader_epoch: int,
         origin: AppendOrigin = AppendOrigin.CLIENT,
     ) -> AppendInfo:
@@ -248,24 +258,24 @@ class Log:
         """
         if self.health.offline is not None:
             self.health.require_online()
-        if len(batches) == 1 and (info := self._try_append_next(batches[0], leader_epoch)):
-            return info
+        if len(batches) == 1 and (fields := self.try_append_next(*batches[0], leader_epoch)):
+            return _new_tuple(AppendInfo, fields)
         producers = self.producers
         has_producers = False
         first = offset = self.log_end_offset
         size = 0
         timestamp, timestamp_offset = NO_TIMESTAMP, first
         views: list[memoryview] = []
-        for header, view in batches:
-            _stamp(view, 0, offset, header.batch_length, leader_epoch)
+        for (_, length, _, _, _, _, delta, _, time, producer_id, _, _, _), view in batches:
+            _stamp(view, 0, offset, length, leader_epoch)
             views.append(view)
-            if header.producer_id >= 0:
+            if producer_id >= 0:
                 has_producers = True
             size += len(view)
-            offset += header.last_offset_delta + 1
-            if header.max_timestamp > timestamp:
-                timestamp, timestamp_offset = header.max_timestamp, offset - 1
-        last, first_header = offset - 1, batches[0][0]
+            offset += delta + 1
+            if time > timestamp:
+                timestamp, timestamp_offset = time, offset - 1
+        last, first_header = offset - 1, named_header(batches[0][0])
         # Rejecting a transaction marker would leave its transaction open forever.
         if size > self.config.segment_bytes and not first_header.is_control:
             raise KafkaError(
@@ -276,7 +286,8 @@ class Log:
         segment = self._segment_for(size, first, last, timestamp)
         producer = producers.continued_by_all(batches) if has_producers else None
         if has_producers and producer is None:  # after the size check and the roll, as in Kafka
-            duplicate = check_producers(producers, batches, origin)
+            named = [(named_header(header), view) for header, view in batches]
+            duplicate = check_producers(producers, named, origin)
             if duplicate is not None:
                 return AppendInfo.of_duplicate(duplicate, self.log_start_offset)
         try:
@@ -292,47 +303,55 @@ class Log:
         if has_producers:
             offset = first
             for header, view in batches:
+                _, _, _, _, _, _, delta, _, time, producer_id, _, sequence, _ = header
                 if producer is not None:
-                    producer.add(header, offset, header.max_timestamp)
-                elif header.producer_id >= 0:
-                    self._update_producer(segment, header, offset, view)
-                offset += header.last_offset_delta + 1
+                    producer.extend(sequence, delta, offset + delta, time)
+                elif producer_id >= 0:
+                    self._update_producer(segment, named_header(header), offset, view)
+                offset += delta + 1
         if not first_header.attributes & TIMESTAMP_TYPE_MASK:
             timestamp = NO_TIMESTAMP
         return _new_tuple(AppendInfo, (first, last, timestamp, self.log_start_offset, size, False))
 
-    def _try_append_next(
-        self, batch: tuple[BatchHeader, memoryview], leader_epoch: int
-    ) -> AppendInfo | None:
+    def try_append_next(
+        self, header: HeaderFields, view: memoryview, leader_epoch: int
+    ) -> AppendFields | None:
         """Append one batch on the fast path of :meth:`append_as_leader`.
 
-        The fast path applies only if the batch starts no new leader epoch, and changes nothing in
-        the producer state except the sequence number. Otherwise return None and change nothing.
+        The fast path applies only if the batch starts no new segment or leader epoch, and changes
+        nothing in the producer state except the sequence number. Otherwise return None and change
+        nothing.
         """
-        header, view = batch
-        size, timestamp, producer = len(view), header.max_timestamp, None
+        _, length, _, _, _, flags, delta, _, timestamp, producer_id, epoch, sequence, _ = header
+        size, first = length + LOG_OVERHEAD, self.log_end_offset
+        last = first + delta if delta else first
+        segment, producer = self.files.active, None
+        if producer_id >= 0:
+            producer = self.producers.continued_by(producer_id, epoch, sequence, flags)
+            if producer is None:
+                return None
         if (
             leader_epoch != self.leader_epochs.latest_epoch
-            or size > self.config.segment_bytes
-            or timestamp < 0
-            or (header.producer_id >= 0 and not (producer := self.producers.continued_by(header)))
+            or self.health.offline is not None
+            or not 0 <= timestamp <= self.files.roll_after
+            or not segment.has_room(size, last, self.config.segment_bytes)
         ):
             return None
-        first = self.log_end_offset
-        last = first + header.last_offset_delta
-        _stamp(view, 0, first, header.batch_length, leader_epoch)
-        segment = self._segment_for(size, first, last, timestamp)
-        try:
-            self.segments.size += segment.append((view,), size, first, last, timestamp, last)
-        except OSError as error:
-            raise self.health.handle_error(error, "append to") from error
+        _stamp(view, 0, first, length, leader_epoch)
+        if segment.try_append_mapped(view, size, last, timestamp):
+            self.segments.size += size
+        else:
+            try:
+                self.segments.size += segment.append((view,), size, first, last, timestamp, last)
+            except OSError as error:
+                raise self.health.handle_error(error, "append to") from error
         self.log_end_offset = self.producers.end_offset = last + 1
         self.checkpoints.backlog += size + BATCH_COST
         if producer is not None:
-            producer.add(header, first, timestamp)
-        if not header.attributes & TIMESTAMP_TYPE_MASK:
+            producer.extend(sequence, delta, last, timestamp)
+        if not flags & TIMESTAMP_TYPE_MASK:
             timestamp = NO_TIMESTAMP
-        return _new_tuple(AppendInfo, (first, last, timestamp, self.log_start_offset, size, False))
+        return first, last, timestamp, self.log_start_offset, size, False
 
     def append_as_follower(self, data: memoryview, max_epoch: int = ANY_EPOCH) -> AppendInfo:
         """Append the complete batches that were fetched from the leader, without changing them.
@@ -343,32 +362,37 @@ class Log:
         if self.health.offline is not None:
             self.health.require_online()
         offset = self.log_end_offset
-        batches, size, end_offset, timestamp, timestamp_offset = read_leader_batches(
+        headers, size, end_offset, timestamp, timestamp_offset = read_leader_batches(
             data, offset, self.topic_partition, max_epoch
         )
-        if not batches:
+        if not headers:
             return AppendInfo(offset, offset - 1, NO_TIMESTAMP, self.log_start_offset, 0)
-        first_header = batches[0][0]
-        first, last = first_header.base_offset, end_offset - 1
+        first, _, _, _, _, _, delta, _, _, _, _, _, _ = headers[0]
+        last = end_offset - 1
         segment = self._segment_for(size, first, last, timestamp)
         parts = (data if size == len(data) else data[:size],)
         try:
-            last_of_first = first + first_header.last_offset_delta
-            written = segment.append(parts, size, first, last_of_first, timestamp, timestamp_offset)
+            written = segment.append(parts, size, first, first + delta, timestamp, timestamp_offset)
         except OSError as error:
             raise self.health.handle_error(error, "append to") from error
         producers = self.producers
         self.log_end_offset = producers.end_offset = end_offset
         self.segments.size += written
-        self.checkpoints.backlog += size + BATCH_COST * len(batches)
-        for header, view in batches:
-            if header.leader_epoch != self.leader_epochs.latest_epoch and header.leader_epoch >= 0:
-                self.leader_epochs.assign(header.leader_epoch, header.base_offset)
-            if (producer := producers.continued_by(header)) is not None:
-                producer.add(header, header.base_offset, header.max_timestamp)
-            elif header.producer_id >= 0:
+        self.checkpoints.backlog += size + BATCH_COST * len(headers)
+        end = 0
+        for fields in headers:
+            offset, length, led_in, _, _, flags, delta, _, time, source, epoch, sequence, _ = fields
+            start, end = end, end + length + LOG_OVERHEAD
+            if led_in != self.leader_epochs.latest_epoch and led_in >= 0:
+                self.leader_epochs.assign(led_in, offset)
+            if source < 0:  # no producer id
+                continue
+            if (producer := producers.continued_by(source, epoch, sequence, flags)) is not None:
+                producer.extend(sequence, delta, offset + delta, time)
+            else:
+                header, view = named_header(fields), data[start:end]
                 check_producers(producers, ((header, view),), AppendOrigin.REPLICATION)
-                self._update_producer(segment, header, header.base_offset, view)
+                self._update_producer(segment, header, offset, view)
         return _new_tuple(
             AppendInfo, (first, last, NO_TIMESTAMP, self.log_start_offset, size, False)
         )
@@ -519,9 +543,12 @@ class Log:
             or self.health.offline is not None
         ):
             return None
-        end_offset = upper_bound_offset if upper_bound_offset < self.log_end_offset else None
+        active = self.files.active
+        if upper_bound_offset >= self.log_end_offset:
+            upper_bound_offset = self.log_end_offset
+            active.cache_position(upper_bound_offset, active.size)  # where the next read starts
         try:
-            return self.files.active.read_recent(offset, end_offset, max_bytes)
+            return active.read_recent(offset, upper_bound_offset, max_bytes)
         except OSError as error:
             self.health.handle_error(error, "read")
             return None

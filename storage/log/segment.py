@@ -27,7 +27,7 @@ from kavka.storage.open_files import OpenFiles
 __all__ = ["MAX_RELATIVE_OFFSET", "RECENT_READ_BYTES_MAX", "Segment", "SegmentMark"]
 
 _UNKNOWN_SIZE: Final = 2**31
-_POSITIONS_CACHED: Final = 128  # batch positions from the active segment's appends and searches
+_POSITIONS_CACHED: Final = 128  # batch positions from the active segment's appends and reads
 RECENT_READ_BYTES_MAX: Final = 16 << 10  # up to this size, copying is cheaper than sendfile
 
 
@@ -217,23 +217,40 @@ class Segment(SegmentReader):
         the first batch, because an append creates no index entries for its other batches.
         ``max_timestamp`` is the largest timestamp of all the batches, and ``timestamp_offset`` is
         the last offset of the batch with that timestamp.
-
-        This is the broker's hottest code, so the memory-mapped append is inlined here.
         """
         position = self.size
         end = position + size
         if end <= self._window_end and size <= MAPPED_APPEND_LIMIT:
-            window = self._window
-            assert window is not None
+            assert self._window is not None
             at = position - self._window_start
-            for part in parts:
-                after = at + len(part)
-                window[at:after] = part
-                at = after
+            self._window[at : at + size] = parts[0] if len(parts) == 1 else b"".join(parts)
         else:
             size = self.write(parts, position, end)
         self.account(position, size, first_offset, last_offset, max_timestamp, timestamp_offset)
         return size
+
+    def try_append_mapped(self, batch: Buffer, size: int, last_offset: int, timestamp: int) -> bool:
+        """Do what :meth:`append` does if one batch needs no system call and no index entry.
+
+        Return False, and change nothing, for any other batch. The batch's position is not cached.
+        """
+        end = self.size + size
+        if (
+            end > self._window_end
+            or self._unindexed > self.index_interval
+            or size > self.largest_append
+            or size > MAPPED_APPEND_LIMIT
+            or self._window is None
+            or self._max_timestamp is None
+        ):
+            return False
+        at = self.size - self._window_start
+        self._window[at : at + size] = batch
+        self.size = end
+        self._unindexed += size
+        if timestamp > self._max_timestamp:
+            self._max_timestamp, self._max_timestamp_offset = timestamp, last_offset
+        return True
 
     def account(
         self,
@@ -268,13 +285,14 @@ class Segment(SegmentReader):
                 self._count_entries()
             unindexed = 0
         self._unindexed = unindexed + size
-        if len(self._positions) >= _POSITIONS_CACHED:
-            self._forget_older_positions()
-        self._positions[first_offset] = position
+        self.cache_position(first_offset, position)
         self.size = position + size
 
-    def _forget_older_positions(self) -> None:
-        self._positions = dict(islice(self._positions.items(), _POSITIONS_CACHED // 2, None))
+    def cache_position(self, offset: int, position: int) -> None:
+        """Remember where a read from ``offset`` starts, which saves that read a search."""
+        if len(self._positions) >= _POSITIONS_CACHED:
+            self._positions = dict(islice(self._positions.items(), _POSITIONS_CACHED // 2, None))
+        self._positions[offset] = position
 
     def _count_entries(self) -> None:
         """Recount the free index entries. The segment must roll when none are left."""
@@ -383,15 +401,13 @@ class Segment(SegmentReader):
         self.is_full = True
         super().mark(found)
 
-    def read_recent(self, offset: int, end_offset: int | None, max_bytes: int) -> bytes | None:
+    def read_recent(self, offset: int, end_offset: int, max_bytes: int) -> bytes | None:
         """Return a copy of the batches from ``offset`` up to ``end_offset``, or None.
 
-        If ``end_offset`` is None, read to the end of the segment. The read succeeds only if the
-        file positions of both offsets are cached, the batches are not encrypted, and their size
-        exceeds neither ``max_bytes`` nor :data:`RECENT_READ_BYTES_MAX`.
+        The read succeeds only if the file positions of both offsets are cached, the batches are not
+        encrypted, and their size exceeds neither ``max_bytes`` nor :data:`RECENT_READ_BYTES_MAX`.
         """
-        start = self._positions.get(offset)
-        end = self.size if end_offset is None else self._positions.get(end_offset)
+        start, end = self._positions.get(offset), self._positions.get(end_offset)
         if start is None or end is None or self.may_be_encrypted or self.damage:
             return None
         size = end - start
@@ -414,9 +430,7 @@ class Segment(SegmentReader):
             # Cache the position, because consumer groups that read the same backlog usually fetch
             # the same offsets.
             if self.is_active and offset >= self.base_offset and position < self.size:
-                if len(self._positions) >= _POSITIONS_CACHED:
-                    self._forget_older_positions()
-                self._positions[offset] = position
+                self.cache_position(offset, position)
         return position
 
     # -- truncation and index maintenance -------------------------------------------------

@@ -97,6 +97,7 @@ class SegmentFile:
         "may_be_encrypted",
         "size",
         "suffix",
+        "unflushed_from",
         "windows",
     )
 
@@ -123,6 +124,7 @@ class SegmentFile:
         self.suffix = ""  # such as ".deleted"
         self.exists = True  # if False, the file is created with the first record
         self.size = 0  # bytes of data; the file may be longer
+        self.unflushed_from = 0  # a position; only a hint for the next flush
         self.mapped = mapped
         self.in_use = False  # recently used; OpenFiles clears it
         self._open_files = open_files
@@ -172,6 +174,7 @@ class SegmentFile:
             file = self._open()
             if self.exists:
                 self._reserved = self._fs.file_size(file)
+                self.unflushed_from = self.unflushed_from or self.size
             else:
                 self._fs.truncate(file, 0)  # any existing contents are not from this log
                 self._reserved = 0
@@ -249,7 +252,7 @@ class SegmentFile:
         memory-mapped part of the file.
         """
         if self._key is not None:
-            self.mapped = False  # the inlined fast path would write plaintext
+            self.mapped = False  # a mapped append would write plaintext
             parts = encrypt(parts, self._keys, self._key)
             end = position + sum(map(len, parts))
         file = self.file()
@@ -257,7 +260,7 @@ class SegmentFile:
             self._cut(file, position)
         if end > self._reserved:
             self._reserve(file, end, WRITES_AHEAD * (end - position))
-        if self.mapped and end - position <= MAPPED_APPEND_LIMIT and position >= self._window_end:
+        if self.mapped and end - position <= MAPPED_APPEND_LIMIT and end > self._window_end:
             self._appends += 1
             if self._appends >= APPENDS_BEFORE_WINDOW:
                 self._move_window(file, position)

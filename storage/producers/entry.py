@@ -170,11 +170,15 @@ class ProducerEntry:
             self.epoch = header.producer_epoch
             self._batches = b""
         delta = header.last_offset_delta
-        base_sequence = last_sequence = header.base_sequence
-        if base_sequence != NO_SEQUENCE:
+        self.extend(header.base_sequence, delta, first_offset + delta, timestamp)
+
+    def extend(self, base_sequence: int, delta: int, last_offset: int, timestamp: int) -> None:
+        """Record a data batch of the current epoch, whose last offset delta is ``delta``."""
+        last_sequence = base_sequence
+        if delta and base_sequence != NO_SEQUENCE:
             last_sequence = (base_sequence + delta) & MAX_SEQUENCE
         self.last_sequence = last_sequence
-        batch = _PACKED.pack(base_sequence, last_sequence, first_offset + delta, delta, timestamp)
+        batch = _PACKED.pack(base_sequence, last_sequence, last_offset, delta, timestamp)
         self._batches = self._batches[_OLDER_BATCHES] + batch
         self.last_timestamp = timestamp
 

@@ -23,6 +23,7 @@ from kavka.protocol.records.batch import (
     MAX_SEQUENCE,
     TRANSACTIONAL_MASK,
     BatchHeader,
+    HeaderFields,
 )
 from kavka.runtime.loggers import get_logger
 from kavka.storage.producers.entry import (
@@ -137,44 +138,45 @@ class ProducerState:
                 f"the producer's next transaction is already open with epoch {epoch}",
             )
 
-    def continued_by(self, header: BatchHeader) -> ProducerEntry | None:
-        """Return the producer's entry if the batch is simply its next one in sequence, or None.
+    def continued_by(
+        self, producer_id: int, epoch: int, base_sequence: int, attributes: int
+    ) -> ProducerEntry | None:
+        """Return the producer's entry if a batch is simply its next one in sequence, or None.
 
         This is the fast path for the usual append: a data batch from a known producer that neither
         changes the producer epoch nor opens a transaction. Such a batch would pass :meth:`check`,
         and :meth:`update` would only add it to the returned entry.
         """
-        entry = self._entries.get(header.producer_id)
+        entry = self._entries.get(producer_id)
         if (
             entry is not None
-            and header.base_sequence == entry.last_sequence + 1
-            and header.producer_epoch == entry.epoch
-            and header.attributes & _KIND_MASK
+            and base_sequence == entry.last_sequence + 1
+            and epoch == entry.epoch
+            and attributes & _KIND_MASK
             == (TRANSACTIONAL_MASK if entry.txn_first_offset >= 0 else 0)
         ):
             return entry
         return None
 
     def continued_by_all(
-        self, batches: Sequence[tuple[BatchHeader, object]]
+        self, batches: Sequence[tuple[HeaderFields, object]]
     ) -> ProducerEntry | None:
         """Return the producer's entry if all ``batches`` simply continue its sequence, or None.
 
         This is :meth:`continued_by` for several batches that are appended together.
         """
-        first = batches[0][0]
-        producer_id, epoch, kind = first.producer_id, first.producer_epoch, first.attributes
-        sequence = first.base_sequence
-        for header, _ in batches:
+        _, _, _, _, _, first_flags, _, _, _, first_id, first_epoch, expected, _ = batches[0][0]
+        entry = self.continued_by(first_id, first_epoch, expected, first_flags)
+        for (_, _, _, _, _, flags, delta, _, _, producer_id, epoch, sequence, _), _ in batches:
             if (
-                header.base_sequence != sequence
-                or header.producer_id != producer_id
-                or header.producer_epoch != epoch
-                or header.attributes != kind
+                sequence != expected
+                or producer_id != first_id
+                or epoch != first_epoch
+                or flags != first_flags
             ):
                 return None
-            sequence += header.last_offset_delta + 1
-        return self.continued_by(first)
+            expected += delta + 1
+        return entry
 
     def check(
         self,

@@ -14,6 +14,7 @@ import pytest
 from kavka.broker.server import Server
 from kavka.config.broker import BrokerConfig
 from kavka.management.forwarding import BrokerPool
+from kavka.protocol.messages.k00_produce import ProduceResponse
 from kavka.protocol.messages.k01_fetch import FetchResponse
 from kavka.protocol.messages.k19_create_topics import (
     CreatableTopic,
@@ -24,7 +25,7 @@ from kavka.protocol.records.batch import Record, build_batch
 from kavka.storage.fs import Buffer, File, FileSystem
 from kavka.storage.log.flush import FlushJob
 from tests.support.broker_process import wait_for
-from tests.support.wire import WireClient, fetch_request
+from tests.support.wire import WireClient, fetch_request, produce_request
 
 PATIENCE = 20.0
 
@@ -207,3 +208,28 @@ def test_the_zookeeper_check_of_console_pages_does_not_probe_disks(tmp_path: Pat
         assert not (tmp_path / "a" / ".kavka_probe").exists()
 
     with_broker(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("earlier", [1, 5], ids=["normal path", "fast path"])
+def test_an_append_to_an_evicted_page_waits_in_a_thread(tmp_path: Path, earlier: int) -> None:
+    batch = build_batch([Record(0, 0, None, b"value", ())], base_offset=0)
+
+    def write(server: Server, fs: SlowDisk) -> None:
+        port = server.bound[0].port
+        with WireClient(port) as client, WireClient(port) as other:
+            client.create_topics("cold", "warm")
+            for _ in range(earlier):
+                (client if earlier > 1 else other).produce("cold", batch)
+            log = server.broker.replicas.partition("cold", 0).log
+            fs.hung, log.tail_cached_in = log.directory, -1  # the period is over
+            for _ in range(3):
+                client.send(produce_request("cold", batch), 7)
+            assert fs.is_waiting.wait(PATIENCE)
+            assert not other.produce("warm", batch).responses[0].partition_responses[0].error_code
+            assert log.log_end_offset == earlier
+            fs.released.set()
+            for offset in range(earlier, earlier + 3):
+                (topic,) = client.receive(ProduceResponse, 7).responses
+                assert topic.partition_responses[0].base_offset == offset
+
+    with_broker(tmp_path, lambda *parts: asyncio.to_thread(write, *parts))

@@ -23,9 +23,10 @@ from kavka.protocol.messages.k00_produce import (
     TopicProduceData,
 )
 from kavka.protocol.messages.k01_fetch import FetchResponse
-from kavka.protocol.records.batch import read_header, set_log_append_time
+from kavka.protocol.records.batch import header_fields, read_header, set_log_append_time
 from kavka.protocol.schema import ZERO_UUID
 from kavka.replication.partition import Partition
+from kavka.replication.replica_manager import ReplicaManager
 from kavka.storage.encryption.keys import Key
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment_file import SegmentFile
@@ -48,14 +49,14 @@ FIELDS = (
 class NormalLog(Log):
     __slots__ = ()
 
-    def _try_append_next(self, batch, leader_epoch):
+    def try_append_next(self, header, view, leader_epoch):
         return None
 
 
 class NormalProducers(ProducerStateManager):
     __slots__ = ()
 
-    def continued_by(self, header):
+    def continued_by(self, *fields):
         return None
 
 
@@ -256,6 +257,62 @@ def test_appends_and_fetches_equal_the_normal_paths(tmp_path: Path, seed: int) -
         check_fetch(rng, fast.partition, seen)
 
 
+class Leader:
+    """A partition and a replica manager, which notes what it asks other components to do."""
+
+    def __init__(self, directory: Path) -> None:
+        self.replica, self.calls = Replica(directory), []
+        self.manager = manager = ReplicaManager.__new__(ReplicaManager)
+        manager.capacity = SimpleNamespace(credit=20_000, admit=self.admit)
+        manager.purgatory = SimpleNamespace(notify=lambda _: self.calls.append("notify"))
+        manager._request_flush = lambda _: self.calls.append("flush")
+
+    def admit(self, log) -> None:
+        self.manager.capacity.credit = 20_000
+        raise KafkaError(ErrorCode.POLICY_VIOLATION)
+
+    def step(self, rng: random.Random, now: int, is_fast: bool):
+        log, partition = self.replica.log, self.replica.partition
+        if rng.random() < 0.1:
+            flush = usually(rng, {}, {"flush_messages": 5})
+            log.update_config(topic_config(min_insync_replicas=usually(rng, 1, 2), **flush))
+            partition.assign(*rng.choice([([1], [1]), ([1, 2], [1]), ([1, 2], [1, 2])]), 1, 0)
+            partition.become_leader(partition.leader_epoch + 1)
+        entry = log.producers.get(1)
+        sequence = entry.last_sequence + usually(rng, 1, 0, 5) if entry else 0
+        fields = rng.choice(
+            [{}, {"producer_id": 1, "producer_epoch": 0, "base_sequence": sequence}]
+        )
+        pairs = [(b"k", bytes(usually(rng, 200, 900, 5_000)))] * rng.randint(1, 2)
+        header, view = keyed_batch(*pairs, timestamp=now - rng.randint(0, 3), **fields)
+        acks = rng.choice([1, -1])
+        try:
+            if is_fast:
+                result = self.manager.append_one(partition, header_fields(view), view, acks)
+            else:
+                result = self.manager.append(partition, [(header, view)], acks)
+        except KafkaError as error:
+            result = error.code
+        traffic = [getattr(partition.traffic, name) for name in partition.traffic.__slots__]
+        sums = (
+            self.manager.capacity.credit,
+            log.checkpoints.backlog,
+            log.files.active.largest_append,
+        )
+        return result, traffic, sums, self.calls, self.replica.state()
+
+
+def test_appending_one_batch_equals_appending_a_list(tmp_path: Path) -> None:
+    fast, normal = Leader(tmp_path / "fast"), Leader(tmp_path / "normal")
+    normal.replica.log.__class__ = NormalLog
+    for now in range(1_000, 1_600):
+        assert fast.step(random.Random(now), now, True) == normal.step(
+            random.Random(now), now, False
+        )
+    assert fast.replica.stored() == normal.replica.stored()
+    assert "flush" in fast.calls
+
+
 def test_a_reader_at_the_log_end_needs_no_file_read(tmp_path: Path, monkeypatch) -> None:
     """The batches come from the memory mapping, where the file system allows one."""
     log = PartitionDir(str(tmp_path / "orders-0")).open()
@@ -263,6 +320,7 @@ def test_a_reader_at_the_log_end_needs_no_file_read(tmp_path: Path, monkeypatch)
         log.append_as_leader([keyed_batch((b"key", b"value"))], 0)
     if not log.files.active.mapped:
         pytest.skip("appends are not memory-mapped on this file system")
+    assert log.read_recent(19, 1 << 20, 20) or log.read(19, 1 << 20, 20).size
     monkeypatch.delattr(SegmentFile, "pread")
     for offset in range(20, 200):
         header, view = keyed_batch((b"key", b"%d" % offset))

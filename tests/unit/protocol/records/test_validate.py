@@ -505,7 +505,6 @@ def test_slow_path_accepts_everything_that_the_fast_path_accepts(
         (closely,) = validate_slow_path(memoryview(data), topic, NOW, version).batches
         assert closely == (header, memoryview(data))
         assert bytes(data) == before
-        assert type(closely[0]) is type(header)
 
 
 @pytest.mark.parametrize("codec", CODECS)
