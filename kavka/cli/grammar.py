@@ -13,7 +13,8 @@ import click
 from kavka.cli import vocabulary
 from kavka.cli.connection import with_default_port
 
-_CONNECTION: Final = ("-b", "--brokers", "--bootstrap-server", "--command-config")
+_KAFKAS_CONNECTION: Final = ("--bootstrap-server", "--command-config")
+_CONNECTION: Final = ("-b", "--brokers", *_KAFKAS_CONNECTION)
 # kafkactl puts the verb first.
 _OBJECTS: Final = ("topics", "groups", "acls", "users", "schemas", "brokers")
 _LEADING_VERBS: Final = ("get", "list", "describe", "create", "alter", "delete")
@@ -52,13 +53,16 @@ def translate(context: click.Context, arguments: Sequence[str]) -> list[str]:
             stays = isinstance(command, click.Group) and option in own
             (done if stays else carried).extend(words[:count])
             del words[:count]
-        if words and (phrase := vocabulary.PHRASES.get(f"{path} {words[0]}")):
-            return translate(root, [*carried, *_expand(root, phrase.split(), words[1:])])
-        if not isinstance(command, click.Group):
-            return [*done, *_translate_arguments(context, [*carried, *words])]
-        names = command.list_commands(context)
         if not path and words[1:] and words[0] in _LEADING_VERBS and _known(words[1], _OBJECTS):
             words[:2] = words[1], words[0]
+        if words and (phrase := vocabulary.PHRASES.get(f"{path} {words[0]}".lstrip())) is not None:
+            return translate(root, [*carried, *_expand(root, phrase.split(), words[1:])])
+        if not isinstance(command, click.Group):
+            is_kafkas = any(each.startswith(_KAFKAS_CONNECTION) for each in carried)
+            if path in ("topics", "groups") and not words and not is_kafkas:
+                words = ["list"]
+            return [*done, *_translate_arguments(context, [*carried, *words])]
+        names = command.list_commands(context)
         name = _known(words[0].removeprefix("--" if path else ""), names) if words else None
         if name is None:
             if words and not words[0].startswith("-"):
@@ -88,8 +92,7 @@ def path_of(context: click.Context) -> str:
 def _expand(root: click.Context, phrase: list[str], arguments: list[str]) -> list[str]:
     """Join a phrase and its arguments. An option that ends it takes the NAME, wherever that is."""
     assert isinstance(root.command, click.Group)
-    command = root.command.get_command(root, phrase[0])
-    if command and _is_option(phrase[-1]):
+    if phrase and _is_option(phrase[-1]) and (command := root.command.get_command(root, phrase[0])):
         arguments, bare, _, _ = _scan(arguments, options_of(command))
         if not bare:
             return [*phrase[:-1], *arguments]
@@ -174,6 +177,8 @@ def _scan(arguments: Sequence[str], options: Mapping[str, click.Option]) -> _Lin
             line.bare.append(len(line.words))
             line.words.append(word)
             continue
+        if word in vocabulary.PRINTED and "--formatter-property" in options:
+            word = f"--formatter-property=print.{vocabulary.PRINTED[word]}=true"
         name, attached, value = word.partition("=")
         if word[1] != "-":  # -p3 or -p=3
             name, attached, value = word[:2], word[2:], word[2:].removeprefix("=")

@@ -20,7 +20,7 @@ _SECTIONS: Final = {
 }
 EXAMPLES: Final = {
     "acls": ("list", "add --allow-principal User:alice --consumer -t orders -g billing"),
-    "cluster": ("up --brokers 3",),
+    "cluster": ("up --brokers 3", "info"),
     "configs": ("retention", "describe -t orders", "alter -t orders --add-config retention.ms=-1"),
     "consume": ("orders --from-beginning -n 10", "orders -g billing"),
     "copy": ("--from localhost:9092 --to ./backup",),

@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple
 
 import click
 
+from kavka.cli.script_mode import is_script
 from kavka.config.option import ConfigError
 from kavka.config.text_files import TextError, read_secret
 
@@ -41,6 +42,13 @@ def select_action(actions: dict[str, bool], message: str) -> str:
     if len(chosen) != 1:
         raise click.UsageError(message)
     return chosen[0]
+
+
+class OwnOption(click.Option):
+    """An option of a ``kavka`` command that the Kafka script of the same command lacks."""
+
+    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
+        return None if is_script() else super().get_help_record(ctx)
 
 
 def reject_options(action: str, others: Mapping[str, object]) -> None:

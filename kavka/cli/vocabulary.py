@@ -39,17 +39,21 @@ SYNONYMS: Final = {
 """Replacements for a noun or verb that does not exist in its place."""
 
 PHRASES: Final = {
+    **dict.fromkeys(("broker", "brokers", "node", "nodes", "cluster metadata"), "cluster info"),
+    **{f"cluster info {verb}": "cluster info" for verb in ("get", "list", "ls")},
     "cluster health": "doctor",
+    "security": "",
     "topics alter-config": "configs --alter --topic",
     "topics consume": "consume",
     "topics produce": "produce",
 }
-"""Verbs whose work another command does."""
+"""Words whose work another command does."""
 
 OPTIONS: Final = {
     "-b": ("--bootstrap-server",),
     "-c": ("--config",),
     "-g": ("--group",),
+    "-k": ("--key",),
     "-n": ("--max-messages", "--limit"),
     "-o": ("--output", "--offset"),
     "-p": ("--partitions", "--partition"),
@@ -68,12 +72,23 @@ FLAGS: Final = {
 }
 """Options with a value that stand for a flag."""
 
+PRINTED: Final = {
+    "--print-headers": "headers",
+    "--print-keys": "key",
+    "--print-partitions": "partition",
+    "--print-timestamps": "timestamp",
+}
+"""Flags that stand for a ``print.*`` formatter property."""
+
 HINTS: Final = {
-    **dict.fromkeys(("brokers", "nodes", "status", "cluster info"), "doctor"),
-    **dict.fromkeys(("groups seek", "groups commit", "reset"), "groups reset-offsets"),
+    **dict.fromkeys(
+        ("groups seek", "groups commit", "reset"),
+        "groups reset-offsets GROUP --topic TOPIC --to-earliest",
+    ),
     **dict.fromkeys(("users add", "users create"), "users set"),
     "groups lag": "groups describe",
     "run": "serve",
+    "status": "doctor",
     "topics add-partitions": "topics alter NAME --partitions TOTAL",
     "topics set-config": "configs alter --topic NAME --add-config KEY=VALUE",
 }
@@ -83,8 +98,9 @@ OPTION_HINTS: Final = {
     (path, option): hint
     for path, options, hint in (
         ("consume", "-e --exit", "--timeout-ms 1000, or 'kavka records find TOPIC'"),
-        ("groups", "--to", "--to-earliest, --to-latest, --to-offset or --to-datetime"),
-        ("produce", "-k --key", "--property parse.key=true and lines of KEY<tab>VALUE"),
+        ("groups", "--to --offset", "--to-earliest, --to-latest, --to-offset or --to-datetime"),
+        ("groups", "--all-partitions", "--topic TOPIC, which selects all its partitions"),
+        ("groups", "--noconfirm", "--execute"),
         ("produce", "-H --header", "--property parse.headers=true and lines of K:V<tab>VALUE"),
         ("users set", "-p --password", "--password-file or the prompt"),
     )

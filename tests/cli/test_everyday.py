@@ -7,6 +7,8 @@ import pytest
 from click.shell_completion import ShellComplete
 
 from kavka.cli import completion
+from kavka.cli.commands.produce import produce
+from kavka.cli.image.arguments import parse
 from kavka.cli.main import cli
 from tests.support.broker_process import BrokerProcess, free_port, running_broker
 from tests.support.cli import run
@@ -40,6 +42,19 @@ def test_the_name_to_delete_is_not_a_pattern() -> None:
     output("topics delete a.b")
     assert "does not exist" in output("topics delete a.b", 1)
     assert output("topics list --topic a.*") == "a-b\n"
+
+
+def test_one_message_with_a_key() -> None:
+    output("topic create keyed")
+    output("produce keyed -k ключ --value v")
+    assert output("consume keyed -o start -n 1 --print-keys") == "ключ\tv\n"
+    assert parse(produce, ["--value"])[0].name == "--value-schema"  # the script's abbreviation
+
+
+def test_brokers_are_listed(broker: BrokerProcess) -> None:
+    *_, head, row = output("get brokers").splitlines()
+    shown = dict(zip(head.split(), row.split(), strict=True))
+    assert (shown["PORT"], shown["STATE"]) == (str(broker.port), "up")
 
 
 def test_completion(

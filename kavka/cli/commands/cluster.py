@@ -1,4 +1,4 @@
-"""The ``kavka cluster`` commands: ``up`` runs a local cluster, and ``unregister`` retires a broker.
+"""The ``kavka cluster`` commands ``up``, ``info`` and ``unregister``.
 
 ``up`` configures its brokers as ``kavka instance create`` does, but stops them when the command
 exits.
@@ -19,6 +19,8 @@ import click
 from kavka.cli.commands.cluster_recover import recover, rejoin
 from kavka.cli.commands.cluster_replicate import replicate
 from kavka.cli.connection import ConnectionOptions, connection_options
+from kavka.cli.options import JSON
+from kavka.cli.output import or_dash, print_json, print_table, sanitize
 from kavka.config.listeners import SCHEMA_REGISTRY_SETTING
 from kavka.management.instances import zookeeper
 from kavka.runtime import platform
@@ -167,7 +169,7 @@ class LocalCluster:
 
 @click.group()
 def cluster() -> None:
-    """Run a local cluster, add replicas, retire a broker or recover ZooKeeper's data."""
+    """Run or describe a cluster, add replicas, retire a broker or recover ZooKeeper's data."""
 
 
 cluster.add_command(recover)
@@ -264,6 +266,29 @@ def up(
         return local_cluster.brokers(files, registry_port)
     finally:
         local_cluster.stop()
+
+
+@cluster.command()
+@JSON
+@connection_options
+def info(connection: ConnectionOptions, as_json: bool) -> int:
+    """Show the cluster id, the controller and the brokers."""
+    from kavka.client.admin.brokers import describe_cluster
+
+    found = connection.run(describe_cluster)
+    if as_json:
+        print_json(found)
+        return 0
+    click.echo(f"Cluster ID: {sanitize(or_dash(found.cluster_id))}")
+    click.echo(f"Controller: {or_dash(found.controller_id)}\n")
+    print_table(
+        ("ID", "HOST", "PORT", "RACK", "STATE", "LEADERS", "REPLICAS"),
+        [
+            (b.id, b.host, b.port, b.rack, "up" if b.alive else "down", b.leaders, b.replicas)
+            for b in found.brokers
+        ],
+    )
+    return 0
 
 
 @cluster.command()

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import click
 
 from kavka.cli.connection import ConnectionOptions, connection_options
-from kavka.cli.options import JSON, grouped_options
+from kavka.cli.options import JSON, OwnOption, grouped_options, reject_options
 from kavka.cli.output import ProgressLine, json_line, sanitize
 from kavka.cli.record_format import LineReader
 from kavka.cli.record_input import LineSplitter
@@ -66,6 +66,8 @@ def _schema_option(part: str) -> Callable[[Callable[..., int]], Callable[..., in
 class _Input(NamedTuple):
     """The command line options that determine how lines are turned into records."""
 
+    key: str | None
+    value: str | None
     line_reader: str
     reader_properties: tuple[str, ...]
     reader_config: str | None
@@ -114,6 +116,8 @@ class _Delivery(NamedTuple):
 
 @click.command()
 @click.option("--topic", required=True, metavar="TOPIC", help="The topic to produce to.")
+@click.option("--key", cls=OwnOption, help="The key of every message.")
+@click.option("--value", cls=OwnOption, help="Send this one message instead of standard input.")
 @click.option(
     "--compression-codec",
     "compression_type",
@@ -207,8 +211,12 @@ def produce(
     lines = read_file(source.reader_config) if source.reader_config is not None else {}
     lines |= parse_properties(source.reader_properties, "reader-property")
     reader = LineReader(lines)
+    if source.key is not None and reader.has_keys:
+        raise click.UsageError("Option --key can't be used with parse.key=true")
+    if source.value is not None:
+        reject_options("value", {"input-encoding": source.input_encoding})
     key_schema = choose_schema("key", topic, source.key_subject, lines, reader_class)
-    if key_schema and not reader.has_keys:
+    if key_schema and not reader.has_keys and source.key is None:
         raise click.UsageError("A key schema requires --reader-property parse.key=true")
     plain_key = key_serializer(lines) if reader_class in READERS else None
     if plain_key is not None:
@@ -226,17 +234,19 @@ def produce(
     if is_script():
         connection = with_defaults(connection, {"client.id": "console-producer"})
     properties = delivery.properties(connection, topic)
-    producer = _ConsoleProducer(topic, reader, properties, sync, as_json)
+    producer = _ConsoleProducer(topic, reader, properties, sync, as_json, source.key)
     splitter = LineSplitter(source.input_encoding)
 
     async def run(cluster: "ClusterClient") -> None:
         encoders = [] if plain_key is None else [plain_key]
+        if (key := source.key) is not None:
+            encoders.insert(0, lambda message: message._replace(key=os.fsencode(key)))
         if choices := [each for each in (key_schema, value_schema) if each]:
             if is_script():
                 await producer.wait_for_cluster(cluster)
             registry = registry_client(connection, source.registry_url, lines)
             encoders += [(await each.encoder(registry)).encode for each in choices]
-        await producer.run(cluster, splitter, encoders)
+        await producer.run(cluster, splitter, encoders, source.value)
 
     connection.run(run)
     return 0
@@ -265,7 +275,9 @@ class _ConsoleProducer:
         properties: "ProducerProperties",
         sync: bool,
         as_json: bool,
+        key: str | None,
     ) -> None:
+        self._overhead = _RECORD_OVERHEAD + len(os.fsencode(key or ""))  # beside each line
         self._topic = topic
         self._reader = reader
         self._properties = properties
@@ -289,9 +301,13 @@ class _ConsoleProducer:
                     await asyncio.sleep(0.25)
 
     async def run(
-        self, cluster: "ClusterClient", splitter: LineSplitter, encoders: Sequence[RecordEncoder]
+        self,
+        cluster: "ClusterClient",
+        splitter: LineSplitter,
+        encoders: Sequence[RecordEncoder],
+        value: str | None,
     ) -> None:
-        """Send the input. Raises Abort if Ctrl-C or SIGTERM leaves a part of it unsent."""
+        """Send ``value`` or the input. Raises Abort if Ctrl-C or SIGTERM leaves input unsent."""
         from kavka.cli.signals import stop_event
         from kavka.client.producer import partitions_to_write
         from kavka.client.topic_writer import TopicWriter
@@ -300,6 +316,9 @@ class _ConsoleProducer:
             await partitions_to_write(cluster, self._topic)  # a mistake fails before any input
         self._encoders = encoders
         self._writer = TopicWriter(cluster, self._topic, self._properties, RetryWarnings())
+        if value is not None:
+            await self._send([os.fsencode(value)])
+            return
         progress = ProgressLine()
         with stop_event() as stopped:
             stopping = asyncio.ensure_future(stopped.wait())
@@ -372,7 +391,7 @@ class _ConsoleProducer:
             except click.ClickException as error:
                 parse_error = error  # raised after the preceding lines have been sent
                 break
-            size += len(line) + _RECORD_OVERHEAD
+            size += len(line) + self._overhead
         if batch:
             await self._write(batch)
         if parse_error is not None:

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 import click
 
+from kavka.cli.options import OwnOption
 from kavka.cli.output import sanitize
 
 _COMMON: Final = (
@@ -61,7 +62,7 @@ def parse(command: click.Command, words: Sequence[str]) -> list[Argument]:
     options = {
         name: each
         for each in (*_COMMON, *command.params)
-        if isinstance(each, click.Option)
+        if isinstance(each, click.Option) and not isinstance(each, OwnOption)
         for name in each.opts
     }
     arguments = list(_split(deque(words), options))

@@ -50,6 +50,12 @@ def commands(command: click.Command = cli, path: str = "") -> Iterator[tuple[str
         ("instances describe a", "instance show a"),
         ("help topic", "topics --help"),
         ("version", "--version"),
+        ("groups -b a:1", "groups --list --bootstrap-server a:1"),
+        ("get brokers", "cluster info"),
+        ("node ls -o json", "cluster info --json"),
+        ("security acl list", "acls --list"),
+        ("topic produce t -k a", "produce --topic=t --key a"),
+        ("consume t --print-keys", "consume --topic=t --formatter-property=print.key=true"),
     ],
 )
 def test_translation(line: str, meant: str) -> None:
@@ -93,13 +99,13 @@ def test_no_option_or_value_is_translated() -> None:
         ("topics deletes a", "Choose from: list,"),
         ("groups delete-offset g", "Choose from: list,"),
         ("users create a", "'kavka users set'"),
-        ("group seek g --to start", "'kavka groups reset-offsets'"),
+        ("group seek g --to start", "'kavka groups reset-offsets GROUP"),
         ("topic add-partitions a -n 2", "--partitions TOTAL"),
-        ("get brokers", "'kavka doctor'"),
+        ("delete broker 1", "extra argument"),
         ("topics delete .*", "For a pattern, use --topic"),
         ("groups delete offsets g -b 127.0.0.1:1", "or with the verb delete-offsets"),
         ("delete group offset g -b 127.0.0.1:1", "or with the verb delete-offsets"),
-        ("topic produce t -k a", "parse.key=true"),
+        ("produce t -k a --property parse.key=true", "used with parse.key=true"),
         ("consume t --exit", "Use --timeout-ms"),
         ("users set a --password=b", "Use --password-file"),
         ("serve --ephemeral --data-dir a", "--data-dir cannot be used"),
@@ -160,6 +166,7 @@ def test_scripts_have_no_grammar() -> None:
     assert "Examples" in run("topics", "--help").stdout
     with as_script():
         assert "Examples" not in run("topics", "--help").stdout
+        assert "--key TEXT" not in run("produce", "--help").stdout
         assert "No such option" in run("topics", "-t", "a").stderr
 
 
