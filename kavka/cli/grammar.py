@@ -59,7 +59,7 @@ def translate(context: click.Context, arguments: Sequence[str]) -> list[str]:
             return translate(root, [*carried, *_expand(root, phrase.split(), words[1:])])
         if not isinstance(command, click.Group):
             is_kafkas = any(each.startswith(_KAFKAS_CONNECTION) for each in carried)
-            if path in ("topics", "groups") and not words and not is_kafkas:
+            if path in ("topics", "groups") and not (words or is_kafkas or root.resilient_parsing):
                 words = ["list"]
             return [*done, *_translate_arguments(context, [*carried, *words])]
         names = command.list_commands(context)

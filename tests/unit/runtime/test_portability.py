@@ -25,7 +25,7 @@ PORTABLE = {
         socket socketpair timeout EAI_AGAIN EAI_NONAME""",
     "signal": "SIGINT SIGTERM SIG_DFL SIG_IGN Signals getsignal signal",
     "select": "select",
-    "mmap": "ACCESS_READ ACCESS_WRITE PAGESIZE mmap",
+    "mmap": "ACCESS_COPY ACCESS_READ ACCESS_WRITE PAGESIZE mmap",
     "time": """gmtime localtime monotonic monotonic_ns perf_counter perf_counter_ns process_time
         sleep strftime thread_time time time_ns""",
 }
