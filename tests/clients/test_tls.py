@@ -218,6 +218,9 @@ def test_kafka_configs_replaces_certificates(tmp_path: Path, release: str) -> No
 
 
 def keytool(*arguments: str) -> str:
+    """Run keytool: in the shared JVM, unless it is given flags for its own."""
+    if not arguments[0].startswith("-J"):
+        return run_tool("4.3", "sun.security.tools.keytool.Main", *arguments).stdout
     command = ("keytool", *(f"-J{flag}" for flag in JVM_FLAGS), *arguments)
     done = subprocess.run(command, capture_output=True, text=True, timeout=240)
     assert done.returncode == 0, done.stdout + done.stderr

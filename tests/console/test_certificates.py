@@ -24,6 +24,7 @@ from kavka.security.tls.generate import (
 from kavka.security.tls.seal import DecryptionError, Seal, seal
 from kavka.security.tls.stores import read_store
 from tests.console.conftest import ANYWHERE
+from tests.java import JVM_FLAGS
 from tests.support.broker_process import BrokerProcess, wait_for
 from tests.support.browser import Browser, HttpResponse
 from tests.support.console_api import CERTIFICATES, task_of, upload
@@ -225,7 +226,8 @@ keytool -keystore server.keystore.jks -alias localhost -import -file server.cert
 def test_stores_created_with_keytool_and_openssl_are_accepted(
     secured: TlsBroker, https_browser: Browser, tmp_path: Path
 ) -> None:
-    subprocess.run(["bash", "-ec", KEYTOOL], cwd=tmp_path, check=True, capture_output=True)
+    script = f"export JAVA_TOOL_OPTIONS='{' '.join(JVM_FLAGS)}'\n{KEYTOOL}"
+    subprocess.run(["bash", "-ec", script], cwd=tmp_path, check=True, capture_output=True)
     before = served(secured)
     response = upload(
         https_browser,

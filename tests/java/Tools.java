@@ -78,7 +78,7 @@ public final class Tools {
         Fresh(String main) {
             super(Tools.class.getClassLoader());
             inside = main.substring(0, main.lastIndexOf('.') + 1);
-            isFresh = inside.contains("tools.");
+            isFresh = inside.contains("kafka.") && inside.contains("tools.");
         }
 
         @Override

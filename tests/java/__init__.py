@@ -10,16 +10,19 @@ import os
 import shutil
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
+from tests.java.maven import write_project
 from tests.java.tools import Tools
 from tests.support.prerequisites import require_programs
 
 HERE = Path(__file__).parent
 CACHE = HERE.parent.parent / ".java"
+_PROJECT = CACHE / "maven"
 
 RELEASES = ("4.3", "2.3", "1.1", "0.11", "0.10")
 CLOSING = ("0.10",)
@@ -28,11 +31,13 @@ CLOSING = ("0.10",)
 # Verifying the bytecode of released jars only slows class loading. The flag causes a warning.
 NO_VERIFICATION = ("-XX:-PrintWarnings", "-Xverify:none")
 # The tools are short-lived, so the optimizing compiler and a large heap only slow their startup.
+_QUICK_COMPILER = "-XX:TieredStopAtLevel=1"
 JVM_FLAGS = (
-    "-XX:TieredStopAtLevel=1",
+    _QUICK_COMPILER,
     "-XX:+UseSerialGC",
     "-Xshare:auto",
     "-Xmx256m",
+    "-XX:MetaspaceSize=128m",  # loading classes would otherwise cause full collections
     *NO_VERIFICATION,
     "-Xlog:disable",  # keeps class archive warnings out of the tool's output
 )
@@ -41,52 +46,63 @@ JVM_FLAGS = (
 @functools.cache
 def class_path(release: str) -> str:
     """Return the class path of a release's tools, which the first call downloads."""
-    cached = CACHE / f"{release}.classpath"
+    fetch(release)
+    return _listing(release).read_text()
+
+
+def _listing(release: str) -> Path:
+    return _PROJECT / release / "classpath"
+
+
+def _is_fetched(release: str) -> bool:
+    listing = _listing(release)
+    return listing.exists() and all(map(os.path.exists, listing.read_text().split(":")))
+
+
+@contextmanager
+def _cache_lock() -> Iterator[None]:
+    """Lock the cache, because the tests may run in several processes."""
     CACHE.mkdir(exist_ok=True)
-    with (CACHE / "lock").open("w") as lock:  # the tests may run in several processes
+    with (CACHE / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not cached.exists() or not all(map(os.path.exists, cached.read_text().split(":"))):
-            _fetch(release, cached)
-        return cached.read_text()
+        yield
 
 
-def _fetch(release: str, cached: Path) -> None:
-    require_programs("java", "mvn")
-    done = subprocess.run(
-        [
-            "mvn", "-q", "-B", "-f", str(HERE / "pom.xml"), "-P", f"kafka-{release}",
-            "dependency:build-classpath", f"-Dmdep.outputFile={cached}",
-        ],
-        capture_output=True,
-        text=True,
-        timeout=600,
-    )  # fmt: skip
+def fetch(*releases: str) -> None:
+    """Download those of the releases that are missing, in one run of Maven."""
+    with _cache_lock():
+        missing = [each for each in releases if not _is_fetched(each)]
+        if not missing:
+            return
+        require_programs("java", "mvn")
+        write_project(_PROJECT, missing)
+        flags = (_QUICK_COMPILER, *NO_VERIFICATION, os.environ.get("MAVEN_OPTS", ""))
+        done = subprocess.run(
+            ["mvn", "-q", "-B", "dependency:build-classpath", "-Dmdep.outputFile=classpath"],
+            cwd=_PROJECT,
+            env={**os.environ, "MAVEN_OPTS": " ".join(flags)},
+            capture_output=True,
+            text=True,
+            timeout=600 * len(missing),
+        )
     if done.returncode != 0:
-        pytest.fail(f"Maven cannot fetch Kafka {release}: {done.stdout[-500:]}")
+        pytest.fail(f"Maven cannot fetch Kafka {', '.join(missing)}: {done.stdout[-500:]}")
 
 
 @functools.cache
-def _own_classes(program: str) -> Path:
-    """Compile a program from this directory against the newest release, and return its class
-    path.
-    """
+def own_classes() -> Path:
+    """Compile this directory's programs against the newest release; return their class path."""
     used = class_path(RELEASES[0])
-    source = HERE / f"{program}.java"
-    mark = hashlib.sha256(source.read_bytes()).hexdigest()[:16]
-    classes = CACHE / f"{program}-{mark}"
-    compiler = class_path("compiler")
-    with (CACHE / "lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    sources = sorted(HERE.glob("*.java"))
+    mark = hashlib.sha256(b"".join(map(Path.read_bytes, sources))).hexdigest()[:16]
+    classes = CACHE / f"classes-{mark}"
+    compiler = ("-cp", class_path("compiler"), "org.eclipse.jdt.internal.compiler.batch.Main")
+    with _cache_lock():
         if not classes.exists():
-            made = CACHE / f"{program}-half-done"
+            made = CACHE / "classes-half-done"
             shutil.rmtree(made, ignore_errors=True)
-            subprocess.run(
-                [
-                    "java", "-cp", compiler, "org.eclipse.jdt.internal.compiler.batch.Main",
-                    "-17", "-cp", used, "-d", str(made), str(source),
-                ],
-                check=True,
-            )  # fmt: skip
+            options = ("-17", "-proc:none", "-nowarn", "-cp", used, "-d", made)
+            subprocess.run(["java", *JVM_FLAGS, *compiler, *options, *sources], check=True)
             made.rename(classes)
     return classes
 
@@ -105,7 +121,7 @@ def _archive(release: str) -> Path:
 
 def own_command(program: str, *arguments: str, release: str = RELEASES[0]) -> list[str]:
     """Return the command line for a Java program from this directory."""
-    classes = f"{class_path(release)}:{_own_classes(program)}"
+    classes = f"{class_path(release)}:{own_classes()}"
     return _command(release, classes, program, *arguments)
 
 
@@ -166,7 +182,8 @@ def _shared(release: str, ahead: str) -> Tools:
     if known is not None and known.is_running:
         return known
     line = own_command("Tools", release=release)
-    line[1:1] = ("--add-opens", "java.base/java.lang=ALL-UNNAMED")
+    for package in ("java.lang", "sun.security.tools.keytool"):
+        line[1:1] = ("--add-opens", f"java.base/{package}=ALL-UNNAMED")
     if ahead:
         at = line.index("-cp") + 1
         line[at] = f"{ahead}:{line[at]}"

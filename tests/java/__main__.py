@@ -1,0 +1,9 @@
+"""Download and compile what the default tests need of Java: ``python -m tests.java``.
+
+The tests would do so on demand, but with one Maven run per release, for which all workers wait.
+"""
+
+from tests.java import RELEASES, fetch, own_classes
+
+fetch(*RELEASES, "streams-4.3", "compiler")
+own_classes()
