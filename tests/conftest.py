@@ -5,6 +5,7 @@ import os
 from collections.abc import Iterator
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric import rsa
 from hypothesis import HealthCheck, settings
 
 from kavka.runtime.loggers import RATE_LIMIT
@@ -57,8 +58,9 @@ def pytest_configure(config: pytest.Config) -> None:
     if config.getoption("--part") and not config.getoption("--long"):
         raise pytest.UsageError("--part needs --long")
     # A module-level import would load tests.support before it is registered for rewriting.
-    from tests.support import scale
+    from tests.support import rsa_keys, scale
 
+    rsa.generate_private_key = rsa_keys.generate_private_key
     scale.is_long = config.getoption("--long")
     settings.register_profile(
         "kavka",
@@ -101,11 +103,16 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         mark.kwargs["check"]()
 
 
-def pytest_collection_finish() -> None:
-    """Freeze the collected tests, so that the garbage collector does not scan them repeatedly."""
-    gc.collect()
-    gc.freeze()
-    gc.set_threshold(20_000)
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Iterator[None]:
+    """Keep the garbage collector from scanning the collected tests, which live to the end."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.set_threshold(20_000)
+        gc.enable()
 
 
 def pytest_sessionfinish() -> None:

@@ -229,9 +229,13 @@ def _import_all(*packages: str) -> None:
 
 
 def _load_broker() -> None:
-    _import_all("kavka.broker.handlers")
+    """Import the broker, and the parts that it would import on their first use."""
     import_module("kavka.broker.server")
     import_module("kavka.cli.commands.serve")
+    import_module("kazoo.client")
+    parts = ("cluster", "groups", "handlers", "statistics", "transactions")
+    _import_all("kavka.protocol", "kavka.replication", *(f"kavka.broker.{each}" for each in parts))
+    assert "kavka.broker.console_host.child" not in sys.modules, "its secret would be shared"
 
 
 def _load_tools(cache: str) -> None:
@@ -240,7 +244,7 @@ def _load_tools(cache: str) -> None:
 
     from kavka.management.web import languages, page
 
-    _import_all("kavka.management", "kavka.cli.commands")
+    _import_all("kavka.management", "kavka.cli.commands", "kavka.protocol")
     for each in languages.LANGUAGES:
         page._environment(each).bytecode_cache = FileSystemBytecodeCache(cache, f"{each}-%s")
 
