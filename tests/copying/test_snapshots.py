@@ -293,7 +293,8 @@ def test_a_backup_of_0_5_is_restored_continued_and_pruned(
 ) -> None:
     """The archive has a broker's data, and its backup after each of four transactions."""
     with tarfile.open(Path(__file__).with_name("backup-0.5.0.tar.gz")) as archive:
-        archive.extractall(tmp_path, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
+        archive.extractall(tmp_path)
     directory = tmp_path / "backup"
     files = finished_files(directory)
     with running_broker(tmp_path / "data") as broker:
