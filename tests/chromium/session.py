@@ -19,7 +19,8 @@ TIMEOUT_MS = 120_000  # only ends a hanging test
 def chromium() -> Iterator[Browser]:
     """Run the Chromium that is on the PATH."""
     with sync_playwright() as driver:
-        yield driver.chromium.launch(executable_path=shutil.which("chromium"))
+        no_gpu = ["--disable-gpu", "--disable-software-rasterizer"]  # emulating one is slow
+        yield driver.chromium.launch(executable_path=shutil.which("chromium"), args=no_gpu)
 
 
 def client_settings(instance: Folder) -> dict[str, object]:
