@@ -9,7 +9,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from kavka.protocol.topics import TopicPartition as TP
 from kavka.storage import checkpoints
 from kavka.storage.fs import FileSystem
-from tests.support.broker_process import wait_for
+from tests.support.broker_process import BrokerProcess, wait_for
 from tests.support.sample_messages import CODECS, Message, sample
 
 PLAIN, TRANSACTIONS, COMPACTED = "plain", "transactions", "compacted"
@@ -240,4 +240,6 @@ def assert_resumes(server: Server, prefix: str) -> None:
     assert read(server, prefix + PLAIN, 1) == expected_plain() + printable(10)
     transact(transactional(server), prefix, 6)
     topic = prefix + TRANSACTIONS
+    if not isinstance(server, BrokerProcess):  # Kafka responds before it writes the markers
+        wait_for("the commit", lambda: b"6:3" in values(server, topic, "read_committed"))
     assert values(server, topic, "read_committed")[-4:] == [b"6:0", b"6:1", b"6:2", b"6:3"]
