@@ -233,6 +233,7 @@ class LogRepair:
         for segment in segments:
             if segment.base_offset >= below:
                 break
+            segment.known_end = self.recovery_point
             indexed = self._indexed_beyond_file(segment)
             try:
                 end = self._check_flushed(segment)
@@ -255,7 +256,7 @@ class LogRepair:
 
     def _check_flushed(self, segment: Segment) -> int:
         """Return a segment's end offset. Raises CorruptIndex and KafkaError."""
-        base = segment.base_offset
+        base, segment.known_end = segment.base_offset, self.recovery_point
         if {
             segment_file(base, TXN_INDEX_SUFFIX),
             segment_file(base, TXN_CHECKSUM_SUFFIX),
@@ -358,6 +359,7 @@ class LogRepair:
         # The checkpoint file may predate a truncation. Recovery rebuilds the valid entries.
         self.epochs.truncate_from_end(offset)
         for segment in segments.reaching(first.base_offset):
+            segment.known_end = self.recovery_point
             indexed = self._indexed_beyond_file(segment)
             self.recovery.recover(segment, self.recovery_point, start if segment is first else None)
             self._check_gap(segment, max(self.producers.end_offset, segment.base_offset), indexed)

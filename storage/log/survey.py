@@ -62,16 +62,30 @@ def read_around_errors(fs: FileSystem, file: File, size: int, position: int) -> 
 class BatchReader:
     """Buffered, verifying reader for the first ``end`` bytes of a log file. Raises OSError.
 
-    ``offset_limit`` is the first offset that the file cannot hold.
+    ``offset_limit`` is the first offset that the file cannot hold. ``known_end`` is an offset that
+    is known to follow a batch.
     """
 
-    __slots__ = ("_chunk", "_data_end", "_end", "_file", "_fs", "_limit", "_read_size", "_start")
+    __slots__ = (
+        "_chunk",
+        "_data_end",
+        "_end",
+        "_file",
+        "_fs",
+        "_known_end",
+        "_limit",
+        "_read_size",
+        "_start",
+    )
 
-    def __init__(self, fs: FileSystem, file: File, end: int, offset_limit: int) -> None:
+    def __init__(
+        self, fs: FileSystem, file: File, end: int, offset_limit: int, known_end: int = -1
+    ) -> None:
         self._fs = fs
         self._file = file
         self._end = self._data_end = end  # reading ahead would cache the preallocated space
         self._limit = offset_limit
+        self._known_end = known_end
         self._chunk = b""
         self._start = 0  # file position of the chunk
         self._read_size = _FIRST_READ
@@ -180,12 +194,19 @@ class BatchReader:
         return None
 
     def _has_lost_offset(self, batch: BatchPosition) -> bool:
-        """Return whether the next batch shows that a zeroed sector took the start of the offset."""
+        """Return whether a zeroed sector may have taken the start of the batch's offset."""
         zeroed = -batch.position % _SECTOR
-        if zeroed >= LOG_OVERHEAD or not (after := self.batch_at(batch.position + batch.size)):
+        if zeroed >= LOG_OVERHEAD:
             return False
-        implied = batch.base_offset + after.base_offset - batch.last_offset - 1
-        return implied > batch.base_offset == implied % (1 << 8 * max(8 - zeroed, 0))
+        modulus = 1 << 8 * max(8 - zeroed, 0)
+        if after := self.batch_at(batch.position + batch.size):
+            implied = batch.base_offset + after.base_offset - batch.last_offset - 1
+            return implied > batch.base_offset == implied % modulus
+        if batch.last_offset + 1 == self._known_end or batch.last_offset + modulus >= self._limit:
+            return False
+        # Nothing confirms the offset, and one that is too low would hide the loss before it.
+        at = self._need(batch.position + zeroed - _SECTOR, _SECTOR)
+        return not any(self._chunk[at : at + _SECTOR])
 
     def _candidates(self, position: int, expected: int) -> Iterator[int]:
         """Yield the positions whose bytes could start a batch, without Python code per byte."""

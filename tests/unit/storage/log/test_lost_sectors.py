@@ -6,7 +6,7 @@ from tests.support.logs import PartitionDir, append
 from tests.unit.storage.recovery_support import change
 
 
-def damaged(tmp_path, zeroed: int, following: int) -> tuple[PartitionDir, int]:
+def damaged(tmp_path, zeroed: int, following: int, rolled=False) -> tuple[PartitionDir, int]:
     """Zero a log up to the first ``zeroed`` bytes of a batch, and return that batch's offset."""
     home = PartitionDir(str(tmp_path / "orders-0"))
     log = home.open()
@@ -15,8 +15,11 @@ def damaged(tmp_path, zeroed: int, following: int) -> tuple[PartitionDir, int]:
     offset, end = log.log_end_offset, log.size + zeroed
     for _ in range(1 + following):
         append(log, "v")
+    if rolled:
+        log.roll()
+        append(log, "v")
     log.abandon()
-    change(log.segments.last.path, 0, bytes(end))
+    change(log.segments.first.path, 0, bytes(end))
     return home, offset
 
 
@@ -32,3 +35,32 @@ def test_a_flushed_batch_is_not_served_at_a_wrong_offset(tmp_path, zeroed, is_in
     home, offset = damaged(tmp_path, zeroed, 3)
     (found,) = home.open(clean=False, recovery_point=offset + 4).segments.first.damage
     assert (found.base_offset, found.last_offset) == (0, offset - is_intact)
+
+
+@pytest.mark.parametrize("clean", [False, True])
+@pytest.mark.parametrize(("zeroed", "is_intact"), [(6, True), (7, False), (9, False)])
+def test_the_last_batch_of_a_segment_does_not_hide_lost_offsets(tmp_path, zeroed, is_intact, clean):
+    home, offset = damaged(tmp_path, zeroed, 0, rolled=True)
+    segment = home.open(clean=clean, recovery_point=offset + 2).segments.first
+    segment.verify(0)
+    (found,) = segment.damage
+    assert (found.base_offset, found.last_offset) == (0, offset - is_intact)
+
+
+@pytest.mark.parametrize(("zeroed", "is_intact"), [(4, True), (6, True), (7, False), (9, False)])
+def test_the_last_batch_of_a_log_does_not_take_an_earlier_offset(tmp_path, zeroed, is_intact):
+    home, offset = damaged(tmp_path, zeroed, 0)
+    log = home.open(clean=False, recovery_point=offset + 1)
+    served = [each.base_offset for each in log.segments.last.batches(skip_damage=True)]
+    assert served == [offset] * is_intact
+    assert (log.log_end_offset if is_intact else log.lost_tail.end_offset) == offset + 1
+
+
+@pytest.mark.parametrize("has_index", [True, False])
+def test_a_confirmed_last_batch_survives_the_next_start(tmp_path, has_index):
+    home, offset = damaged(tmp_path, 6, 0)
+    home.open(clean=False, recovery_point=offset + 1).close()
+    if not has_index:
+        next(tmp_path.glob("*/*.index")).unlink()
+    log = home.open(recovery_point=offset + 1)
+    assert (log.log_end_offset, log.segments.last.damage[0].last_offset) == (offset + 1, offset - 1)
