@@ -256,7 +256,7 @@ class LogRepair:
 
     def _check_flushed(self, segment: Segment) -> int:
         """Return a segment's end offset. Raises CorruptIndex and KafkaError."""
-        base, segment.known_end = segment.base_offset, self.recovery_point
+        base = segment.base_offset
         if {
             segment_file(base, TXN_INDEX_SUFFIX),
             segment_file(base, TXN_CHECKSUM_SUFFIX),
