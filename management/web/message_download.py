@@ -41,8 +41,9 @@ _MONTHS: Final = (
     "|sep(?:tember|t)?|oct(?:ober)?|nov(?:ember)?|dec(?:ember)?"
 )
 # Text that a spreadsheet reads as a number, amount, date or time; or as a truth value or error.
+# Without the branch "(?!)", Python 3.11.2 ends a possessive group at the wrong position.
 _CONVERTED: Final = re.compile(
-    rf"(?=\D*+\d)(?:[\d\s.,:/%$€£¥()+-]|{_MONTHS}|[ap]m|(?<=[\d.])[etz])++"
+    rf"(?=\D*+\d)(?:[\d\s.,:/%$€£¥()+-]|{_MONTHS}|[ap]m|(?<=[\d.])[etz]|(?!))++"
     r"|\s*+(?:true|false|#n/a|#[\w/]++[!?])\s*+",
     re.IGNORECASE,
 )

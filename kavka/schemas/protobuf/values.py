@@ -28,7 +28,8 @@ from kavka.schemas.protobuf.descriptors import Field, is_map, is_repeated
 from kavka.schemas.protobuf.renaming import declared_name
 
 # Matches every finite number that float() accepts.
-_LIKE_A_NUMBER: Final = re.compile(r"\s*[-+]?[\d.](?:[\d.eE+-]|(?<=\d)_(?=\d))*+\s*")
+# Without the branch "(?!)", Python 3.11.2 ends a possessive group at the wrong position.
+_LIKE_A_NUMBER: Final = re.compile(r"\s*[-+]?[\d.](?:[\d.eE+-]|(?<=\d)_(?=\d)|(?!))*+\s*")
 _WRAPPERS: Final = frozenset(
     f"google.protobuf.{name}Value"
     for name in ("Double", "Float", "Int64", "UInt64", "Int32", "UInt32", "Bool", "String", "Bytes")
