@@ -14,7 +14,7 @@ import errno
 import mmap
 import os
 import stat as stat_modes
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -105,6 +105,13 @@ class File:
         return f"File({self.path!r}, fd={self._fd})"
 
 
+def _is_on_ext4(file: File) -> bool:
+    try:
+        return platform.file_system_type(file.fileno()) == "ext4"
+    except OSError:  # such as no free descriptor, which must not fail a flush
+        return False
+
+
 class FileSystem:
     """The real file system. Subclass it to inject faults."""
 
@@ -185,17 +192,17 @@ class FileSystem:
         if size or os.fstat(file.fileno()).st_size:
             os.ftruncate(file.fileno(), size)
 
-    def write_in_steps(self, file: File, start: int, end: int) -> None:
-        """Write a range to the device in small steps, ahead of a sync. *May block long.*
+    def write_in_steps(self, file: File, start: int, end: int, go_on: Callable[[], bool]) -> None:
+        """Write a range to the device in small steps while ``go_on()``. *May block long.*
 
         A sync alone fills the device's queue. A commit of ext4's journal then waits behind that,
         and every append waits for the commit. An error counts as a failed sync.
         """
-        if type(self) is FileSystem:
-            for position in range(
-                start // _WRITE_BACK_STEP * _WRITE_BACK_STEP, end, _WRITE_BACK_STEP
-            ):
+        if type(self) is FileSystem and end - start > _WRITE_BACK_STEP and _is_on_ext4(file):
+            position = start - start % _WRITE_BACK_STEP
+            while position < end and go_on():
                 platform.write_back(file.fileno(), position, _WRITE_BACK_STEP)
+                position += _WRITE_BACK_STEP
 
     def fdatasync(self, file: File) -> None:
         """Flush the file's data and size to the device. *May block long.*"""

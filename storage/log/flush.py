@@ -37,6 +37,7 @@ class FlushJob:
         "_fs",
         "_full",
         "_indexed",
+        "_is_awaited",
         "_lock",
         "_names",
         "_unwritten",
@@ -66,6 +67,7 @@ class FlushJob:
         self._wait: Callable[[], None] | None = None
         self._lock = Lock()
         self._done = False
+        self._is_awaited = False
         self._names = Lock()
         self._detached = False
 
@@ -111,7 +113,7 @@ class FlushJob:
         self._files.append(file)
 
     def add_write_back(self, file: File, start: int, end: int) -> None:
-        """Make the job write a range in small steps first, which disturbs appends less."""
+        """Add a range for :meth:`write_in_steps`."""
         self._unwritten.append((file, start, end))
 
     def add_indexes(self, segment: Segment) -> None:
@@ -142,11 +144,24 @@ class FlushJob:
         """Add a directory to sync."""
         self._directories.append(path)
 
+    def write_in_steps(self, go_on: Callable[[], bool]) -> None:
+        """Write the records ahead of :meth:`run`, more slowly but with less delay for appends.
+
+        Ends early when ``go_on`` returns False, or another thread calls :meth:`run`. *Blocks.*
+        """
+        with self._lock:
+            try:
+                for each in () if self._done else self._unwritten:
+                    self._fs.write_in_steps(*each, lambda: not self._is_awaited and go_on())
+            except OSError as error:
+                self.error, self._done = error, True
+
     def run(self) -> None:
         """Run the job and store any I/O error in ``error``. *Blocks.*
 
         The job runs only once, even if several threads call this.
         """
+        self._is_awaited = True
         with self._lock:
             if self._done:
                 return
@@ -189,8 +204,6 @@ class FlushJob:
 
     def _run(self) -> None:
         self._wait_for_earlier_writes()
-        for unwritten in self._unwritten:
-            self._fs.write_in_steps(*unwritten)
         indexes = self._complete()
         for file in (*self._files, *indexes):
             self._fs.fdatasync(file)
@@ -277,7 +290,7 @@ _Calls = dict[tuple[Callable[..., None], tuple[Hashable, ...]], None]
 class Flusher:
     """Group commit for all logs of a broker. Call it only from the event loop."""
 
-    __slots__ = ("_due", "_loop", "_running", "_waiting", "_when_idle", "_workers")
+    __slots__ = ("_due", "_loop", "_running", "_unhurried", "_waiting", "_when_idle", "_workers")
 
     def __init__(self, loop: FlusherLoop, workers: Callable[[str], Workers]) -> None:
         """Create the flusher. ``workers`` returns the threads for a log's directory."""
@@ -286,6 +299,7 @@ class Flusher:
         self._due: deque[FlushableLog] = deque()
         self._running: dict[FlushableLog, _Calls] = {}
         self._waiting: dict[FlushableLog, _Calls] = {}
+        self._unhurried: set[FlushableLog] = set()  # only background flushes were requested
         self._when_idle: list[Callable[[], None]] = []
 
     def request(
@@ -299,6 +313,20 @@ class Flusher:
         delayed by a short backoff, so the callback can request another flush without causing a busy
         loop.
         """
+        self._unhurried.discard(log)
+        self._enqueue(log, callback, args)
+
+    def request_in_background(
+        self, log: FlushableLog, callback: Callable[..., None] | None = None, *args: Hashable
+    ) -> None:
+        """Request a flush that writes in steps, until somebody needs a flush of the same log."""
+        if log not in self._waiting and log not in self._running:
+            self._unhurried.add(log)
+        self._enqueue(log, callback, args)
+
+    def _enqueue(
+        self, log: FlushableLog, callback: Callable[..., None] | None, args: tuple[Hashable, ...]
+    ) -> None:
         waiting = self._waiting.get(log)
         if waiting is None:
             waiting = self._waiting[log] = {}
@@ -336,6 +364,7 @@ class Flusher:
             self._workers(log.directory).submit(lambda: self._work(log, job))
 
     def _work(self, log: FlushableLog, job: FlushJob) -> None:
+        job.write_in_steps(lambda: log in self._unhurried and not self._when_idle)
         job.run()
         self._loop.call_soon_threadsafe(self._done, log, job)
 
@@ -365,6 +394,8 @@ class Flusher:
             self._waiting.pop(log, None)
         if log in self._waiting:
             self._start(log)
+        else:
+            self._unhurried.discard(log)
         if self._when_idle and not self._running and not self._waiting:
             callbacks, self._when_idle = self._when_idle, []
             for each in callbacks:

@@ -128,8 +128,7 @@ class UnsyncedState:
             for segment in segments.reaching(first):
                 if segment.has_file:
                     job.add_file(segment.file())
-                    if due and changed is None:  # no truncation or shutdown waits for the job
-                        job.add_write_back(segment.file(), segment.unflushed_from, segment.size)
+                    job.add_write_back(segment.file(), segment.unflushed_from, segment.size)
                     segment.unflushed_from = segment.size
                 if segment in self._full:
                     job.add_full_segment(segment)

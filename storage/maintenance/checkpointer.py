@@ -61,7 +61,7 @@ class Checkpointer:
                     self._running[each] = home
                     running[home] += 1
                     each.checkpoints.request()
-                    self._flusher.request(each, self._done, each)
+                    self._flusher.request_in_background(each, self._done, each)
 
     def _done(self, log: Log) -> None:
         del self._running[log]
