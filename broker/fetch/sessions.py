@@ -182,6 +182,7 @@ class FetchSessions:
         self._rng = rng
         self._sessions: dict[int, FetchSession] = {}
         self._search_again_at = 0.0
+        self._release_at = 0.0
         self._rejected_rank = (False, 0)
         self.partitions = 0
         """The number of partitions in all sessions."""
@@ -263,6 +264,12 @@ class FetchSessions:
         self, entries: PartitionMap, *, by_id: bool, privileged: bool
     ) -> FetchSession | None:
         now = self._clock.monotonic()
+        if now >= self._release_at:  # abandoned sessions would keep deleted partitions in memory
+            self._release_at = now + EVICTION_SECONDS
+            for each in self:
+                if each.changes is not None and now - each.last_used > EVICTION_SECONDS:
+                    each.changes.close()
+                    each.changes = None
         size = len(entries)
         if self._is_full(size) and not self._evict(size, privileged, now):
             return None

@@ -134,6 +134,36 @@ def test_a_waiting_fetch_reads_only_what_has_changed(broker, session, reads) -> 
     assert (session.offsets[7], reads) == (2, [0, 1, 1])
 
 
+def test_a_change_between_the_read_and_the_wait_hides_no_later_one(broker, session, monkeypatch):
+    """A follower's read moves the high watermark, for example."""
+    due = FetchContext.due
+
+    def notifying(context):
+        monkeypatch.setattr(FetchContext, "due", due)
+        entries = due(context)
+        broker.parts.purgatory.notify(broker.parts.replicas.partition(session.topic, 0))
+        return entries
+
+    monkeypatch.setattr(FetchContext, "due", notifying)
+    session.send(FOREVER_MS)
+    wait_for("the read", lambda: FetchContext.due is due)
+    with connect(broker) as producer:
+        producer.produce(session.topic, batch(10), partition=3)
+    session.receive()
+    assert session.offsets[3] == 1
+
+
+def test_a_partition_that_replaces_another_is_tracked(session) -> None:
+    session.fetch(1, forgotten=[0])
+    session.fetch(1)
+    session.seek(0, 0)
+    session.fetch(1, forgotten=[1])
+    for index in (0, 1):
+        session.client.produce(session.topic, batch(10), partition=index)
+    session.fetch(1)
+    assert session.offsets[:2] == [1, 0]
+
+
 def test_a_second_fetch_of_the_session_completes_the_first(broker, session) -> None:
     session.send(FOREVER_MS)
     session.send(FOREVER_MS)
@@ -161,3 +191,15 @@ def test_a_closed_session_leaves_nothing_in_the_purgatory(broker, session) -> No
     session.epoch = -1
     session.fetch(0)
     assert watched() == 0
+
+
+def test_an_abandoned_session_releases_its_partitions_and_can_resume(broker, session) -> None:
+    sessions = broker.parts.fetch_sessions
+    abandoned = sessions._sessions[session.id]
+    abandoned.last_used -= 121
+    sessions._release_at = 0
+    Session(session.client, session.topic)
+    assert abandoned.changes is None
+    session.client.produce(session.topic, batch(10), partition=3)
+    session.fetch(1)
+    assert session.offsets[3] == 1
