@@ -503,6 +503,8 @@ class Log:
                 limit = segment.size
                 if following is None and upper_bound_offset < end:
                     limit = segment.find_position(upper_bound_offset)
+                elif segment is active:
+                    active.cache_position(end, limit)  # where the reader will continue
                 position = segment.find_position(offset)
                 if segment.damage and (until := segment.readable_end(offset, position)) < limit:
                     limit, following = until, segment  # the slice cannot grow

@@ -330,6 +330,16 @@ def test_a_reader_at_the_log_end_needs_no_file_read(tmp_path: Path, monkeypatch)
     assert len(log.files.active._positions) <= 128
 
 
+def test_a_slice_at_the_log_end_needs_no_search(tmp_path: Path, monkeypatch) -> None:
+    log = PartitionDir(str(tmp_path / "orders-0")).open()
+    for offset in range(50):
+        if offset == 1:
+            monkeypatch.delattr(SegmentFile, "pread")
+        header, view = keyed_batch((b"key", b"value"))
+        log.append_as_leader([(header, view)], 0)
+        assert log.read(offset, 1 << 20, offset + 1).position == offset * len(view)
+
+
 def test_a_waiting_fetch_reads_once_for_an_append_to_many_partitions(monkeypatch) -> None:
     passes = []
 
