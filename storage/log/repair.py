@@ -81,7 +81,7 @@ class LogRepair:
         self.now_ms = clock.wall_ms()
         try:
             self.names = set(fs.listdir(directory))
-        except FileNotFoundError:
+        except (FileNotFoundError, NotADirectoryError):
             fs.mkdir(directory)
             self.names = set()
         self.epochs_lost = False

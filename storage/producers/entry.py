@@ -53,9 +53,7 @@ class BatchMetadata(NamedTuple):
 
 _PACKED: Final = Struct("<iiqiq")  # the fields of BatchMetadata
 _OLDER_BATCHES: Final = slice(-(BATCHES_KEPT - 1) * _PACKED.size, None)  # kept when one is added
-_SAVED: Final = Struct(
-    "<qhqiqB"
-)  # see save_entries; ends with the length of the batches, which follow
+_SAVED: Final = Struct("<qhqiqB")  # see save_entries; the last field is the length of the batches
 
 
 class Duplicate(NamedTuple):
