@@ -251,4 +251,4 @@ class Fetcher:
         self._session.on_response(generation, response.session_id)
         self.partitions.take(number, response)
         if not self._woken:
-            self._step()  # at once, which saves an iteration of the event loop
+            self._supervise(self._step)  # at once, which saves an iteration of the event loop
