@@ -40,7 +40,7 @@ SYNONYMS: Final = {
 
 PHRASES: Final = {
     **dict.fromkeys(("broker", "brokers", "node", "nodes", "cluster metadata"), "cluster info"),
-    **{f"cluster info {verb}": "cluster info" for verb in ("get", "list", "ls")},
+    **{f"cluster info {verb}": "cluster info" for verb in ("describe", "get", "list", "ls")},
     "cluster health": "doctor",
     "security": "",
     "topics alter-config": "configs --alter --topic",
