@@ -93,10 +93,10 @@ def test_a_default_request_quota_does_not_meter_share_state_requests(monkeypatch
     coordinator = caller.coordinator.process.broker
     caller.cluster.wait(lambda: coordinator.quotas is not None)
     metered = []
-    throttle = type(coordinator.quotas)._request_throttle
+    throttle = type(coordinator.quotas)._count_time
     monkeypatch.setattr(
         type(coordinator.quotas),
-        "_request_throttle",
+        "_count_time",
         lambda self, request, now: metered.append(request.key) or throttle(self, request, now),
     )
     caller.acknowledge([0])
