@@ -334,7 +334,7 @@ def test_a_slice_at_the_log_end_needs_no_search(tmp_path: Path, monkeypatch) -> 
     log = PartitionDir(str(tmp_path / "orders-0")).open()
     for offset in range(50):
         if offset == 1:
-            monkeypatch.delattr(SegmentFile, "pread")
+            monkeypatch.setattr(type(log.files.active), "_search", None)
         header, view = keyed_batch((b"key", b"value"))
         log.append_as_leader([(header, view)], 0)
         assert log.read(offset, 1 << 20, offset + 1).position == offset * len(view)
