@@ -150,8 +150,10 @@ class FlushJob:
         Ends early when ``go_on`` returns False, or another thread calls :meth:`run`. *Blocks.*
         """
         with self._lock:
+            if self._done:
+                return
             try:
-                for each in () if self._done else self._unwritten:
+                for each in self._unwritten:
                     self._fs.write_in_steps(*each, lambda: not self._is_awaited and go_on())
             except OSError as error:
                 self.error, self._done = error, True
@@ -290,7 +292,7 @@ _Calls = dict[tuple[Callable[..., None], tuple[Hashable, ...]], None]
 class Flusher:
     """Group commit for all logs of a broker. Call it only from the event loop."""
 
-    __slots__ = ("_due", "_loop", "_running", "_unhurried", "_waiting", "_when_idle", "_workers")
+    __slots__ = ("_background", "_due", "_loop", "_running", "_waiting", "_when_idle", "_workers")
 
     def __init__(self, loop: FlusherLoop, workers: Callable[[str], Workers]) -> None:
         """Create the flusher. ``workers`` returns the threads for a log's directory."""
@@ -299,7 +301,7 @@ class Flusher:
         self._due: deque[FlushableLog] = deque()
         self._running: dict[FlushableLog, _Calls] = {}
         self._waiting: dict[FlushableLog, _Calls] = {}
-        self._unhurried: set[FlushableLog] = set()  # only background flushes were requested
+        self._background: set[FlushableLog] = set()  # only background flushes were requested
         self._when_idle: list[Callable[[], None]] = []
 
     def request(
@@ -313,15 +315,15 @@ class Flusher:
         delayed by a short backoff, so the callback can request another flush without causing a busy
         loop.
         """
-        self._unhurried.discard(log)
+        self._background.discard(log)
         self._enqueue(log, callback, args)
 
     def request_in_background(
         self, log: FlushableLog, callback: Callable[..., None] | None = None, *args: Hashable
     ) -> None:
-        """Request a flush that writes in steps, until somebody needs a flush of the same log."""
+        """Request a flush that writes in steps, until :meth:`request` is called for the log."""
         if log not in self._waiting and log not in self._running:
-            self._unhurried.add(log)
+            self._background.add(log)
         self._enqueue(log, callback, args)
 
     def _enqueue(
@@ -364,7 +366,8 @@ class Flusher:
             self._workers(log.directory).submit(lambda: self._work(log, job))
 
     def _work(self, log: FlushableLog, job: FlushJob) -> None:
-        job.write_in_steps(lambda: log in self._unhurried and not self._when_idle)
+        if log in self._background:
+            job.write_in_steps(lambda: log in self._background and not self._when_idle)
         job.run()
         self._loop.call_soon_threadsafe(self._done, log, job)
 
@@ -395,7 +398,7 @@ class Flusher:
         if log in self._waiting:
             self._start(log)
         else:
-            self._unhurried.discard(log)
+            self._background.discard(log)
         if self._when_idle and not self._running and not self._waiting:
             callbacks, self._when_idle = self._when_idle, []
             for each in callbacks:

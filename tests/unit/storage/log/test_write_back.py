@@ -36,7 +36,7 @@ def flush_in_background(log, meanwhile=lambda flusher: None) -> None:
     meanwhile(flusher)
     for call in calls:
         call()
-    assert not flusher._unhurried
+    assert not flusher._background
 
 
 @pytest.mark.parametrize("reason", ["producer", "shutdown", "xfs"])
