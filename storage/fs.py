@@ -14,7 +14,7 @@ import errno
 import mmap
 import os
 import stat as stat_modes
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -29,8 +29,6 @@ PAGE_SIZE: Final = mmap.PAGESIZE
 _TRANSIENT_ERRNOS: Final = frozenset(
     {errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN}
 )
-
-_WRITE_BACK_STEP: Final = 1 << 18  # bytes
 
 TEMPORARY_SUFFIX: Final = ".tmp"  # of a file that is about to replace another
 
@@ -103,13 +101,6 @@ class File:
 
     def __repr__(self) -> str:
         return f"File({self.path!r}, fd={self._fd})"
-
-
-def _is_on_ext4(file: File) -> bool:
-    try:
-        return platform.file_system_type(file.fileno()) == "ext4"
-    except OSError:  # such as no free descriptor, which must not fail a flush
-        return False
 
 
 class FileSystem:
@@ -191,18 +182,6 @@ class FileSystem:
         # After a truncation to 0, ext4 makes close() write the file, and wait for a busy disk.
         if size or os.fstat(file.fileno()).st_size:
             os.ftruncate(file.fileno(), size)
-
-    def write_in_steps(self, file: File, start: int, end: int, go_on: Callable[[], bool]) -> None:
-        """Write a range to the device in small steps while ``go_on()``. *May block long.*
-
-        A sync alone fills the device's queue. A commit of ext4's journal then waits behind that,
-        and every append waits for the commit. An error counts as a failed sync.
-        """
-        if type(self) is FileSystem and end - start > _WRITE_BACK_STEP and _is_on_ext4(file):
-            position = start - start % _WRITE_BACK_STEP
-            while position < end and go_on():
-                platform.write_back(file.fileno(), position, _WRITE_BACK_STEP)
-                position += _WRITE_BACK_STEP
 
     def fdatasync(self, file: File) -> None:
         """Flush the file's data and size to the device. *May block long.*"""
@@ -402,6 +381,13 @@ class FileSystem:
     def sync_volume(self, path: str) -> None:
         """Sync everything on the volume that :meth:`shared_volume` returned. *May block long.*"""
         platform.sync_volume(path)
+
+    def confirm_synced(self, file: File) -> None:
+        """Raise OSError if a write to the file was lost, although :meth:`sync_volume` succeeded.
+
+        A volume reports an error only once, perhaps to another program. *May block long.*
+        """
+        platform.raise_write_error(file.fileno())
 
     def disk_space(self, path: str) -> DiskSpace:
         """Return the size and free space of the volume that holds ``path``."""

@@ -473,7 +473,7 @@ class LogManager:
     # -- log callbacks ----------------------------------------------------------------------
 
     def _rolled(self, rolled: Log) -> None:
-        self.flusher.request_in_background(rolled)
+        self.flusher.request(rolled)
         if rolled.files.rolls_early and self.cleaner is not None:
             self._early_rolls += 1
             if self._early_rolls % _EARLY_ROLLS_PER_WAKE == 0:

@@ -161,7 +161,7 @@ _F_FULLFSYNC: Final[int | None] = getattr(_fcntl, "F_FULLFSYNC", None)
 _F_OFD_SETLK: Final = 37  # on Linux; a Python built against an old C library lacks the name
 _PROBE_BUFFERS: Final = (bytearray(1),)  # the content is never used
 _SYNCFS_TYPES: Final = frozenset({"btrfs", "ext4", "tmpfs", "xfs"})
-_WRITE_AND_WAIT: Final = 7  # SYNC_FILE_RANGE_WAIT_BEFORE, _WRITE and _WAIT_AFTER
+_SYNC_FILE_RANGE_WAIT_BEFORE: Final = 1
 _UNSUPPORTED: Final = frozenset(
     {errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS, errno.ENOTTY}
 )
@@ -215,15 +215,17 @@ def sync_data(fd: int) -> None:
         _sync(fd)
 
 
-def write_back(fd: int, offset: int, size: int) -> None:
-    """Write a range of a file to the device, if possible. That does not make it durable."""
+def raise_write_error(fd: int) -> None:
+    """Raise the error of a file's failed write-back, if any. Syncs only if it has no other way."""
     if (call := _libc_function("sync_file_range")) is not None:
         import ctypes
 
-        if call(fd, ctypes.c_int64(offset), ctypes.c_int64(size), _WRITE_AND_WAIT) != 0:
-            code = ctypes.get_errno()
-            if code not in _UNSUPPORTED | {errno.EPERM}:  # a later sync would not report it again
-                raise OSError(code, os.strerror(code))
+        # The kernel reports errors for the whole file, whatever the range.
+        if call(fd, ctypes.c_int64(0), ctypes.c_int64(1), _SYNC_FILE_RANGE_WAIT_BEFORE) == 0:
+            return
+        if (code := ctypes.get_errno()) not in _UNSUPPORTED | {errno.EPERM}:
+            raise OSError(code, os.strerror(code))
+    sync_data(fd)
 
 
 def sync_directory(path: str) -> None:

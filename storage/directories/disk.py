@@ -103,8 +103,15 @@ class Disk:
         self.ordered = WatchedPool(workers("kavka-disk", 1))  # checkpoints and file deletions
         self.flushes = WatchedPool(workers("kavka-sync", _THREADS))
         self.reads = WatchedPool(workers("kavka-read", _THREADS))
+        self.segment_checkpoints = WatchedPool(workers("kavka-checkpoint", 1))
         self._small_syncs = WatchedPool(workers("kavka-probe", 1))
-        self._pools = (self.ordered, self.flushes, self.reads, self._small_syncs)
+        self._pools = (
+            self.ordered,
+            self.flushes,
+            self.reads,
+            self.segment_checkpoints,
+            self._small_syncs,
+        )
         self.is_stalled = False
         self._probing: asyncio.Future[None] | None = None
         self._fast_at = float("-inf")  # when a probe last ended in good time

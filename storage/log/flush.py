@@ -6,8 +6,8 @@ started. Under load, each flush covers more appends and no queue builds up.
 """
 
 from collections import deque
-from collections.abc import Callable, Hashable, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Hashable, Iterable, Iterator
+from contextlib import closing, contextmanager, suppress
 from threading import Lock
 from typing import Final, Protocol
 
@@ -37,10 +37,8 @@ class FlushJob:
         "_fs",
         "_full",
         "_indexed",
-        "_is_awaited",
         "_lock",
         "_names",
-        "_unwritten",
         "_wait",
         "checkpoint",
         "error",
@@ -59,7 +57,6 @@ class FlushJob:
         self.is_transient = False  # the error is transient (a full disk, say) and no data was lost
         self._fs = fs
         self._files: list[File] = []
-        self._unwritten: list[tuple[File, int, int]] = []
         self._full: list[tuple[Segment, File | None]] = []
         self._indexed: list[Segment] = []
         self._epochs: tuple[str, bytes] | None = None
@@ -67,7 +64,6 @@ class FlushJob:
         self._wait: Callable[[], None] | None = None
         self._lock = Lock()
         self._done = False
-        self._is_awaited = False
         self._names = Lock()
         self._detached = False
 
@@ -112,10 +108,6 @@ class FlushJob:
         """
         self._files.append(file)
 
-    def add_write_back(self, file: File, start: int, end: int) -> None:
-        """Add a range for :meth:`write_in_steps`."""
-        self._unwritten.append((file, start, end))
-
     def add_indexes(self, segment: Segment) -> None:
         """Add a segment's indexes to the files to sync.
 
@@ -144,31 +136,18 @@ class FlushJob:
         """Add a directory to sync."""
         self._directories.append(path)
 
-    def write_in_steps(self, go_on: Callable[[], bool]) -> None:
-        """Write the records ahead of :meth:`run`, more slowly but with less delay for appends.
-
-        Ends early when ``go_on`` returns False, or another thread calls :meth:`run`. *Blocks.*
-        """
-        with self._lock:
-            if self._done:
-                return
-            try:
-                for each in self._unwritten:
-                    self._fs.write_in_steps(*each, lambda: not self._is_awaited and go_on())
-            except OSError as error:
-                self.error, self._done = error, True
-
-    def run(self) -> None:
+    def run(self, *, is_volume_synced: bool = False) -> None:
         """Run the job and store any I/O error in ``error``. *Blocks.*
 
-        The job runs only once, even if several threads call this.
+        The job runs only once, even if several threads call this. ``is_volume_synced`` is the
+        result of :func:`sync_together`.
         """
-        self._is_awaited = True
         with self._lock:
             if self._done:
                 return
+            self.is_transient = False  # a failed sync_together() may have set it
             try:
-                self._run()
+                self._run(is_volume_synced and not self._full)
             except OSError as error:
                 self.error = error
             self._done = True
@@ -184,11 +163,15 @@ class FlushJob:
         self._complete()
         if self.checkpoint is not None:
             self.checkpoint.encode()
-        self._unwritten.clear()
         self._files.clear()  # otherwise thousands of jobs would keep their files open
+        self.write_temporary_epochs()
+
+    def write_temporary_epochs(self) -> None:
+        """Write the leader epoch checkpoint under its temporary name, without syncing."""
         if self._epochs is not None:
-            with self._retriable():
-                self._fs.write_temporary(*self._epochs).close()
+            with self._lock, self._names, self._retriable():
+                if not (self._done or self._detached):
+                    self._fs.write_temporary(*self._epochs).close()
 
     def rename_unsynced(self) -> None:
         """Rename the temporary leader epoch checkpoint to its final name, without syncing.
@@ -196,24 +179,28 @@ class FlushJob:
         The caller must sync the volume both before and after this call.
         """
         if self._epochs is not None:
-            with self._retriable():
-                self._fs.rename(self._epochs[0] + TEMPORARY_SUFFIX, self._epochs[0])
+            with self._lock, self._names, self._retriable():
+                if not (self._done or self._detached):
+                    self._fs.rename(self._epochs[0] + TEMPORARY_SUFFIX, self._epochs[0])
 
     def _wait_for_earlier_writes(self) -> None:
         if self._wait is not None:
             with self._retriable():
                 self._wait()
 
-    def _run(self) -> None:
+    def _run(self, is_synced: bool) -> None:
         self._wait_for_earlier_writes()
         indexes = self._complete()
         for file in (*self._files, *indexes):
-            self._fs.fdatasync(file)
-        if self._epochs is not None:
+            if is_synced:
+                self._fs.confirm_synced(file)
+            else:
+                self._fs.fdatasync(file)
+        if self._epochs is not None and not is_synced:
             with self._retriable():
                 self._write_epochs(*self._epochs)
         for path in self._directories:
-            if not self._detached:
+            if not (self._detached or is_synced):
                 self._fs.sync_dir(path)
         if self.checkpoint is not None:
             self.checkpoint.encode()
@@ -258,6 +245,22 @@ class FlushJob:
             raise
 
 
+def sync_together(fs: FileSystem, volume: str, jobs: Iterable[FlushJob]) -> bool:
+    """Sync the volume on behalf of ``jobs``, and return whether that worked. *Blocks.*"""
+    renaming = [job for job in jobs if job.has_epochs]
+    try:
+        for job in renaming:
+            job.write_temporary_epochs()
+        fs.sync_volume(volume)
+        for job in renaming:
+            job.rename_unsynced()
+        if renaming:
+            fs.sync_volume(volume)
+    except OSError:  # it may be another program's, so each job's own syncs decide
+        return False
+    return True
+
+
 class FlushableLog(Protocol):
     """The part of a log that the flusher uses."""
 
@@ -292,7 +295,7 @@ _Calls = dict[tuple[Callable[..., None], tuple[Hashable, ...]], None]
 class Flusher:
     """Group commit for all logs of a broker. Call it only from the event loop."""
 
-    __slots__ = ("_background", "_due", "_loop", "_running", "_waiting", "_when_idle", "_workers")
+    __slots__ = ("_deferred", "_due", "_loop", "_running", "_waiting", "_when_idle", "_workers")
 
     def __init__(self, loop: FlusherLoop, workers: Callable[[str], Workers]) -> None:
         """Create the flusher. ``workers`` returns the threads for a log's directory."""
@@ -301,7 +304,7 @@ class Flusher:
         self._due: deque[FlushableLog] = deque()
         self._running: dict[FlushableLog, _Calls] = {}
         self._waiting: dict[FlushableLog, _Calls] = {}
-        self._background: set[FlushableLog] = set()  # only background flushes were requested
+        self._deferred: dict[FlushableLog, FlushJob] = {}  # these count as running
         self._when_idle: list[Callable[[], None]] = []
 
     def request(
@@ -315,20 +318,7 @@ class Flusher:
         delayed by a short backoff, so the callback can request another flush without causing a busy
         loop.
         """
-        self._background.discard(log)
-        self._enqueue(log, callback, args)
-
-    def request_in_background(
-        self, log: FlushableLog, callback: Callable[..., None] | None = None, *args: Hashable
-    ) -> None:
-        """Request a flush that writes in steps, until :meth:`request` is called for the log."""
-        if log not in self._waiting and log not in self._running:
-            self._background.add(log)
-        self._enqueue(log, callback, args)
-
-    def _enqueue(
-        self, log: FlushableLog, callback: Callable[..., None] | None, args: tuple[Hashable, ...]
-    ) -> None:
+        self.resume(log)
         waiting = self._waiting.get(log)
         if waiting is None:
             waiting = self._waiting[log] = {}
@@ -338,6 +328,25 @@ class Flusher:
                 self._due.append(log)
         if callback is not None:
             waiting[callback, args] = None
+
+    def defer(self, log: FlushableLog) -> FlushJob | None:
+        """Begin a flush, and return its job for the caller to run before it calls :meth:`resume`.
+
+        A :meth:`request` does not wait for the caller. If the flush cannot begin now, request an
+        ordinary one and return None.
+        """
+        if log not in self._running and log not in self._waiting:
+            with suppress(KafkaError):
+                job = self._deferred[log] = log.begin_flush()
+                self._running[log] = {}
+                return job
+        self.request(log)
+        return None
+
+    def resume(self, log: FlushableLog) -> None:
+        """Complete the log's deferred flush, if there is one."""
+        if (job := self._deferred.pop(log, None)) is not None:
+            self._workers(log.directory).submit(lambda: self._work(log, job))
 
     def when_idle(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` as soon as no flush is running or queued. Used at shutdown."""
@@ -366,8 +375,6 @@ class Flusher:
             self._workers(log.directory).submit(lambda: self._work(log, job))
 
     def _work(self, log: FlushableLog, job: FlushJob) -> None:
-        if log in self._background:
-            job.write_in_steps(lambda: log in self._background and not self._when_idle)
         job.run()
         self._loop.call_soon_threadsafe(self._done, log, job)
 
@@ -397,8 +404,6 @@ class Flusher:
             self._waiting.pop(log, None)
         if log in self._waiting:
             self._start(log)
-        else:
-            self._background.discard(log)
         if self._when_idle and not self._running and not self._waiting:
             callbacks, self._when_idle = self._when_idle, []
             for each in callbacks:

@@ -97,7 +97,6 @@ class SegmentFile:
         "may_be_encrypted",
         "size",
         "suffix",
-        "unflushed_from",
         "windows",
     )
 
@@ -124,7 +123,6 @@ class SegmentFile:
         self.suffix = ""  # such as ".deleted"
         self.exists = True  # if False, the file is created with the first record
         self.size = 0  # bytes of data; the file may be longer
-        self.unflushed_from = 0  # a position; only a hint for the next flush
         self.mapped = mapped
         self.in_use = False  # recently used; OpenFiles clears it
         self._open_files = open_files
@@ -174,7 +172,6 @@ class SegmentFile:
             file = self._open()
             if self.exists:
                 self._reserved = self._fs.file_size(file)
-                self.unflushed_from = self.unflushed_from or self.size
             else:
                 self._fs.truncate(file, 0)  # any existing contents are not from this log
                 self._reserved = 0

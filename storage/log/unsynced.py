@@ -128,8 +128,6 @@ class UnsyncedState:
             for segment in segments.reaching(first):
                 if segment.has_file:
                     job.add_file(segment.file())
-                    job.add_write_back(segment.file(), segment.unflushed_from, segment.size)
-                    segment.unflushed_from = segment.size
                 if segment in self._full:
                     job.add_full_segment(segment)
                 elif not segment.is_active or due:

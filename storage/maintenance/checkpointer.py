@@ -1,21 +1,26 @@
-"""The choice of logs to checkpoint, which bounds the work of recovery for the whole broker.
+"""The scheduling of segment checkpoints, which bounds the work of recovery for the whole broker.
 
-A checkpoint costs a few syncs however little it covers, so the largest backlogs go first.
+A checkpoint takes several syncs. On ext4 each commits the journal, and all appends wait for that.
+The checkpoints of many logs therefore share one sync of their volume.
 """
 
+import asyncio
 import os
-from collections import Counter, deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from contextlib import closing, suppress
+from functools import partial
 from typing import Final
 
 from kavka.runtime.clock import Clock
+from kavka.runtime.supervision import start_logged
 from kavka.runtime.time_slicing import iterate_timed
+from kavka.storage.directories.disk import Disk
 from kavka.storage.log.checkpoint import BATCH_COST
-from kavka.storage.log.flush import Flusher
+from kavka.storage.log.flush import Flusher, FlushJob, sync_together
 from kavka.storage.log.log import Log
+from kavka.storage.open_files import descriptor_budget
 
 _BATCHES_MIN: Final = 256  # fewer are recovered as quickly as they are checkpointed
-_RUNNING_MAX: Final = 2  # per log directory, which leaves threads for the flushes of producers
 
 
 class Checkpointer:
@@ -24,48 +29,66 @@ class Checkpointer:
     broker_limit = 1 << 30  # about two seconds of CPU
     log_limit = 1 << 26  # a truncation replays this in a tenth of a second
 
-    def __init__(self, logs: Iterable[Log], flusher: Flusher, clock: Clock) -> None:
+    def __init__(
+        self, logs: Iterable[Log], flusher: Flusher, disk_of: Callable[[str], Disk], clock: Clock
+    ) -> None:
         self._logs = logs
         self._flusher = flusher
+        self._disk_of = disk_of
         self._clock = clock
-        self._due: dict[str, deque[Log]] = {}  # by log directory
-        self._running: dict[Log, str] = {}
+        self.rounds: dict[Disk, asyncio.Task[None]] = {}  # the latest of each disk
 
-    async def check(self) -> None:
+    def check(self) -> None:
         """Start the checkpoints that bring the backlogs within the limits."""
-        behind = [each for each in self._logs if each.checkpoints.backlog and not each.offline]
-        total = sum(map(_backlog, behind))
         least = min(_BATCHES_MIN * BATCH_COST, self.log_limit)
-        behind = sorted((each for each in behind if _backlog(each) >= least), key=_backlog)
-        due: dict[str, deque[Log]] = {}
-        async for each in iterate_timed(reversed(behind), self._clock.monotonic):
-            backlog = _backlog(each)
-            if backlog < self.log_limit and total <= self.broker_limit:
-                break
+        behind: dict[str, list[Log]] = {}  # by log directory
+        for each in [each for each in self._logs if each.checkpoints.backlog >= least]:
             # A checkpoint holds every producer, so it must save more work than that.
-            if backlog >= len(each.producers) * BATCH_COST:
-                due.setdefault(os.path.dirname(each.directory), deque()).append(each)
-                total -= backlog
-        self._due = due
-        self._start()
+            if _backlog(each) >= len(each.producers) * BATCH_COST and not each.offline:
+                behind.setdefault(os.path.dirname(each.directory), []).append(each)
+        for logs in behind.values():
+            disk = self._disk_of(logs[0].directory)
+            together = sum(map(_backlog, logs)) > self.broker_limit / len(behind)
+            due = [each for each in logs if together or _backlog(each) >= self.log_limit]
+            if due and (disk not in self.rounds or self.rounds[disk].done()):
+                due.sort(key=_backlog, reverse=True)
+                del due[descriptor_budget() // len(behind) + 1 :]  # each job keeps its files open
+                self.rounds[disk] = start_logged(self._run(disk, due, together))
 
-    def stop(self) -> None:
-        """Start no more of the checkpoints that are due."""
-        self._due = {}
+    async def _run(self, disk: Disk, logs: list[Log], together: bool) -> None:
+        loop, fs = asyncio.get_running_loop(), logs[0].fs
+        jobs: dict[Log, FlushJob] = {}
 
-    def _start(self) -> None:
-        running = Counter(self._running.values())
-        for home, logs in self._due.items():
-            while logs and running[home] < _RUNNING_MAX:
-                if (each := logs.popleft()) not in self._running:
-                    self._running[each] = home
-                    running[home] += 1
-                    each.checkpoints.request()
-                    self._flusher.request_in_background(each, self._done, each)
+        def work() -> None:
+            volume = fs.shared_volume([each.directory for each in jobs]) if together else None
+            is_synced = volume is not None and sync_together(fs, volume, jobs.values())
+            for log, job in jobs.items():
+                job.run(is_volume_synced=is_synced)
+                loop.call_soon_threadsafe(self._flusher.resume, log)
 
-    def _done(self, log: Log) -> None:
-        del self._running[log]
-        self._start()
+        await disk.segment_checkpoints.run(partial(_cache_index_tails, logs))
+        try:
+            async for each in iterate_timed(logs, self._clock.monotonic):
+                # After a power loss, the previous checkpoint stands in for an unsynced one.
+                each.checkpoints.request(sync=not together)
+                if each.unsynced.needs_flush_before_append:  # that flush must keep its order
+                    self._flusher.request(each)
+                elif (job := self._flusher.defer(each)) is not None:
+                    jobs[each] = job
+            await disk.segment_checkpoints.run(work)
+        finally:
+            for each in jobs:
+                self._flusher.resume(each)
+
+
+def _cache_index_tails(logs: list[Log]) -> None:
+    """Read the blocks for which the event loop would wait when it writes the indexes. *Blocks.*"""
+    for log in logs:
+        with suppress(OSError):
+            log.fs.listdir(log.directory)
+            for path in log.files.active.paths()[1:]:
+                with closing(log.fs.open(path)) as file:
+                    log.fs.pread(file, 1, max(log.fs.file_size(file) - 1, 0))
 
 
 def _backlog(log: Log) -> int:

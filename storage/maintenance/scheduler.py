@@ -13,6 +13,7 @@ from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 from kavka.runtime.time_slicing import iterate_timed
 from kavka.storage.checkpoints import HIGH_WATERMARKS, LOG_START_OFFSETS, RECOVERY_POINTS
+from kavka.storage.directories.log_directories import LogDirectories
 from kavka.storage.log.flush import Flusher
 from kavka.storage.log.log import Log
 from kavka.storage.maintenance.checkpointer import Checkpointer
@@ -30,6 +31,9 @@ class MaintenanceLogManager(RetentionLogManager, Protocol):
 
     @property
     def flusher(self) -> Flusher: ...
+
+    @property
+    def directories(self) -> LogDirectories: ...
 
     @property
     def open_files(self) -> OpenFiles: ...
@@ -105,7 +109,9 @@ class LogMaintenance:
         )
         every(FLUSH_CHECK * 1000, FLUSH_CHECK, self.check_flush)
         every(FLUSH_CHECK * 1000, FLUSH_CHECK, self.flush_closed)
-        self.checkpointer = Checkpointer(self._logs, self._logs.flusher, self._clock)
+        self.checkpointer = Checkpointer(
+            self._logs, self._logs.flusher, self._logs.directories.disk_of, self._clock
+        )
         every(FLUSH_CHECK * 1000, FLUSH_CHECK, self.checkpointer.check)
         expiry_ms = number("producer.id.expiration.check.interval.ms")
         every(expiry_ms, expiry_ms / 1000, self.expire_producers)
@@ -113,12 +119,12 @@ class LogMaintenance:
 
     async def end(self) -> None:
         """Stop the tasks."""
+        if self.checkpointer is not None:
+            self._tasks += self.checkpointer.rounds.values()
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         self._tasks.clear()
-        if self.checkpointer is not None:
-            self.checkpointer.stop()
 
     def configured(self, changed: Log) -> None:
         """Track whether a new or reconfigured log has ``flush.ms`` set."""

@@ -32,7 +32,10 @@ def test_invariants_hold_under_random_faults(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(scaled(SEEDS, default=1)))
-def test_crashes_with_a_checkpoint_every_few_batches(seed: int, monkeypatch) -> None:
+@pytest.mark.parametrize("together", [False, True])
+def test_crashes_with_a_checkpoint_every_few_batches(seed: int, together, monkeypatch) -> None:
+    if together:
+        monkeypatch.setattr(Checkpointer, "broker_limit", 0)
     monkeypatch.setattr(Checkpointer, "log_limit", 3 * BATCH_COST)
     monkeypatch.setattr(scheduler, "FLUSH_CHECK", 0.1)
     plan = Plan.of(seed)._replace(

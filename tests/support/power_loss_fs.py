@@ -598,6 +598,9 @@ class PowerLossFileSystem(FileSystem):
         for node in (*self._files(self.root), *self._directories(self.root)):
             node.sync()
 
+    def confirm_synced(self, file: File) -> None:
+        self._enter("confirm_synced", file.path)
+
     def disk_space(self, path: str) -> DiskSpace:
         self._enter("disk_space", path)
         return DiskSpace(self.capacity, self.disk_space_free())

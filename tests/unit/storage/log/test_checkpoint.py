@@ -11,17 +11,16 @@ from unittest.mock import Mock
 
 import pytest
 
-from kavka.protocol.topics import TopicPartition
 from kavka.storage.directories import loading
 from kavka.storage.fs import FileSystem
-from kavka.storage.log.checkpoint import BATCH_COST, CHECKPOINT_FILES
+from kavka.storage.log.checkpoint import CHECKPOINT_FILES
 from kavka.storage.log.index import OffsetIndex, TimeIndex
 from kavka.storage.log.truncation import prepare_truncation, truncate
 from kavka.storage.producers.entry import ProducerEntry
 from tests.support.logs import FaultyFileSystem, PartitionDir, append, check_indexes, read_values
 from tests.support.power_loss_fs import PowerLossFileSystem
 from tests.unit.storage.cleaner_support import end_transaction
-from tests.unit.storage.manager_support import A0, Disks, flushed
+from tests.unit.storage.manager_support import A0, Disks
 from tests.unit.storage.recovery_support import CountingFileSystem, change, fill
 
 
@@ -262,27 +261,6 @@ def test_an_index_that_is_deleted_under_the_broker_gets_no_hole(home):
     fill(log, 5, 5_000)
     log.close()
     check_indexes(home.open())
-
-
-def test_the_largest_backlogs_are_checkpointed_until_the_broker_is_within_its_limit(tmp_path):
-    disks = Disks(tmp_path)
-
-    async def write(manager):
-        logs = [manager.get_or_create(TopicPartition("a", n), disks.topic()) for n in range(5)]
-        for log, count in zip(logs, (300, 500, 10, 400, 450), strict=True):
-            fill(log, count)
-        checkpointer = manager.maintenance.checkpointer
-        for limit, expected in [
-            (2_000, [-1, -1, -1, -1, -1]),
-            (400, [-1, 500, -1, 400, 450]),
-            (0, [300, 500, -1, 400, 450]),
-        ]:
-            checkpointer.broker_limit = limit * BATCH_COST
-            await checkpointer.check()
-            await flushed(manager)
-            assert [each.checkpoints.newest for each in logs] == expected
-
-    disks.run(write)
 
 
 def test_producer_expiry_pauses_within_one_log(tmp_path, monkeypatch):

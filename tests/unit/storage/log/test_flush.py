@@ -1,5 +1,6 @@
 """Group commit, the thread pool and the limit on open files."""
 
+import os
 import threading
 from collections.abc import Callable
 from pathlib import Path
@@ -375,3 +376,31 @@ def test_deletion_syncs_the_directory_only_if_no_remaining_segment_is_durable(
     assert fs.synced == 0
     delete_oldest(log, 1, "old")
     assert fs.synced == 1
+
+
+def test_a_request_does_not_wait_for_a_deferred_flush() -> None:
+    loop, workers, log = ManualLoop(), ManualWorkers(), Counted()
+    flusher = Flusher(loop, lambda _: workers)
+    assert flusher.defer(log) is not None and not workers.jobs
+    log.end = 1
+    flusher.request(log)
+    assert flusher.defer(log) is None
+    for _ in range(2):
+        workers.work()
+        loop.turn()
+    flusher.resume(log)
+    assert (log.begun, log.flushed, workers.jobs) == (2, 1, [])
+
+
+def test_a_roll_truncates_no_new_file(tmp_path, monkeypatch) -> None:
+    append(log := PartitionDir(str(tmp_path / "orders-0")).open(), "v")
+    sizes, truncate = [], os.ftruncate
+    monkeypatch.setattr(os, "ftruncate", lambda fd, size: (sizes.append(size), truncate(fd, size)))
+    log.roll()
+    assert sizes and 0 not in sizes
+
+
+def test_a_longer_temporary_file_is_still_truncated(tmp_path) -> None:
+    (tmp_path / "file.tmp").write_bytes(b"left by a crash")
+    FileSystem().atomic_write(str(tmp_path / "file"), b"new")
+    assert (tmp_path / "file").read_bytes() == b"new"
