@@ -47,7 +47,7 @@ from kavka.storage.log.recovery import LoadedLog, RecoveryStats, load_log
 from kavka.storage.log.topic_id import ZERO_TOPIC_ID
 from kavka.storage.maintenance.removal import FileRemover
 from kavka.storage.maintenance.scheduler import LogMaintenance
-from kavka.storage.maintenance.scrubber import Scrubber
+from kavka.storage.maintenance.scrubber import InThread, Scrubber
 from kavka.storage.maintenance.truncated import TruncatedRecords
 from kavka.storage.names import deletion_directory, stray_directory
 from kavka.storage.open_files import OpenFiles
@@ -520,6 +520,10 @@ class LogManager:
         home.record_offsets(files, truncated)
         self.directories.checkpoint(home, files)
         self.abort_cleaning(truncated)
+
+    def checkpoint_thread(self, path: str) -> InThread:
+        """Return the thread for the segment checkpoints of a log directory."""
+        return self.directories.disk_of(path).segment_checkpoints.run
 
     async def flush(self, of: Log) -> None:
         """Flush a log in a thread. If the flush fails, the log may be offline afterwards."""

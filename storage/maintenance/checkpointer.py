@@ -14,10 +14,10 @@ from typing import Final
 from kavka.runtime.clock import Clock
 from kavka.runtime.supervision import start_logged
 from kavka.runtime.time_slicing import iterate_timed
-from kavka.storage.directories.disk import Disk
 from kavka.storage.log.checkpoint import BATCH_COST
 from kavka.storage.log.flush import Flusher, FlushJob, sync_together
 from kavka.storage.log.log import Log
+from kavka.storage.maintenance.scrubber import InThread
 from kavka.storage.open_files import descriptor_budget
 
 _BATCHES_MIN: Final = 256  # fewer are recovered as quickly as they are checkpointed
@@ -30,13 +30,17 @@ class Checkpointer:
     log_limit = 1 << 26  # a truncation replays this in a tenth of a second
 
     def __init__(
-        self, logs: Iterable[Log], flusher: Flusher, disk_of: Callable[[str], Disk], clock: Clock
+        self,
+        logs: Iterable[Log],
+        flusher: Flusher,
+        thread_of: Callable[[str], InThread],
+        clock: Clock,
     ) -> None:
         self._logs = logs
         self._flusher = flusher
-        self._disk_of = disk_of
+        self._thread_of = thread_of
         self._clock = clock
-        self.rounds: dict[Disk, asyncio.Task[None]] = {}  # the latest of each disk
+        self.rounds: dict[str, asyncio.Task[None]] = {}  # the latest of each log directory
 
     def check(self) -> None:
         """Start the checkpoints that bring the backlogs within the limits."""
@@ -46,16 +50,15 @@ class Checkpointer:
             # A checkpoint holds every producer, so it must save more work than that.
             if _backlog(each) >= len(each.producers) * BATCH_COST and not each.offline:
                 behind.setdefault(os.path.dirname(each.directory), []).append(each)
-        for logs in behind.values():
-            disk = self._disk_of(logs[0].directory)
+        for home, logs in behind.items():
             together = sum(map(_backlog, logs)) > self.broker_limit / len(behind)
             due = [each for each in logs if together or _backlog(each) >= self.log_limit]
-            if due and (disk not in self.rounds or self.rounds[disk].done()):
+            if due and (home not in self.rounds or self.rounds[home].done()):
                 due.sort(key=_backlog, reverse=True)
                 del due[descriptor_budget() // len(behind) + 1 :]  # each job keeps its files open
-                self.rounds[disk] = start_logged(self._run(disk, due, together))
+                self.rounds[home] = start_logged(self._run(self._thread_of(home), due, together))
 
-    async def _run(self, disk: Disk, logs: list[Log], together: bool) -> None:
+    async def _run(self, in_thread: InThread, logs: list[Log], together: bool) -> None:
         loop, fs = asyncio.get_running_loop(), logs[0].fs
         jobs: dict[Log, FlushJob] = {}
 
@@ -66,7 +69,7 @@ class Checkpointer:
                 job.run(is_volume_synced=is_synced)
                 loop.call_soon_threadsafe(self._flusher.resume, log)
 
-        await disk.segment_checkpoints.run(partial(_cache_index_tails, logs))
+        await in_thread(partial(_cache_index_tails, logs))
         try:
             async for each in iterate_timed(logs, self._clock.monotonic):
                 # After a power loss, the previous checkpoint stands in for an unsynced one.
@@ -75,7 +78,7 @@ class Checkpointer:
                     self._flusher.request(each)
                 elif (job := self._flusher.defer(each)) is not None:
                     jobs[each] = job
-            await disk.segment_checkpoints.run(work)
+            await in_thread(work)
         finally:
             for each in jobs:
                 self._flusher.resume(each)

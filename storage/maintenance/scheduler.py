@@ -13,11 +13,11 @@ from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 from kavka.runtime.time_slicing import iterate_timed
 from kavka.storage.checkpoints import HIGH_WATERMARKS, LOG_START_OFFSETS, RECOVERY_POINTS
-from kavka.storage.directories.log_directories import LogDirectories
 from kavka.storage.log.flush import Flusher
 from kavka.storage.log.log import Log
 from kavka.storage.maintenance.checkpointer import Checkpointer
 from kavka.storage.maintenance.retention import RetentionLogManager, expire
+from kavka.storage.maintenance.scrubber import InThread
 from kavka.storage.open_files import OpenFiles
 
 log = get_logger("kavka.storage.upkeep.upkeep")
@@ -33,10 +33,9 @@ class MaintenanceLogManager(RetentionLogManager, Protocol):
     def flusher(self) -> Flusher: ...
 
     @property
-    def directories(self) -> LogDirectories: ...
-
-    @property
     def open_files(self) -> OpenFiles: ...
+
+    def checkpoint_thread(self, path: str) -> InThread: ...
 
     def __iter__(self) -> Iterator[Log]: ...
 
@@ -110,7 +109,7 @@ class LogMaintenance:
         every(FLUSH_CHECK * 1000, FLUSH_CHECK, self.check_flush)
         every(FLUSH_CHECK * 1000, FLUSH_CHECK, self.flush_closed)
         self.checkpointer = Checkpointer(
-            self._logs, self._logs.flusher, self._logs.directories.disk_of, self._clock
+            self._logs, self._logs.flusher, self._logs.checkpoint_thread, self._clock
         )
         every(FLUSH_CHECK * 1000, FLUSH_CHECK, self.checkpointer.check)
         expiry_ms = number("producer.id.expiration.check.interval.ms")
