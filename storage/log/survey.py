@@ -183,11 +183,12 @@ class BatchReader:
             batch = self.batch_at(at)
             if batch is None or batch.base_offset >= self._limit or self.flaw(batch, expected):
                 continue
+            previous = batch.base_offset - 1, batch.leader_epoch
+            if damaged is not None and previous == (damaged.last_offset, damaged.leader_epoch):
+                return batch
             if not self._has_lost_offset(batch) and (
                 damaged is None
                 or at >= position + damaged.size
-                or (batch.base_offset - 1, batch.leader_epoch)
-                == (damaged.last_offset, damaged.leader_epoch)
                 or self._checksum_ok(damaged._replace(size=at - position))
             ):
                 return batch

@@ -69,7 +69,7 @@ class StoredLog:
         # A limit that is too low would cost intact batches, so two files must agree on it.
         limit = named if named == recovery_point > max(bases, default=0) else None
         for segment, following in zip(self.segments, [*bases[1:], limit], strict=False):
-            segment.next_base = following
+            segment.next_base, segment.known_end = following, recovery_point
         self._neighbours: list[BatchPosition] = []  # the intact batches around each loss
         self.producers: dict[int, ProducerEntry] | None = None  # as of the log end offset
         with suppress(CorruptSnapshot):

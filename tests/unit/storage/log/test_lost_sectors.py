@@ -2,6 +2,9 @@
 
 import pytest
 
+from kavka.storage.encryption.keys import NO_KEYS
+from kavka.storage.fs import FileSystem
+from kavka.storage.salvage.stored_log import StoredLog
 from tests.support.logs import PartitionDir, append
 from tests.unit.storage.recovery_support import change
 
@@ -64,3 +67,22 @@ def test_a_confirmed_last_batch_survives_the_next_start(tmp_path, has_index):
         next(tmp_path.glob("*/*.index")).unlink()
     log = home.open(recovery_point=offset + 1)
     assert (log.log_end_offset, log.segments.last.damage[0].last_offset) == (offset + 1, offset - 1)
+
+
+def test_the_header_before_a_lost_sector_confirms_the_last_batch(tmp_path):
+    home = PartitionDir(str(tmp_path / "orders-0"))
+    log = home.open()
+    append(log, "v" * 1_000)
+    append(log, "v" * (1_000 + (-5 - 2 * log.size) % 512))
+    sector = log.size + 5 - 512
+    append(log, "intact")
+    log.abandon()
+    change(log.segments.first.path, sector, bytes(512))
+    assert home.open(clean=False, recovery_point=2).log_end_offset == 3
+
+
+def test_salvage_keeps_a_last_batch_that_the_recovery_point_confirms(tmp_path):
+    _, offset = damaged(tmp_path, 6, 0)
+    stored = StoredLog(FileSystem(), str(tmp_path / "orders-0"), NO_KEYS, offset + 1)
+    (loss,) = stored.find_losses(is_compacted=False)
+    assert loss.damage.last_offset == offset - 1
