@@ -15,6 +15,7 @@ from kavka.cli.connection import with_default_port
 
 _KAFKAS_CONNECTION: Final = ("--bootstrap-server", "--command-config")
 _CONNECTION: Final = ("-b", "--brokers", *_KAFKAS_CONNECTION)
+_SECURITY: Final = ("acls", "users")  # rpk has them below "security"
 # kafkactl puts the verb first.
 _OBJECTS: Final = ("topics", "groups", "acls", "users", "schemas", "brokers")
 _LEADING_VERBS: Final = ("get", "list", "describe", "create", "alter", "delete")
@@ -53,6 +54,8 @@ def translate(context: click.Context, arguments: Sequence[str]) -> list[str]:
             stays = isinstance(command, click.Group) and option in own
             (done if stays else carried).extend(words[:count])
             del words[:count]
+        if not path and words[1:] and words[0] == "security" and _known(words[1], _SECURITY):
+            del words[0]
         if not path and words[1:] and words[0] in _LEADING_VERBS and _known(words[1], _OBJECTS):
             words[:2] = words[1], words[0]
         if words and (phrase := vocabulary.PHRASES.get(f"{path} {words[0]}".lstrip())) is not None:
@@ -92,7 +95,7 @@ def path_of(context: click.Context) -> str:
 def _expand(root: click.Context, phrase: list[str], arguments: list[str]) -> list[str]:
     """Join a phrase and its arguments. An option that ends it takes the NAME, wherever that is."""
     assert isinstance(root.command, click.Group)
-    if phrase and _is_option(phrase[-1]) and (command := root.command.get_command(root, phrase[0])):
+    if _is_option(phrase[-1]) and (command := root.command.get_command(root, phrase[0])):
         arguments, bare, _, _ = _scan(arguments, options_of(command))
         if not bare:
             return [*phrase[:-1], *arguments]

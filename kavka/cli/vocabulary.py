@@ -41,8 +41,8 @@ SYNONYMS: Final = {
 PHRASES: Final = {
     **dict.fromkeys(("broker", "brokers", "node", "nodes", "cluster metadata"), "cluster info"),
     **{f"cluster info {verb}": "cluster info" for verb in ("describe", "get", "list", "ls")},
+    "cluster describe": "cluster info",
     "cluster health": "doctor",
-    "security": "",
     "topics alter-config": "configs --alter --topic",
     "topics consume": "consume",
     "topics produce": "produce",

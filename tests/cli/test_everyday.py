@@ -44,10 +44,10 @@ def test_the_name_to_delete_is_not_a_pattern() -> None:
     assert output("topics list --topic a.*") == "a-b\n"
 
 
-def test_one_message_with_a_key() -> None:
+def test_messages_with_a_key() -> None:
     output("topic create keyed")
-    output("produce keyed -k ключ --value v")
-    assert output("consume keyed -o start -n 1 --print-keys") == "ключ\tv\n"
+    output("produce keyed -k ключ --value v --value w")
+    assert output("consume keyed -o start -n 2 --print-keys") == "ключ\tv\nключ\tw\n"
     assert parse(produce, ["--value"])[0].name == "--value-schema"  # the script's abbreviation
 
 

@@ -67,7 +67,7 @@ class _Input(NamedTuple):
     """The command line options that determine how lines are turned into records."""
 
     key: str | None
-    value: str | None
+    values: tuple[str, ...]
     line_reader: str
     reader_properties: tuple[str, ...]
     reader_config: str | None
@@ -117,7 +117,13 @@ class _Delivery(NamedTuple):
 @click.command()
 @click.option("--topic", required=True, metavar="TOPIC", help="The topic to produce to.")
 @click.option("--key", cls=OwnOption, help="The key of every message.")
-@click.option("--value", cls=OwnOption, help="Send this one message instead of standard input.")
+@click.option(
+    "--value",
+    "values",
+    cls=OwnOption,
+    multiple=True,
+    help="Send this message instead of standard input. Can be repeated.",
+)
 @click.option(
     "--compression-codec",
     "compression_type",
@@ -213,7 +219,7 @@ def produce(
     reader = LineReader(lines)
     if source.key is not None and reader.has_keys:
         raise click.UsageError("Option --key can't be used with parse.key=true")
-    if source.value is not None:
+    if source.values:
         reject_options("value", {"input-encoding": source.input_encoding})
     key_schema = choose_schema("key", topic, source.key_subject, lines, reader_class)
     if key_schema and not reader.has_keys and source.key is None:
@@ -246,7 +252,7 @@ def produce(
                 await producer.wait_for_cluster(cluster)
             registry = registry_client(connection, source.registry_url, lines)
             encoders += [(await each.encoder(registry)).encode for each in choices]
-        await producer.run(cluster, splitter, encoders, source.value)
+        await producer.run(cluster, splitter, encoders, source.values)
 
     connection.run(run)
     return 0
@@ -305,9 +311,9 @@ class _ConsoleProducer:
         cluster: "ClusterClient",
         splitter: LineSplitter,
         encoders: Sequence[RecordEncoder],
-        value: str | None,
+        values: Sequence[str],
     ) -> None:
-        """Send ``value`` or the input. Raises Abort if Ctrl-C or SIGTERM leaves input unsent."""
+        """Send ``values`` or the input. Raises Abort if Ctrl-C or SIGTERM leaves input unsent."""
         from kavka.cli.signals import stop_event
         from kavka.client.producer import partitions_to_write
         from kavka.client.topic_writer import TopicWriter
@@ -316,8 +322,8 @@ class _ConsoleProducer:
             await partitions_to_write(cluster, self._topic)  # a mistake fails before any input
         self._encoders = encoders
         self._writer = TopicWriter(cluster, self._topic, self._properties, RetryWarnings())
-        if value is not None:
-            await self._send([os.fsencode(value)])
+        if values:
+            await self._send([*map(os.fsencode, values)])
             return
         progress = ProgressLine()
         with stop_event() as stopped:
