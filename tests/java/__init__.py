@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.java.maven import write_project
+from tests.java.maven import LIBRARIES, write_project
 from tests.java.tools import Tools
 from tests.support.prerequisites import require_programs
 
@@ -56,7 +56,9 @@ def _listing(release: str) -> Path:
 
 def _is_fetched(release: str) -> bool:
     listing = _listing(release)
-    return listing.exists() and all(map(os.path.exists, listing.read_text().split(":")))
+    jars = listing.read_text() if listing.exists() else ""
+    versions = ("/{1}/{2}/".format(*each.split(":")) for each in LIBRARIES[release])
+    return all(each in jars for each in versions) and all(map(os.path.exists, jars.split(":")))
 
 
 @contextmanager
