@@ -2,11 +2,12 @@
 
 A Java producer sends unkeyed 1 KB records flat out to 300 partitions with three replicas, and a
 group reads them. Give each broker its own disk with ``--data-dirs``. A turn lasts until the
-consumer has every record. It runs once, whatever ``--rounds`` says.
+consumer and the disks have every record. It runs once, whatever ``--rounds`` says.
 """
 
 import itertools
 import os
+import time
 from typing import Final
 
 from bench.brokers import Kafka
@@ -15,7 +16,7 @@ from bench.clusters import running_cluster
 from bench.run import Run
 from bench.workload import Target, Workload, driving
 
-SECONDS: Final = 20.0  # long enough to fill the write cache of a 4 GB machine
+SECONDS: Final = 20.0
 BATCH_KB: Final = (16, 128)  # the first is the default
 
 
@@ -37,7 +38,10 @@ def _measure(run: Run, target: Target) -> None:
         with driving(Workload(label, "java", load), target) as driver:
             os.sync()
             turn = driver.turn(SECONDS * run.options.scale)
+            began = time.monotonic()
+            os.sync()  # otherwise a large page cache would hide a slow disk
+            seconds = turn.outcome.seconds + time.monotonic() - began
         if number:
-            rate = turn.outcome.records / turn.outcome.seconds
+            rate = turn.outcome.records / seconds
             run.results.add(f"{label}: records/s", name, rate)
             run.results.add(f"{label}: CPU µs per record", name, turn.cpu_per_record)

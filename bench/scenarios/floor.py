@@ -4,6 +4,9 @@ The server has a broker's messages, checksums and copies, and nothing else: no p
 producer state or metrics. A request is a fixed number of equal batches. The leader checks each,
 copies it into a mapped file and passes the request on, first to the followers and then to the
 consumer. Each of those answers with one byte, in place of its next Fetch.
+
+In ``wide``, a connection's five requests in flight are read and answered together. A replicated
+request has four batches, as the Java producer's have at that rate.
 """
 
 import itertools
@@ -20,7 +23,7 @@ from struct import pack_into
 from typing import Final
 
 from bench.background import Background
-from bench.brokers import Kavka
+from bench.brokers import DATA_DIRS
 from bench.measure import cpu_seconds, pinned_apart
 from bench.run import Run
 from bench.wire import batch_of
@@ -36,7 +39,8 @@ Socket = socket.socket
 
 class _Log:
     def __init__(self) -> None:
-        self._file = tempfile.TemporaryFile()  # noqa: SIM115 - open until the process is killed
+        home = DATA_DIRS[0] if DATA_DIRS else None
+        self._file = tempfile.TemporaryFile(dir=home)  # noqa: SIM115 - open until the kill
         self._start, self._at, self._offset = -WINDOW, WINDOW, 0
 
     def append(self, batch: memoryview, size: int) -> None:
@@ -154,4 +158,4 @@ def run(run: Run) -> None:
             "wide": _measure(1, 200, batch_of(210, 200), 10),
             "replicated": _measure(3, 1, batch_of(1034, 1024), 4, 2_000),
         }.items():
-            run.results.add(f"{name}: CPU µs per record", Kavka.name, cost)
+            run.results.add(f"{name}: CPU µs per record", "floor", cost)
