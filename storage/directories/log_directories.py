@@ -9,6 +9,7 @@ import errno
 import os
 from collections.abc import Callable, Iterator
 from enum import Enum, auto
+from threading import Lock
 from typing import Final, Protocol
 
 from kavka.config.broker import BrokerConfig
@@ -17,7 +18,7 @@ from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
-from kavka.runtime.thread_pool import ThreadPoolFactory
+from kavka.runtime.thread_pool import ThreadPoolFactory, take_turns
 from kavka.storage.checkpoints import HIGH_WATERMARKS, LOG_START_OFFSETS, RECOVERY_POINTS
 from kavka.storage.directories import meta
 from kavka.storage.directories.disk import CHECK_SECONDS, Disk
@@ -440,10 +441,10 @@ class LogDirectories:
             self._watching.cancel()
         for directory in self:
             await loop.run_in_executor(None, self._disks[directory.path].stop)
-            logs = [*directory.logs]
+            logs, turn = [*directory.logs], Lock()
             shares = [logs[number::CLOSE_THREADS] for number in range(CLOSE_THREADS)]
             closed = await asyncio.gather(
-                *(loop.run_in_executor(None, _close_logs, share) for share in shares if share)
+                *(loop.run_in_executor(None, _close_logs, share, turn) for share in shares if share)
             )
             await loop.run_in_executor(None, _finish_shutdown, directory, all(closed))
 
@@ -454,15 +455,15 @@ def _unusable(path: str, reason: str) -> LogDirectoryError:
     )
 
 
-def _close_logs(logs: list[Log]) -> bool:
+def _close_logs(logs: list[Log], turn: Lock) -> bool:
     """Close ``logs`` and return whether all closed cleanly. Runs in a thread."""
     online = [each for each in logs if each.offline is None]
-    for each in online:
+    for each in take_turns(online, turn):
         with contextlib.suppress(KafkaError):  # close() retries unless the log went offline
             each.finish_active_segment()
-    flush_all([each for each in online if each.offline is None])
+    flush_all([each for each in online if each.offline is None], turn)
     clean = all(each.offline is None for each in online)
-    for each in logs:
+    for each in take_turns(logs, turn):
         try:
             each.close()
         except KafkaError as error:

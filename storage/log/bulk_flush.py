@@ -6,9 +6,11 @@ thousands of logs it is much faster to do all the writes first and then sync the
 
 import errno
 from collections.abc import Callable, Sequence
+from threading import Lock
 from typing import Final
 
 from kavka.protocol.errors import KafkaError
+from kavka.runtime.thread_pool import take_turns
 from kavka.storage.log.flush import FlushJob
 from kavka.storage.log.log import Log
 
@@ -19,20 +21,21 @@ A volume sync also waits for the writes of other programs, so it is not worthwhi
 """
 
 
-def flush_all(logs: Sequence[Log]) -> dict[Log, OSError]:
+def flush_all(logs: Sequence[Log], turn: "Lock | None" = None) -> dict[Log, OSError]:
     """Make all changes to ``logs`` durable, and return the error of each log that failed.
 
     The logs must be online and on the same ``FileSystem``. As with :meth:`Log.flush`, a failed log
     goes offline unless its error is transient. The files of the flushed logs are closed afterwards.
-    *Blocks.*
+    Threads that call this at the same time share a ``turn``. *Blocks.*
     """
+    turn = turn or Lock()
     due = [each for each in logs if _is_due(each)]
     volume = None
     if len(due) >= VOLUME_SYNC_MIN:
         volume = due[0].fs.shared_volume([each.directory for each in due])
     errors: dict[Log, OSError] = {}
     jobs: dict[Log, FlushJob] = {}
-    for each in due:
+    for each in take_turns(due, turn):
         try:
             job = each.begin_flush()
         except KafkaError as error:
@@ -55,7 +58,7 @@ def flush_all(logs: Sequence[Log]) -> dict[Log, OSError]:
             if job.error is None:
                 _attempt(job.rename_unsynced, [job])
         _attempt(lambda: fs.sync_volume(volume), [*jobs.values()])
-        for each, job in jobs.items():
+        for each, job in take_turns(jobs.items(), turn):
             if job.error is None and job.checkpoint is not None:
                 _attempt(job.checkpoint.write, [job])
             _finish(each, job, errors)

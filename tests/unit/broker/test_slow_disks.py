@@ -11,6 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from kavka.broker.produce.cold_tails import PERIOD_MS
 from kavka.broker.server import Server
 from kavka.config.broker import BrokerConfig
 from kavka.management.forwarding import BrokerPool
@@ -211,7 +212,9 @@ def test_the_zookeeper_check_of_console_pages_does_not_probe_disks(tmp_path: Pat
 
 
 @pytest.mark.parametrize("earlier", [1, 5], ids=["normal path", "fast path"])
-def test_an_append_to_an_evicted_page_waits_in_a_thread(tmp_path: Path, earlier: int) -> None:
+def test_an_append_to_an_evicted_page_waits_in_a_thread(
+    tmp_path, monkeypatch, earlier: int
+) -> None:
     batch = build_batch([Record(0, 0, None, b"value", ())], base_offset=0)
 
     def write(server: Server, fs: SlowDisk) -> None:
@@ -221,7 +224,9 @@ def test_an_append_to_an_evicted_page_waits_in_a_thread(tmp_path: Path, earlier:
             for _ in range(earlier):
                 (client if earlier > 1 else other).produce("cold", batch)
             log = server.broker.replicas.partition("cold", 0).log
-            fs.hung, log.tail_cached_in = log.directory, -1  # the period is over
+            fs.hung, clock = log.directory, server.broker.clock
+            later = clock.wall_ms() + PERIOD_MS
+            monkeypatch.setattr(type(clock), "wall_ms", lambda _: later)
             for _ in range(3):
                 client.send(produce_request("cold", batch), 7)
             assert fs.is_waiting.wait(PATIENCE)
