@@ -62,6 +62,7 @@ class PendingCheckpoint:
         self.offset = producers.end_offset
         self.backlog = 0  # the part of the log's backlog that it covers
         self.is_written = False
+        self.is_touched = False  # the file may no longer hold the slot's previous checkpoint
         self.syncs_file = self.syncs_names = False
         self._fs = fs
         self._path = os.path.join(segment.directory, CHECKPOINT_FILES[slot])
@@ -97,6 +98,7 @@ class PendingCheckpoint:
             with self._lock:
                 if self._is_cancelled or not self._data:
                     return
+                self.is_touched = True
                 file = fs.open(self._path, write=True, create=True)
             # A truncation or deletion from here on takes the file's name away.
             with closing(file):
@@ -190,7 +192,8 @@ class Checkpoints:
         if (pending := self._pending) is not None:
             pending.cancel()
             self._pending = None
-            slots.append(pending.slot)
+            if pending.is_touched:
+                slots.append(pending.slot)
         for slot in slots:
             self._delete(slot)
         if slots:
@@ -220,7 +223,9 @@ class Checkpoints:
                 active.windows = 0
             if active.size and not any(each.damage for each in segments):
                 slot = self._free_slot(high_watermark)
-                self._pending = pending = PendingCheckpoint(self._fs, slot, active, producers)
+                pending = PendingCheckpoint(self._fs, slot, active, producers)
+                pending.is_touched = self._pending is not None
+                self._pending = pending
                 pending.backlog, pending.syncs_file = self.backlog, self._syncs
                 pending.syncs_names = self._syncs and self._offsets[slot] <= active.base_offset
             self.backlog = 0

@@ -181,7 +181,9 @@ class FlushJob:
         if self._epochs is not None:
             with self._lock, self._names, self._retriable():
                 if not (self._done or self._detached):
-                    self._fs.rename(self._epochs[0] + TEMPORARY_SUFFIX, self._epochs[0])
+                    with closing(self._fs.open(self._epochs[0] + TEMPORARY_SUFFIX)) as file:
+                        self._fs.confirm_synced(file)
+                    self._fs.rename(file.path, self._epochs[0])
 
     def _wait_for_earlier_writes(self) -> None:
         if self._wait is not None:
@@ -203,6 +205,8 @@ class FlushJob:
             if not (self._detached or is_synced):
                 self._fs.sync_dir(path)
         if self.checkpoint is not None:
+            if is_synced:  # until the next volume sync, a power loss may leave only the older one
+                self.checkpoint.syncs_file = self.checkpoint.syncs_names = False
             self.checkpoint.encode()
             self.checkpoint.write()
 
@@ -256,6 +260,7 @@ def sync_together(fs: FileSystem, volume: str, jobs: Iterable[FlushJob]) -> bool
             job.rename_unsynced()
         if renaming:
             fs.sync_volume(volume)
+        fs.sync_dir(volume)  # a volume sync may not report a failure of the journal
     except OSError:  # it may be another program's, so each job's own syncs decide
         return False
     return True

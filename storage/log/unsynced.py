@@ -64,6 +64,7 @@ class UnsyncedState:
         """
         known = self._changed_from
         self._changed_from = offset if known is None else min(offset, known)
+        self.truncated()  # a running flush does not cover the change
         self.mark_new_entry()
 
     def mark_new_entry(self) -> None:

@@ -21,6 +21,7 @@ from kavka.storage.maintenance.scrubber import InThread
 from kavka.storage.open_files import descriptor_budget
 
 _BATCHES_MIN: Final = 256  # fewer are recovered as quickly as they are checkpointed
+_RETRY_SECONDS: Final = 30.0
 
 
 class Checkpointer:
@@ -55,7 +56,7 @@ class Checkpointer:
             due = [each for each in logs if together or _backlog(each) >= self.log_limit]
             if due and (home not in self.rounds or self.rounds[home].done()):
                 due.sort(key=_backlog, reverse=True)
-                del due[descriptor_budget() // len(behind) + 1 :]  # each job keeps its files open
+                del due[descriptor_budget() // 4 // len(behind) + 1 :]  # jobs keep files open
                 self.rounds[home] = start_logged(self._run(self._thread_of(home), due, together))
 
     async def _run(self, in_thread: InThread, logs: list[Log], together: bool) -> None:
@@ -72,16 +73,20 @@ class Checkpointer:
         await in_thread(partial(_cache_index_tails, logs))
         try:
             async for each in iterate_timed(logs, self._clock.monotonic):
-                # After a power loss, the previous checkpoint stands in for an unsynced one.
-                each.checkpoints.request(sync=not together)
-                if each.unsynced.needs_flush_before_append:  # that flush must keep its order
+                each.checkpoints.request()
+                if each.unsynced.needs_flush_before_append:  # it must wait for the recovery point
                     self._flusher.request(each)
                 elif (job := self._flusher.defer(each)) is not None:
                     jobs[each] = job
-            await in_thread(work)
-        finally:
+            done = in_thread(work)
+        except BaseException:
             for each in jobs:
                 self._flusher.resume(each)
+            raise
+        await done
+        written = (job.checkpoint and job.checkpoint.is_written for job in jobs.values())
+        if together and jobs and not any(written):
+            await asyncio.sleep(_RETRY_SECONDS)  # a full disk would be synced at every check
 
 
 def _cache_index_tails(logs: list[Log]) -> None:

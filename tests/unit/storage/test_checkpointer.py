@@ -24,7 +24,7 @@ from tests.unit.storage.recovery_support import fill
 )
 def test_limits(tmp_path, broker_limit, log_limit, expected, synced_logs):
     disks = Disks(tmp_path)
-    disks.fs.shared_volume, disks.fs.sync_volume = Mock(return_value="/"), Mock()
+    disks.fs.shared_volume, disks.fs.sync_volume = Mock(return_value=str(tmp_path)), Mock()
 
     async def write(manager):
         logs = [manager.get_or_create(TopicPartition("a", n), disks.topic()) for n in range(3)]
@@ -39,6 +39,7 @@ def test_limits(tmp_path, broker_limit, log_limit, expected, synced_logs):
         await asyncio.gather(*checkpointer.rounds.values())
         await flushed(manager)
         assert [each.checkpoints.newest for each in logs] == expected
+        assert disks.fs.sync_volume.called == (broker_limit < 800)
         assert sum(call.args[0].path.endswith(".log") for call in sync.mock_calls) == synced_logs
 
     disks.run(write)
@@ -61,7 +62,6 @@ def finish_together(log, job):
 def test_records_and_epochs_survive_a_power_loss_even_if_the_volume_sync_fails(log, fails):
     if fails:
         log.fs.sync_volume = Mock(side_effect=OSError(errno.EIO, "another program's file"))
-    log.checkpoints.request(sync=False)
     finish_together(log, log.begin_flush())
     assert log.recovery_point == 20
     for seed in range(10):
@@ -81,10 +81,32 @@ def test_an_overtaken_job_does_not_bring_back_older_epochs(log):
 
 
 def test_a_lost_write_that_the_volume_did_not_report_fails_the_log(log):
+    log.leader_epochs.dirty = False
     log.fs.confirm_synced = Mock(side_effect=OSError(errno.ENOSPC, "a thin volume"))
     with pytest.raises(KafkaError):
         finish_together(log, log.begin_flush())
     assert log.offline and (log.recovery_point, log.checkpoints.newest) == (0, -1)
+
+
+def test_epochs_with_a_lost_write_are_not_renamed(log):
+    log.fs.confirm_synced = Mock(side_effect=OSError(errno.EIO, "lost"))
+    assert not sync_together(log.fs, "/", [log.begin_flush()])
+    assert not log.fs.exists(log.leader_epochs.path)
+
+
+def test_a_truncation_cancels_an_unwritten_checkpoint_without_a_sync(log):
+    job, log.fs.trace = log.begin_flush(), []
+    log.checkpoints.truncate_to(19)
+    assert not log.fs.trace
+    finish_together(log, job)
+    assert not job.checkpoint.is_written
+
+
+def test_a_change_during_a_flush_needs_another(log):
+    job = log.begin_flush()
+    log.unsynced.mark_changed(20)
+    finish_together(log, job)
+    assert log.unsynced.needs_flush_before_append
 
 
 @pytest.mark.skipif(not platform.LINUX, reason="needs sync_file_range")
