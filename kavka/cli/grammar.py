@@ -96,10 +96,13 @@ def _expand(root: click.Context, phrase: list[str], arguments: list[str]) -> lis
     """Join a phrase and its arguments. An option that ends it takes the NAME, wherever that is."""
     assert isinstance(root.command, click.Group)
     if _is_option(phrase[-1]) and (command := root.command.get_command(root, phrase[0])):
-        arguments, bare, _, _ = _scan(arguments, options_of(command))
+        words, bare, given, _ = _scan(arguments, options := options_of(command))
+        if options[phrase[-1]].is_flag:
+            has_start = given.keys() & {phrase[-1], "--offset", "--share"}
+            return [*(phrase[:-1] if has_start else phrase), *arguments]
         if not bare:
-            return [*phrase[:-1], *arguments]
-        arguments.insert(0, arguments.pop(bare[0]))
+            return [*phrase[:-1], *words]
+        arguments = [words.pop(bare[0]), *words]
     return [*phrase, *arguments]
 
 
@@ -124,6 +127,10 @@ def _wrong_word(context: click.Context, word: str, names: Collection[str]) -> cl
 
 def _translate_arguments(context: click.Context, arguments: Sequence[str]) -> list[str]:
     path, options = path_of(context), options_of(context.command)
+    line = " ".join(each.replace(" ", "_") for each in arguments)  # a value stays one word
+    for pattern, hint in vocabulary.LINE_HINTS.items():
+        if found := re.match(f"{pattern} ", f"{path} {line} "):
+            raise click.UsageError(f"{found[2]!r} is not supported here. Use {hint}", context)
     words, bare, given, renamed = _scan(arguments, options)
     actions = {*given, *(f"--{_known(words[at], ['alter', 'delete'])}" for at in bare[:1])}
     # Only Kafka's own --topic may select the topics to change by a pattern.

@@ -44,7 +44,7 @@ PHRASES: Final = {
     "cluster describe": "cluster info",
     "cluster health": "doctor",
     "topics alter-config": "configs --alter --topic",
-    "topics consume": "consume",
+    "topics consume": "consume --from-beginning",  # as in rpk, unless an offset is given
     "topics produce": "produce",
 }
 """Words whose work another command does."""
@@ -53,6 +53,7 @@ OPTIONS: Final = {
     "-b": ("--bootstrap-server",),
     "-c": ("--config",),
     "-g": ("--group",),
+    "-H": ("--header",),
     "-k": ("--key",),
     "-n": ("--max-messages", "--limit"),
     "-o": ("--output", "--offset"),
@@ -83,9 +84,13 @@ PRINTED: Final = {
 HINTS: Final = {
     **dict.fromkeys(
         ("groups seek", "groups commit", "reset"),
-        "groups reset-offsets GROUP --topic TOPIC --to-earliest",
+        "groups reset-offsets GROUP --topic TOPIC --to-earliest --execute",
     ),
     **dict.fromkeys(("users add", "users create"), "users set"),
+    **dict.fromkeys(
+        ("topics trim", "topics trim-prefix"), "records delete TOPIC --before-offset N"
+    ),
+    "cluster config": "configs describe --entity-type brokers --all",
     "groups lag": "groups describe",
     "run": "serve",
     "status": "doctor",
@@ -94,6 +99,17 @@ HINTS: Final = {
 }
 """Commands that are only suggested, because their effect or arguments differ from the guess."""
 
+_NEWEST: Final = "'kavka records find TOPIC --newest -n COUNT'"
+
+LINE_HINTS: Final = {
+    r"consume (.* )?-o[ =]?(-\d+)": _NEWEST,
+    r"consume (.* )?-o[ =]?(\S*[:@]\S*)": "'kavka records find TOPIC', with --offset or --since",
+    r"consume (.* )?-o[ =]?(end|newest)": "'kavka consume TOPIC', which starts at the end",
+    r"topics describe (.* )?(-p|-a|--print-partitions)": "'kavka records offsets TOPIC'",
+    r"topics describe (.* )?(-c|--print-configs)": "'kavka configs describe --topic TOPIC --all'",
+}
+"""Alternatives to an option that exists with another meaning. The last group is the wrong word."""
+
 OPTION_HINTS: Final = {
     (path, option): hint
     for path, options, hint in (
@@ -101,7 +117,13 @@ OPTION_HINTS: Final = {
         ("groups", "--to --offset", "--to-earliest, --to-latest, --to-offset or --to-datetime"),
         ("groups", "--all-partitions", "--topic TOPIC, which selects all its partitions"),
         ("groups", "--noconfirm", "--execute"),
-        ("produce", "-H --header", "--property parse.headers=true and lines of K:V<tab>VALUE"),
+        ("consume", "-f --format", "--print-keys, --print-headers or --json"),
+        ("consume", "--tail", _NEWEST),
+        (
+            "produce",
+            "-f --format --separator",
+            "--property parse.key=true --property key.separator=:",
+        ),
         ("users set", "-p --password", "--password-file or the prompt"),
     )
     for option in options.split()

@@ -49,7 +49,9 @@ class TopicWriter:
         topic: str,
         properties: ProducerProperties,
         on_retry: Callable[[Exception], None],
+        partition: int | None = None,
     ) -> None:
+        self._partition = partition  # of all records, whatever their keys
         self._cluster = cluster
         self._topic = topic
         self._properties = properties
@@ -119,6 +121,8 @@ class TopicWriter:
         if self._now() >= self._refresh_at:
             seconds = properties.delivery_timeout if self.has_found_topic else properties.max_block
             await self._retrying(self._refresh, self._now() + seconds)
+        if self._partition is not None:
+            return {self._partition: [[*indexes]]}
         partitioner = self._partitioner
         assert partitioner is not None
         partitioner.next_batch()

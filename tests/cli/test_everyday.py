@@ -114,3 +114,11 @@ def test_users_of_a_running_standalone_broker(
         monkeypatch.setenv("KAVKA_COMMAND_CONFIG", "login")
         listed = output(f"users list {secured}")
     assert "eve" in listed and listed == output(f"users list {secured}")
+
+
+def test_a_message_with_headers_to_one_partition() -> None:
+    output("topic create placed -p 30")
+    output("topic produce placed -k k -p 7 -H a:b:c -H d: --value v")
+    shown = output("topic consume placed -n 1 --print-headers --print-partitions")
+    assert shown == "Partition:7\ta:b:c,d:\tv\n"
+    assert "has no partition 30" in output("produce placed -p 30 --value v", 1)

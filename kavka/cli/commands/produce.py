@@ -63,10 +63,19 @@ def _schema_option(part: str) -> Callable[[Callable[..., int]], Callable[..., in
     )
 
 
+def _header(text: str) -> tuple[str, bytes]:
+    name, colon, value = text.partition(":")
+    if not colon:
+        raise click.UsageError(f"--header {text!r} must have the form NAME:VALUE")
+    return name, os.fsencode(value)
+
+
 class _Input(NamedTuple):
     """The command line options that determine how lines are turned into records."""
 
     key: str | None
+    headers: tuple[str, ...]
+    partition: int | None
     values: tuple[str, ...]
     line_reader: str
     reader_properties: tuple[str, ...]
@@ -117,6 +126,15 @@ class _Delivery(NamedTuple):
 @click.command()
 @click.option("--topic", required=True, metavar="TOPIC", help="The topic to produce to.")
 @click.option("--key", cls=OwnOption, help="The key of every message.")
+@click.option(
+    "--header",
+    "headers",
+    cls=OwnOption,
+    multiple=True,
+    metavar="NAME:VALUE",
+    help="A header of every message. Can be repeated.",
+)
+@click.option("--partition", cls=OwnOption, type=int, help="The partition of every message.")
 @click.option(
     "--value",
     "values",
@@ -219,6 +237,7 @@ def produce(
     reader = LineReader(lines)
     if source.key is not None and reader.has_keys:
         raise click.UsageError("Option --key can't be used with parse.key=true")
+    headers = tuple(map(_header, source.headers))
     if source.values:
         reject_options("value", {"input-encoding": source.input_encoding})
     key_schema = choose_schema("key", topic, source.key_subject, lines, reader_class)
@@ -240,13 +259,15 @@ def produce(
     if is_script():
         connection = with_defaults(connection, {"client.id": "console-producer"})
     properties = delivery.properties(connection, topic)
-    producer = _ConsoleProducer(topic, reader, properties, sync, as_json, source.key)
+    producer = _ConsoleProducer(topic, reader, properties, sync, as_json, source)
     splitter = LineSplitter(source.input_encoding)
 
     async def run(cluster: "ClusterClient") -> None:
         encoders = [] if plain_key is None else [plain_key]
         if (key := source.key) is not None:
             encoders.insert(0, lambda message: message._replace(key=os.fsencode(key)))
+        if headers:
+            encoders.append(lambda message: message._replace(headers=message.headers + headers))
         if choices := [each for each in (key_schema, value_schema) if each]:
             if is_script():
                 await producer.wait_for_cluster(cluster)
@@ -281,9 +302,11 @@ class _ConsoleProducer:
         properties: "ProducerProperties",
         sync: bool,
         as_json: bool,
-        key: str | None,
+        source: _Input,
     ) -> None:
-        self._overhead = _RECORD_OVERHEAD + len(os.fsencode(key or ""))  # beside each line
+        added = os.fsencode(" ".join([source.key or "", *source.headers]))
+        self._overhead = _RECORD_OVERHEAD + len(added)  # beside each line
+        self._partition = source.partition
         self._topic = topic
         self._reader = reader
         self._properties = properties
@@ -318,10 +341,16 @@ class _ConsoleProducer:
         from kavka.client.producer import partitions_to_write
         from kavka.client.topic_writer import TopicWriter
 
-        if not is_script():
-            await partitions_to_write(cluster, self._topic)  # a mistake fails before any input
+        if not is_script():  # a mistake fails before any input
+            partitions = await partitions_to_write(cluster, self._topic)
+            if self._partition not in (None, *partitions):
+                raise click.ClickException(
+                    f"Topic {self._topic} has no partition {self._partition}"
+                )
         self._encoders = encoders
-        self._writer = TopicWriter(cluster, self._topic, self._properties, RetryWarnings())
+        self._writer = TopicWriter(
+            cluster, self._topic, self._properties, RetryWarnings(), self._partition
+        )
         if values:
             await self._send([*map(os.fsencode, values)])
             return

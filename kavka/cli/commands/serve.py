@@ -142,8 +142,8 @@ def serve(
     if port is not None:
         assignments += (f"port={port}",)
     loaded = load.read(path, os.environ, assignments, kafka_env=kafka_env)
-    if port is not None and (ephemeral or loaded.config.get_optional_str("listeners")):
-        raise click.UsageError("--port cannot be used with --ephemeral or the listeners setting")
+    if port is not None and loaded.config.get_optional_str("listeners"):
+        raise click.UsageError("--port cannot be used with the listeners setting")
     if schema_registry and not loaded.config.get_str(SCHEMA_REGISTRY_SETTING):
         console = "" if ephemeral else loaded.config.get_str("management.listener")
         host = console.rpartition(":")[0] if console else "127.0.0.1"

@@ -37,6 +37,8 @@ def commands(command: click.Command = cli, path: str = "") -> Iterator[tuple[str
         ("delete consumer-group a b", "groups --delete --group=a --group=b"),
         ("groups describe g --state -o json", "groups --describe --group=g --state --json"),
         ("topic consume t -o start", "consume --topic=t --from-beginning"),
+        ("topic consume t", "consume --topic=t --from-beginning"),
+        ("topic consume t -p0 -o5", "consume --topic=t --partition 0 --offset 5"),
         ("export t -o json", "export --topic=t --output json"),
         ("configs alter -t t --set a=1", "configs --alter --topic t --add-config a=1"),
         ("topic alter-config --set a=1 t", "configs --alter --topic t --add-config a=1"),
@@ -108,6 +110,10 @@ def test_no_option_or_value_is_translated() -> None:
         ("groups delete offsets g -b 127.0.0.1:1", "or with the verb delete-offsets"),
         ("delete group offset g -b 127.0.0.1:1", "or with the verb delete-offsets"),
         ("produce t -k a --property parse.key=true", "used with parse.key=true"),
+        ("topic consume t -o -1", "'kavka records find TOPIC --newest"),
+        ("topic consume t -o :end -f %v", "'kavka records find TOPIC'"),
+        ("topic describe t -p", "'kavka records offsets TOPIC'"),
+        ("produce t -H a", "NAME:VALUE"),
         ("consume t --exit", "Use --timeout-ms"),
         ("users set a --password=b", "Use --password-file"),
         ("serve --ephemeral --data-dir a", "--data-dir cannot be used"),
@@ -125,9 +131,11 @@ def test_usage_errors(line: str, said: str) -> None:
 def test_option_hints_name_real_options() -> None:
     by_path = dict(commands())
     for (path, wrong), hint in vocabulary.OPTION_HINTS.items():
-        options = options_of(by_path[path])
+        options = options_of(by_path[path]) | vocabulary.PRINTED
         assert wrong not in options
-        assert {each.rstrip(",") for each in hint.split() if each[0] == "-"} <= options.keys()
+        assert {
+            each.rstrip(",") for each in hint.partition("'")[0].split() if each[0] == "-"
+        } <= options.keys()
 
 
 def test_data_dir_overrides_the_setting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
