@@ -88,7 +88,7 @@ HINTS: Final = {
     ),
     **dict.fromkeys(("users add", "users create"), "users set"),
     **dict.fromkeys(
-        ("topics trim", "topics trim-prefix"), "records delete TOPIC --before-offset N"
+        ("topics trim", "topics trim-prefix"), "records delete TOPIC -p P --before-offset N"
     ),
     "cluster config": "configs describe --entity-type brokers --all",
     "groups lag": "groups describe",
@@ -103,10 +103,11 @@ _NEWEST: Final = "'kavka records find TOPIC --newest -n COUNT'"
 
 LINE_HINTS: Final = {
     r"consume (.* )?-o[ =]?(-\d+)": _NEWEST,
-    r"consume (.* )?-o[ =]?(\S*[:@]\S*)": "'kavka records find TOPIC', with --offset or --since",
+    r"consume (.* )?-o[ =]?(\S*[:@]\S*)": "'kavka records find TOPIC', which stops at the end",
     r"consume (.* )?-o[ =]?(end|newest)": "'kavka consume TOPIC', which starts at the end",
-    r"topics describe (.* )?(-p|-a|--print-partitions)": "'kavka records offsets TOPIC'",
+    r"topics describe (.* )?(-p|--print-partitions)": "'kavka records offsets TOPIC'",
     r"topics describe (.* )?(-c|--print-configs)": "'kavka configs describe --topic TOPIC --all'",
+    r"topics describe (.* )?(-a)": "'kavka topics describe TOPIC' and 'kavka records offsets'",
 }
 """Alternatives to an option that exists with another meaning. The last group is the wrong word."""
 

@@ -79,7 +79,7 @@ class Checkpointer:
                 elif (job := self._flusher.defer(each)) is not None:
                     jobs[each] = job
             done = in_thread(work)
-        except BaseException:
+        except BaseException:  # no thread will run the jobs, and shutdown waits for them
             for each in jobs:
                 self._flusher.resume(each)
             raise
