@@ -6,6 +6,7 @@ unchanged. A misspelled word is an error: its correction is suggested, and never
 
 import re
 from collections.abc import Collection, Mapping, Sequence
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 import click
@@ -127,10 +128,7 @@ def _wrong_word(context: click.Context, word: str, names: Collection[str]) -> cl
 
 def _translate_arguments(context: click.Context, arguments: Sequence[str]) -> list[str]:
     path, options = path_of(context), options_of(context.command)
-    line = " ".join(each.replace(" ", "_") for each in arguments)  # a value stays one word
-    for pattern, hint in vocabulary.LINE_HINTS.items():
-        if found := re.match(f"{pattern} ", f"{path} {line} "):
-            raise click.UsageError(f"{found[2]!r} is not supported here. Use {hint}", context)
+    _reject_other_meanings(context, arguments, options)
     words, bare, given, renamed = _scan(arguments, options)
     actions = {*given, *(f"--{_known(words[at], ['alter', 'delete'])}" for at in bare[:1])}
     # Only Kafka's own --topic may select the topics to change by a pattern.
@@ -162,6 +160,21 @@ def _translate_arguments(context: click.Context, arguments: Sequence[str]) -> li
         added += [f"{option}={name}" for name in (names if options[option].multiple else names[:1])]
     used = bare[: len(added)]
     return [*added, *(word for at, word in enumerate(words) if at not in used)]
+
+
+def _reject_other_meanings(
+    context: click.Context, arguments: Sequence[str], options: Mapping[str, click.Option]
+) -> None:
+    """Raise UsageError for a line in ``LINE_HINTS``. Only the value of ``-o`` is looked at."""
+    with_value = {name for name, each in options.items() if not each.is_flag} - {"-o"}
+    line = " ".join(
+        word
+        for before, word in pairwise(["", *arguments])
+        if before not in with_value and " " not in word
+    )
+    for pattern, hint in vocabulary.LINE_HINTS.items():
+        if found := re.match(f"{pattern} ", f"{path_of(context)} {line} "):
+            raise click.UsageError(f"{found[2]!r} is not supported here. Use {hint}", context)
 
 
 def _names_a_target(given: Mapping[str, str]) -> bool:

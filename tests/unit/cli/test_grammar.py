@@ -74,6 +74,7 @@ def test_translation(line: str, meant: str) -> None:
         "groups --delete --group a b",
         "groups --delete list",
         "consume --topic a b",
+        "consume --topic -oend --group -orders:v1",
         "serve --conf -c",
         "transactions --bootstrap-server list list",
         "users set -- -b",
@@ -133,9 +134,11 @@ def test_option_hints_name_real_options() -> None:
     for (path, wrong), hint in vocabulary.OPTION_HINTS.items():
         options = options_of(by_path[path]) | vocabulary.PRINTED
         assert wrong not in options
-        assert {
-            each.rstrip(",") for each in hint.partition("'")[0].split() if each[0] == "-"
-        } <= options.keys()
+        own, _, other = hint.partition("'kavka ")
+        assert {each.rstrip(",") for each in own.split() if each[0] == "-"} <= options.keys()
+        if other:
+            options = options_of(by_path[other.partition(" TOPIC")[0]])
+            assert {each for each in other.split() if each[0] == "-"} <= options.keys()
 
 
 def test_data_dir_overrides_the_setting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
