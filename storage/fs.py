@@ -192,7 +192,7 @@ class FileSystem:
         return os.fstat(file.fileno()).st_size
 
     def written_end(self, file: File, start: int, end: int) -> int:
-        """Return a position from which ``[start, end)`` is known to be zeros, or else ``end``."""
+        """Return where the holes before ``end`` begin, or else ``end``. This is only a hint."""
         return platform.written_end(file.fileno(), start, end) if type(self) is FileSystem else end
 
     def map(self, file: File, length: int, *, offset: int = 0, write: bool = False) -> memoryview:

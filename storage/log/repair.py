@@ -378,7 +378,7 @@ class LogRepair:
             # A wrong entry points at other data, and not at zeros or beyond the file.
             return (
                 entry.offset
-                if 0 < entry.position == segment.reader().data_end(entry.position)
+                if 0 < entry.position == segment.reader().data_end(entry.position, -2)
                 else -1
             )
         if segment.size and self._may_have_gap(segment.next_base):

@@ -38,11 +38,9 @@ class SegmentRecovery:
             segment.rewind(start.mark)
             expected = start.offset
         segment.damage = ()
-        data_end, batches = reader.data_end(segment.size), reader.survey(segment.size, expected)
-        while segment.size < data_end and (batch := next(batches, None)):
+        for batch in reader.survey(segment.size, expected):
             if isinstance(batch, Damage):
-                is_last = batch.position + batch.size == end
-                size = data_end - batch.position if is_last else batch.size
+                size = min(batch.size, reader.data_end(batch.position, expected) - batch.position)
                 self._skip(segment, batch._replace(size=size))
                 expected = batch.last_offset + 1
                 continue

@@ -19,6 +19,7 @@ from kavka.storage.log.batch_scan import BatchPosition, parse_batch
 _FIRST_READ: Final = 1 << 13  # bytes; doubles with each read, because most surveys are short
 _LARGEST_READ: Final = 1 << 20
 _SECTOR: Final = 512
+_HOLE_MARGIN: Final = 1 << 16  # the part of a reported hole that is read nevertheless
 _UNREADABLE_PAGES_MAX: Final = 16  # in one read; with more, the disk has failed
 
 
@@ -83,7 +84,8 @@ class BatchReader:
     ) -> None:
         self._fs = fs
         self._file = file
-        self._end = self._data_end = end  # reading ahead would cache the preallocated space
+        self._end = end
+        self._data_end = -1  # only zeros follow; -1 until it is needed
         self._limit = offset_limit
         self._known_end = known_end
         self._chunk = b""
@@ -117,7 +119,7 @@ class BatchReader:
     def _need(self, position: int, size: int) -> int:
         """Buffer ``size`` bytes from ``position``, and return their index in the buffer."""
         if position < self._start or position + size > self._start + len(self._chunk):
-            size = max(size, min(self._read_size, self._data_end - position))
+            size = max(size, min(self._read_size, self._end - position))
             self._read_size = min(2 * self._read_size, _LARGEST_READ)
             data = read_around_errors(self._fs, self._file, size, position)
             self._chunk, self._start = data.ljust(size, b"\xff"), position  # the file may be cut
@@ -179,7 +181,7 @@ class BatchReader:
         damaged = self._header_at(position)
         if damaged is not None and not expected <= damaged.base_offset < self._limit:
             damaged = None
-        for at in self._candidates(position + 1, expected):
+        for at in self._candidates(position, expected):
             batch = self.batch_at(at)
             if batch is None or batch.base_offset >= self._limit or self.flaw(batch, expected):
                 continue
@@ -210,24 +212,43 @@ class BatchReader:
         return not any(self._chunk[at : at + _SECTOR])
 
     def _candidates(self, position: int, expected: int) -> Iterator[int]:
-        """Yield the positions whose bytes could start a batch, without Python code per byte."""
+        """Yield the later positions that could start a batch, without Python code per byte."""
         highs = {each.to_bytes(8, "big")[:4] for each in (expected, self._limit)}
         offset = b"(?:%b)...." % b"|".join(map(re.escape, sorted(highs)))
         pattern = re.compile(rb"(?s)(?=%b(?!\0{4})[\0-\x7f].{7}[\0-\x02\x12])" % offset)
-        end = self._fs.written_end(self._file, position, self._end)
-        for start in range(position, end, _FIRST_READ):
+        for start in range(position + 1, self.data_end(position, expected), _FIRST_READ):
             size = min(_FIRST_READ + MAGIC_OFFSET, self._end - start)
             at = self._need(start, size)
             if (data := self._chunk[at : at + size]) != bytes(size):
                 yield from (start + found.start() for found in pattern.finditer(data))
 
-    def data_end(self, position: int) -> int:
-        """Return the position after the file's last non-zero byte, but at least ``position``."""
-        end = self._data_end = self._fs.written_end(self._file, position, self._end)
-        while end > position:
-            start = max(position, end - _LARGEST_READ)
-            data = read_around_errors(self._fs, self._file, end - start, start)
-            if data != bytes(len(data)):
-                return start + len(data.rstrip(b"\0"))
-            end = start
-        return position
+    def data_end(self, position: int, expected: int) -> int:
+        """Return the position after the file's last non-zero byte, but at least ``position``.
+
+        ``position`` follows an intact batch, and ``expected`` is the offset there.
+        """
+        if self._data_end < 0:
+            end, step, length = self._written_end(position, expected), _HOLE_MARGIN, 0
+            while end > position and not length:
+                start = max(position, end - step)
+                length = self._length(start, end)
+                end, step = start + length, _LARGEST_READ
+            self._data_end = end
+        return max(position, self._data_end)
+
+    def _length(self, start: int, end: int) -> int:
+        """Return the length of a range without its trailing zeros."""
+        data = read_around_errors(self._fs, self._file, end - start, start)
+        return 0 if data == bytes(len(data)) else len(data.rstrip(b"\0"))
+
+    def _written_end(self, position: int, expected: int) -> int:
+        """Return where the preallocated space begins, which saves reading all of it.
+
+        Some file systems report holes that have data. So a hole counts only if no record is known
+        to be missing, the bytes that were read lie before it, and it reads as zeros at its start.
+        """
+        if position and expected >= self._known_end:
+            hole = self._fs.written_end(self._file, position - 1, self._end)
+            if position <= hole < self._end and not self._length(hole, hole + _HOLE_MARGIN):
+                return hole
+        return self._end

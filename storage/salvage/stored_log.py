@@ -96,7 +96,7 @@ class StoredLog:
                     stretches.setdefault(len(losses) + len(gaps), [each, each])[1] = each
                 elif each.position + each.size < segment.size:
                     losses.append(self._loss(segment, each))
-                elif expected < end or reader.data_end(each.position) > each.position:
+                elif expected < end or reader.data_end(each.position, expected) > each.position:
                     losses.append(self._loss(segment, each._replace(last_offset=end - 1)))
                 expected = each.last_offset + 1
             if expected < end:
