@@ -96,17 +96,19 @@ def span_at(fs: FileSystem, file: File, position: int, end: int) -> tuple[int, i
     return base_offset, base_offset + last_offset_delta, size
 
 
-def position_of(
+def approach(
     fs: FileSystem, file: File, entry: tuple[int, int], end: int, offset: int
-) -> int | None:
-    """Return the position of the batch that contains ``offset``, searching from an index entry.
+) -> tuple[int | None, int, int]:
+    """Follow the headers from an index entry towards ``offset``.
 
-    Returns None at anything unusual, such as a gap, an old format or an entry that does not match.
+    Returns the position of the batch that contains ``offset``, or None at anything unusual, such as
+    a gap, an old format or an entry that does not match. The other results are the position of the
+    last batch that was passed, and the offset expected there, or -1 if that batch is the entry's.
     This runs for every fetch, so unlike :func:`scan` it creates no objects for the skipped batches.
     """
     indexed_offset, start = entry
-    position = chunk_start = start
-    chunk, read_size, previous = b"", HEADER_SIZE, -1
+    position = passed = chunk_start = start
+    chunk, read_size, expected, before = b"", HEADER_SIZE, -1, -1
     while end - position >= HEADER_SIZE:
         at = position - chunk_start
         if at + HEADER_SIZE > len(chunk):
@@ -119,12 +121,12 @@ def position_of(
         if (magic != 2 and magic != ENCRYPTED) or size < HEADER_SIZE or position + size > end:
             break
         last = base_offset + last_offset_delta
-        if not previous < base_offset <= offset or (
+        if not expected <= base_offset <= offset or (
             position == start > 0 and last > indexed_offset
         ):
             break
         if last >= offset:
-            return position
-        position, previous = position + size, last
+            return position, passed, before
+        passed, before, position, expected = position, expected, position + size, last + 1
         read_size = _CHUNK if size < _CHUNK else HEADER_SIZE
-    return None
+    return None, passed, before

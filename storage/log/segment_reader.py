@@ -1,7 +1,7 @@
 """The read path of a segment: searches and scans that never pass damage unnoticed.
 
 Both read only batch headers while those are as expected. Anything else, even an offset gap, is
-settled by verifying the batches nearby. Damage is recorded, and its bytes stay where they are.
+settled by verifying its neighbours. Damage is recorded, and its bytes stay where they are.
 """
 
 from collections.abc import Callable, Iterator
@@ -12,7 +12,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.loggers import get_logger
 from kavka.storage.encryption.batches import ENCRYPTED, decrypt
 from kavka.storage.fs import File
-from kavka.storage.log.batch_scan import BatchPosition, position_of, scan, span_at
+from kavka.storage.log.batch_scan import BatchPosition, approach, scan, span_at
 from kavka.storage.log.index import OffsetIndex, OffsetPosition
 from kavka.storage.log.segment_file import SegmentFile
 from kavka.storage.log.survey import BatchReader, Damage
@@ -125,9 +125,25 @@ class SegmentReader(SegmentFile):
                 return known.position
             if known.last_offset < offset and known.position + known.size > position:
                 position, expected = known.position + known.size, known.last_offset + 1
+        # A copied replica has a megabyte between index entries, too much to verify for each gap.
+        with suppress(OSError):
+            _, *before = approach(self._fs, self.file(), (offset, position), self.size, offset)
+            if (neighbour := self._intact_up_to(offset, *before)) is not None:
+                return neighbour
         for found in self.reader().survey(position, expected):
             if isinstance(found, Damage):
                 self.mark(found)
+            if found.last_offset >= offset:
+                return found.position
+        return self.size
+
+    def _intact_up_to(self, offset: int, position: int, expected: int) -> int | None:
+        """Return the result of :meth:`verify` if nothing from ``position`` is damaged."""
+        if expected < 0:
+            return None
+        for found in self.reader().survey(position, expected):
+            if isinstance(found, Damage):
+                return None  # it may begin earlier
             if found.last_offset >= offset:
                 return found.position
         return self.size
@@ -145,7 +161,9 @@ class SegmentReader(SegmentFile):
         entry = self.offset_index.lookup(offset)
         if not self.damage:
             try:
-                position = position_of(self._fs, self.file(), entry, self.size, offset)
+                position, at, expected = approach(self._fs, self.file(), entry, self.size, offset)
+                if position is None:
+                    position = self._intact_up_to(offset, at, expected)
             except OSError:  # verify() tells a bad sector from a failed disk
                 position = None
             if position is not None:

@@ -46,6 +46,7 @@ def screen(data: bytes, offset: int, available: int) -> Screened:
         base, length, epoch, magic, crc, delta = _HEAD.unpack_from(data, at)
         after = at + length + LOG_OVERHEAD
         if at and end < after <= available:
+            has_gap &= base < offset
             break  # the next read starts with it
         if magic == 2 or magic == ENCRYPTED:
             seed = 0 if magic == 2 else CRC_OF_FORMAT
