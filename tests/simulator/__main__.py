@@ -6,6 +6,7 @@ the event trace. ``--plain`` disables all traits, which halves the time per sche
 snapshots, and wipes or restores ZooKeeper.
 ``--cut-offs`` silences brokers, and cuts them off from ZooKeeper or from each other.
 ``--damage`` damages records on one broker, and ``--scrubs`` runs similar plans without damage.
+``--compacted`` copies, stops and damages the replicas of a compacted topic.
 """
 
 import asyncio
@@ -14,6 +15,7 @@ import logging
 import sys
 import time
 
+from tests.simulator.compacted import simulate_compacted
 from tests.simulator.scenario import Plan, SimulationResult, simulate
 
 PLANS = {
@@ -35,30 +37,35 @@ class TraceHandler(logging.Handler):
             loop.world.note(f"  {loop.name}: {record.getMessage()}")
 
 
-def report(result: SimulationResult, plan: Plan) -> None:
-    outcome = f"{result.problem} {plan}" if result.problem else "passed"
-    print(f"{result.seed}: {result.schedules} schedules; {outcome}", flush=True)
+def run(seed: int) -> SimulationResult:
+    """Run a seed in the mode that the command line selects."""
+    if "--compacted" in sys.argv:
+        return simulate_compacted(seed)
+    plan = next((PLANS[text] for text in sys.argv if text in PLANS), Plan.of)(seed)
+    result = simulate(seed, plan)
+    return result._replace(problem=result.problem and f"{result.problem} {plan}")
+
+
+def report(result: SimulationResult) -> None:
+    print(f"{result.seed}: {result.schedules} schedules; {result.problem or 'passed'}", flush=True)
 
 
 def main() -> int:
     logging.getLogger("kavka").setLevel(logging.CRITICAL + 1)  # disks fail on purpose
     sys.unraisablehook = lambda _: None  # coroutines of killed brokers fail in their cleanup
     gc.disable()  # saves 10 %; there is little garbage until a run ends
-    plan_of = next((PLANS[text] for text in sys.argv if text in PLANS), Plan.of)
-    numbers = [int(text) for text in sys.argv[1:] if text not in PLANS]
+    numbers = [int(text) for text in sys.argv[1:] if text not in (*PLANS, "--compacted")]
     if len(numbers) == 1:
         logging.getLogger("kavka").setLevel(logging.INFO)
         logging.getLogger("kavka").addHandler(TraceHandler())
-        plan = plan_of(numbers[0])
-        result = simulate(numbers[0], plan)
+        result = run(numbers[0])
         print("\n".join(result.trace))
-        report(result, plan)
+        report(result)
         return result.problem is not None
     first, count = numbers or (0, 20)
     bad = schedules = evictions = wrong_evictions = damages = 0
     for seed in range(first, first + count):
-        plan = plan_of(seed)
-        result = simulate(seed, plan)
+        result = run(seed)
         gc.collect(0 if seed % 20 else 2)
         schedules += result.schedules
         evictions += result.evictions
@@ -66,7 +73,7 @@ def main() -> int:
         damages += result.damages
         bad += result.problem is not None
         if result.problem is not None or count <= 100:
-            report(result, plan)
+            report(result)
         elif seed % 20 == 0:
             print(f"{seed}: {schedules} schedules so far, {bad} problems", flush=True)
     print(f"{evictions} evictions, {wrong_evictions} of them of running brokers; {damages} damages")

@@ -35,11 +35,15 @@ def delete(cluster, name):
     return response.responses[0].error_code
 
 
-def reassign(cluster, replicas, version=0, **options):
+def reassignment(replicas, **options):
     topic = k45.ReassignableTopic(
         name="t", partitions=[k45.ReassignablePartition(replicas=replicas)]
     )
-    request = k45.AlterPartitionReassignmentsRequest(topics=[topic], **options)
+    return k45.AlterPartitionReassignmentsRequest(topics=[topic], **options)
+
+
+def reassign(cluster, replicas, version=0, **options):
+    request = reassignment(replicas, **options)
     response_class = k45.AlterPartitionReassignmentsResponse
     response = cluster.call(cluster.controller(), request, response_class, version)
     return response.responses[0].partitions[0].error_code

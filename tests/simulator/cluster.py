@@ -34,8 +34,8 @@ CLIENT = 1000
 class Cluster:
     """Brokers 1, 2 and 3 without a nemesis. Broker 1 is the preferred leader of all partitions."""
 
-    def __init__(self, partitions: int = 1, **settings: str) -> None:
-        self.world = World(1)
+    def __init__(self, partitions: int = 1, *, seed: int = 1, **settings: str) -> None:
+        self.world = World(seed)
         self.network = Network(self.world)
         self.outside = NetworkLoop(self.network, CLIENT, "outside")
         self.zookeeper = ZooKeeper(self.world, Loop(self.world, "zookeeper"))
