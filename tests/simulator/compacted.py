@@ -65,6 +65,7 @@ class Run:
         self.policy, self.replicas = "compact", [1, 2, 3]  # as last requested
         self.throttle = None  # the setting that lists the throttled replicas
         self.away = set()
+        self.dropped = set()  # brokers whose logs a reassignment may be about to delete
         self.resent = set()  # serial numbers of values that may be in the log twice
         self.complete_at = dict.fromkeys(self.nodes, self.world.now)
         self.schedules = self.damages = 0
@@ -206,6 +207,7 @@ class Run:
             )
 
         self._until("all replicas are in sync", is_settled)
+        self.dropped = set(self.nodes) - set(self.replicas)
 
     # -- writes -------------------------------------------------------------------------------
 
@@ -247,7 +249,7 @@ class Run:
     # -- events -------------------------------------------------------------------------------
 
     def _note_held(self, broker):
-        if broker in self.replicas:
+        if broker not in self.dropped:
             self.copies.note_held(self.nodes[broker], self.resent)
 
     def _take_down(self, broker, how):
@@ -314,6 +316,7 @@ class Run:
         self._note(f"reassign to {replicas}")
         for broker in self.nodes:
             if broker not in replicas:
+                self.dropped.add(broker)
                 self.copies.forget(broker)
             elif broker not in self.cluster.zookeeper.replicas(TP):
                 self.complete_at[broker] = self.world.now
@@ -344,7 +347,7 @@ class Run:
         rng = self.rng
         leader = self._until("there is a leader", self._leader).broker_id
         broker = self.victim or rng.choice((leader, rng.choice(self.replicas)))
-        peers = [each for each in self._in_sync() if each != broker and each in self.replicas]
+        peers = sorted(set(self._in_sync()) - self.dropped - {broker})
         if not peers:
             self._flip_kept_elsewhere(broker)
         elif rng.random() < 0.4:
@@ -367,7 +370,7 @@ class Run:
             if b"kept" in (data := bytes(file.cache[batch.position : batch.position + batch.size]))
             and data in held
         ]
-        if keeper in self.away:
+        if keeper in self.away - self.dropped:
             self._flip(broker, shared, keeper)
 
     def _flip(self, broker, batches, keeper):
@@ -386,12 +389,14 @@ class Run:
         if broker not in self.away:
             self._take_down(broker, self.rng.choice(("kill", "stop")))
         names = self._segment_names(broker)
+        # Without an index file that outlives it, a segment leaves a gap like those of compaction.
+        inner = [name for name in names[1:-1] if node.fs._find(f"{HOME}/{name[:20]}.index")]
         if len(names) > 1 and self.policy == "compact" and self.rng.random() < 0.5:
             self.lost_head = True
             node.fs.unlink(f"{HOME}/{names[0]}")
             self._damaged(broker, keeper, f"remove oldest segment {int(names[0][:20])}")
-        elif len(names) > 2:
-            name = self.rng.choice(names[1:-1])
+        elif inner:
+            name = self.rng.choice(inner)
             node.fs.unlink(f"{HOME}/{name}")
             self._damaged(broker, keeper, f"remove inner segment {int(name[:20])}")
         if broker not in self.away:
