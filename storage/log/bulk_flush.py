@@ -5,13 +5,13 @@ thousands of logs it is much faster to do all the writes first and then sync the
 """
 
 import errno
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from threading import Lock
 from typing import Final
 
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.thread_pool import take_turns
-from kavka.storage.log.flush import FlushJob
+from kavka.storage.log.flush import FlushJob, sync_together
 from kavka.storage.log.log import Log
 
 VOLUME_SYNC_MIN: Final = 32
@@ -45,22 +45,17 @@ def flush_all(logs: Sequence[Log], turn: "Lock | None" = None) -> dict[Log, OSEr
             job.run()
             _finish(each, job, errors)
         else:
-            _attempt(job.write_unsynced, [job])
+            job.close_files()  # thousands of jobs cannot keep theirs open
             jobs[each] = job
         for segment in each.segments:
             segment.release()
     if volume is not None:
-        fs = due[0].fs
-        # Sync before the renames as well as after them. Otherwise a power loss could leave an empty
-        # file in place of a checkpoint.
-        _attempt(lambda: fs.sync_volume(volume), [*jobs.values()])
-        for job in jobs.values():
-            if job.error is None:
-                _attempt(job.rename_unsynced, [job])
-        _attempt(lambda: fs.sync_volume(volume), [*jobs.values()])
-        for each, job in take_turns(jobs.items(), turn):
-            if job.error is None and job.checkpoint is not None:
-                _attempt(job.checkpoint.write, [job])
+        failure = sync_together(due[0].fs, volume, jobs.values())
+        for job in take_turns(jobs.values(), turn):
+            # The kernel may forget the error of a closed file, so its own sync would prove nothing.
+            job.error = job.error or failure
+            job.run(is_volume_synced=True)
+        for each, job in jobs.items():
             _finish(each, job, errors)
     return errors
 
@@ -72,15 +67,6 @@ def _is_due(log: Log) -> bool:
         or log.leader_epochs.dirty
         or log.checkpoints.is_requested
     )
-
-
-def _attempt(step: Callable[[], None], jobs: Sequence[FlushJob]) -> None:
-    """Run ``step``, and fail all of ``jobs`` if it raises OSError."""
-    try:
-        step()
-    except OSError as error:
-        for job in jobs:
-            job.error = job.error or error
 
 
 def _finish(log: Log, job: FlushJob, errors: dict[Log, OSError]) -> None:

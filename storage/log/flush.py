@@ -6,7 +6,7 @@ started. Under load, each flush covers more appends and no queue builds up.
 """
 
 from collections import deque
-from collections.abc import Callable, Hashable, Iterable, Iterator
+from collections.abc import Callable, Collection, Hashable, Iterator
 from contextlib import closing, contextmanager, suppress
 from threading import Lock
 from typing import Final, Protocol
@@ -37,6 +37,7 @@ class FlushJob:
         "_fs",
         "_full",
         "_indexed",
+        "_is_prepared",
         "_lock",
         "_names",
         "_wait",
@@ -56,14 +57,14 @@ class FlushJob:
         self.error: OSError | None = None  # set by run()
         self.is_transient = False  # the error is transient (a full disk, say) and no data was lost
         self._fs = fs
-        self._files: list[File] = []
-        self._full: list[tuple[Segment, File | None]] = []
+        self._files: dict[Segment, File | None] = {}  # None once the job has closed it
+        self._full: list[Segment] = []
         self._indexed: list[Segment] = []
         self._epochs: tuple[str, bytes] | None = None
         self._directories: list[str] = []
         self._wait: Callable[[], None] | None = None
         self._lock = Lock()
-        self._done = False
+        self._is_prepared = self._done = False
         self._names = Lock()
         self._detached = False
 
@@ -80,7 +81,7 @@ class FlushJob:
     @property
     def full_segments(self) -> tuple[Segment, ...]:
         """The rolled segments whose ``.log`` files this job trims and whose indexes it writes."""
-        return tuple(segment for segment, _ in self._full)
+        return tuple(self._full)
 
     def detach_directory(self) -> None:
         """Stop accessing files by path, because the log has been deleted or moved.
@@ -101,12 +102,12 @@ class FlushJob:
         """
         self._wait = wait
 
-    def add_file(self, file: File) -> None:
-        """Add an open ``.log`` file to the files to sync.
+    def add_file(self, segment: Segment) -> None:
+        """Add a segment's ``.log`` file to the files to sync.
 
         The job uses the open file and not its path, so the file may be renamed in the meantime.
         """
-        self._files.append(file)
+        self._files[segment] = segment.file()
 
     def add_indexes(self, segment: Segment) -> None:
         """Add a segment's indexes to the files to sync.
@@ -123,7 +124,7 @@ class FlushJob:
         The job also writes and syncs the segment's indexes. Trimming is left to the job's worker
         thread because it blocks until the kernel has finished its pending writes to the file.
         """
-        self._full.append((segment, segment.file() if segment.has_file else None))
+        self._full.append(segment)
 
     def add_epochs(self, path: str, data: bytes) -> None:
         """Make the job write ``data`` to the leader epoch checkpoint file ``path``.
@@ -139,61 +140,68 @@ class FlushJob:
     def run(self, *, is_volume_synced: bool = False) -> None:
         """Run the job and store any I/O error in ``error``. *Blocks.*
 
-        The job runs only once, even if several threads call this. ``is_volume_synced`` is the
-        result of :func:`sync_together`.
+        The job runs only once, even if several threads call this. After a successful
+        :func:`sync_together`, ``is_volume_synced`` replaces its syncs by checks for lost writes.
         """
-        with self._lock:
-            if self._done:
-                return
-            self.is_transient = False  # a failed sync_together() may have set it
-            try:
-                self._run(is_volume_synced and not self._full)
-            except OSError as error:
-                self.error = error
-            self._done = True
+        self._step(lambda: self._run(is_volume_synced))
 
     def write_unsynced(self) -> None:
-        """Write the job's files without syncing them. The caller must then sync the whole volume.
+        """Write the job's files without syncing them, the leader epochs under a temporary name."""
+        if not self._is_prepared:
+            self._step(self._write_unsynced)
 
-        Use this method and :meth:`rename_unsynced` instead of :meth:`run`, and only while no other
-        thread uses the log. Raises OSError.
-        """
-        self._wait_for_earlier_writes()
-        self._indexed.clear()  # they need not be opened
-        self._complete()
-        if self.checkpoint is not None:
-            self.checkpoint.encode()
-        self._files.clear()  # otherwise thousands of jobs would keep their files open
-        self.write_temporary_epochs()
-
-    def write_temporary_epochs(self) -> None:
-        """Write the leader epoch checkpoint under its temporary name, without syncing."""
-        if self._epochs is not None:
-            with self._lock, self._names, self._retriable():
-                if not (self._done or self._detached):
-                    self._fs.write_temporary(*self._epochs).close()
+    def close_files(self) -> None:
+        """Close the files until the job runs. No other thread may use the log meanwhile."""
+        self.write_unsynced()
+        self._files = dict.fromkeys(self._files)
 
     def rename_unsynced(self) -> None:
-        """Rename the temporary leader epoch checkpoint to its final name, without syncing.
+        """Give the leader epoch checkpoint its final name, between two syncs of the volume."""
+        self._step(self._rename_unsynced)
 
-        The caller must sync the volume both before and after this call.
-        """
-        if self._epochs is not None:
-            with self._lock, self._names, self._retriable():
-                if not (self._done or self._detached):
-                    with closing(self._fs.open(self._epochs[0] + TEMPORARY_SUFFIX)) as file:
-                        self._fs.confirm_synced(file)
-                    self._fs.rename(file.path, self._epochs[0])
+    def _step(self, action: Callable[[], None]) -> None:
+        """Call ``action``, unless the job has finished or failed."""
+        with self._lock:
+            if not self._done and self.error is None:
+                try:
+                    action()
+                except OSError as error:
+                    self.error = error
 
-    def _wait_for_earlier_writes(self) -> None:
-        if self._wait is not None:
-            with self._retriable():
+    def _prepare(self) -> None:
+        """Wait for earlier writes, complete the rolled segments and encode the checkpoint, once."""
+        if self._is_prepared:
+            return
+        with self._retriable():
+            if self._wait is not None:
                 self._wait()
+            with self._names:
+                for segment in () if self._detached else self._full:
+                    segment.complete(self._files.get(segment))
+        if self.checkpoint is not None:
+            self.checkpoint.encode()
+        self._is_prepared = True
+
+    def _write_unsynced(self) -> None:
+        self._prepare()
+        with self._names, self._retriable():
+            if self._epochs is not None and not self._detached:
+                self._fs.write_temporary(*self._epochs).close()
+
+    def _rename_unsynced(self) -> None:
+        with self._names, self._retriable():
+            if self._epochs is not None and not self._detached:
+                with closing(self._fs.open(self._epochs[0] + TEMPORARY_SUFFIX)) as file:
+                    self._fs.confirm_synced(file)
+                self._fs.rename(file.path, self._epochs[0])
 
     def _run(self, is_synced: bool) -> None:
-        self._wait_for_earlier_writes()
-        indexes = self._complete()
-        for file in (*self._files, *indexes):
+        self._prepare()
+        with self._names, self._retriable():
+            files = [file or self._fs.open(each.path) for each, file in self._files.items()]
+            for segment in () if self._detached else (*self._full, *self._indexed):
+                files += segment.index_files()
+        for file in files:
             if is_synced:
                 self._fs.confirm_synced(file)
             else:
@@ -207,8 +215,8 @@ class FlushJob:
         if self.checkpoint is not None:
             if is_synced:  # until the next volume sync, a power loss may leave only the older one
                 self.checkpoint.syncs_file = self.checkpoint.syncs_names = False
-            self.checkpoint.encode()
             self.checkpoint.write()
+        self._done = True
 
     def _write_epochs(self, path: str, data: bytes) -> None:
         with self._names:
@@ -220,20 +228,6 @@ class FlushJob:
         with self._names:
             if not self._detached:
                 self._fs.rename(file.path, path)
-
-    def _complete(self) -> list[File]:
-        """Trim the files of rolled segments and write their indexes; return all indexes to sync."""
-        indexes: list[File] = []
-        with self._names:
-            if self._detached:
-                return []
-            with self._retriable():
-                for segment, file in self._full:
-                    segment.complete(file)
-                    indexes += segment.index_files()
-                for segment in self._indexed:
-                    indexes += segment.index_files()
-        return indexes
 
     @contextmanager
     def _retriable(self) -> Iterator[None]:
@@ -249,21 +243,23 @@ class FlushJob:
             raise
 
 
-def sync_together(fs: FileSystem, volume: str, jobs: Iterable[FlushJob]) -> bool:
-    """Sync the volume on behalf of ``jobs``, and return whether that worked. *Blocks.*"""
-    renaming = [job for job in jobs if job.has_epochs]
+def sync_together(fs: FileSystem, volume: str, jobs: Collection[FlushJob]) -> OSError | None:
+    """Sync the volume on behalf of ``jobs``, which the caller must then run. *Blocks.*
+
+    Returns the volume's error, which may stem from another program's files.
+    """
+    for job in jobs:
+        job.write_unsynced()
     try:
-        for job in renaming:
-            job.write_temporary_epochs()
-        fs.sync_volume(volume)
-        for job in renaming:
-            job.rename_unsynced()
-        if renaming:
+        fs.sync_volume(volume)  # or a power loss could leave an empty file in a checkpoint's place
+        if renaming := [job for job in jobs if job.has_epochs]:
+            for job in renaming:
+                job.rename_unsynced()
             fs.sync_volume(volume)
         fs.sync_dir(volume)  # a volume sync may not report a failure of the journal
-    except OSError:  # it may be another program's, so each job's own syncs decide
-        return False
-    return True
+    except OSError as error:
+        return error
+    return None
 
 
 class FlushableLog(Protocol):

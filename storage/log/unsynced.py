@@ -128,7 +128,7 @@ class UnsyncedState:
             first = min(bound for bound in bounds if bound is not None)
             for segment in segments.reaching(first):
                 if segment.has_file:
-                    job.add_file(segment.file())
+                    job.add_file(segment)
                 if segment in self._full:
                     job.add_full_segment(segment)
                 elif not segment.is_active or due:

@@ -65,7 +65,8 @@ class Checkpointer:
 
         def work() -> None:
             volume = fs.shared_volume([each.directory for each in jobs]) if together else None
-            is_synced = volume is not None and sync_together(fs, volume, jobs.values())
+            # If the volume fails, each job's own syncs decide.
+            is_synced = volume is not None and sync_together(fs, volume, jobs.values()) is None
             for log, job in jobs.items():
                 job.run(is_volume_synced=is_synced)
                 loop.call_soon_threadsafe(self._flusher.resume, log)

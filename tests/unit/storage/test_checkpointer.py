@@ -54,7 +54,7 @@ def log():
 
 
 def finish_together(log, job):
-    job.run(is_volume_synced=sync_together(log.fs, "/", [job]))
+    job.run(is_volume_synced=sync_together(log.fs, "/", [job]) is None)
     log.finish_flush(job)
 
 
@@ -70,6 +70,18 @@ def test_records_and_epochs_survive_a_power_loss_even_if_the_volume_sync_fails(l
         loaded = PartitionDir("/orders-0", fs).open(clean=False, recovery_point=20)
         assert read_values(loaded, bound=20) == read_values(log, bound=20)
         check_indexes(loaded)
+
+
+def test_a_rolled_segment_is_completed_before_the_volume_sync(log):
+    log.roll()
+    fill(log, 1, 1_000)
+    log.fs.fdatasync = Mock()
+    finish_together(log, log.begin_flush())
+    assert log.recovery_point == 21 and not log.fs.fdatasync.called
+    for seed in range(10):
+        fs = log.fs.crash(random.Random(seed), ordered=False)
+        for path in log.segments.first.paths()[:3]:
+            assert fs.read_bytes(path) == log.fs.read_bytes(path)
 
 
 def test_an_overtaken_job_does_not_bring_back_older_epochs(log):
@@ -90,7 +102,8 @@ def test_a_lost_write_that_the_volume_did_not_report_fails_the_log(log):
 
 def test_epochs_with_a_lost_write_are_not_renamed(log):
     log.fs.confirm_synced = Mock(side_effect=OSError(errno.EIO, "lost"))
-    assert not sync_together(log.fs, "/", [log.begin_flush()])
+    with pytest.raises(KafkaError):
+        finish_together(log, log.begin_flush())
     assert not log.fs.exists(log.leader_epochs.path)
 
 

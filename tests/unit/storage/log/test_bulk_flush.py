@@ -1,6 +1,8 @@
 """Flushing many logs with one sync of their volume."""
 
 import errno
+import gc
+import os
 import random
 from contextlib import suppress
 
@@ -9,12 +11,13 @@ import pytest
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime import platform
 from kavka.storage.checkpoints import read_epochs
+from kavka.storage.directories.log_directories import CLOSE_THREADS
 from kavka.storage.fs import FileSystem
 from kavka.storage.log import bulk_flush
 from kavka.storage.log.bulk_flush import VOLUME_SYNC_MIN, flush_all
 from tests.support.logs import PartitionDir, append, read_values, topic_config
 from tests.support.power_loss_fs import Killed, PowerLossFileSystem
-from tests.unit.storage.manager_support import Disks, step
+from tests.unit.storage.manager_support import Disks, need, step
 
 NAMES = ("/a", "/b", "/c")
 
@@ -62,6 +65,87 @@ def test_a_failed_volume_sync_takes_all_logs_offline(monkeypatch):
     monkeypatch.setattr(fs, "sync_volume", fail)
     assert [error.errno for error in flush_all(logs).values()] == [errno.EIO] * len(logs)
     assert all(log.offline and log.recovery_point == 1 for log in logs)
+
+
+class LossyFileSystem(FileSystem):
+    """A volume whose syncs succeed, although the writes to ``lost`` have failed."""
+
+    lost = None
+    synced = False
+
+    def shared_volume(self, paths):
+        return paths[0]
+
+    def sync_volume(self, path):
+        self.synced = True
+
+    def confirm_synced(self, file):
+        if self.lost is not None and "/a-1/" in file.path and file.path.endswith(self.lost):
+            raise OSError(errno.EIO, "I/O error")
+
+    def sync_dir(self, path):
+        if self.lost == "journal" and self.synced and os.path.basename(path).startswith("a-"):
+            raise OSError(errno.EIO, "I/O error")
+
+
+@pytest.mark.usefixtures("few_logs_suffice")
+@pytest.mark.parametrize("lost", [None, ".log", ".index", ".timeindex", "journal"])
+@pytest.mark.parametrize("moment", ["shutdown", "recovery"])
+def test_a_write_error_behind_a_volume_sync_fails_the_directory(tmp_path, moment, lost):
+    partitions = [TopicPartition("a", index) for index in range(CLOSE_THREADS * len(NAMES))]
+    disks = Disks(tmp_path, 2, **{"num.recovery.threads.per.data.dir": "1"})
+    disks.fs = fs = LossyFileSystem()
+    homes = []
+
+    def write(manager):
+        for partition in (*partitions, *(each._replace(topic="b") for each in partitions)):
+            append(manager.get_or_create(partition, topic_config()), "value")
+        homes.append(os.path.dirname(need(manager, partitions[1]).directory))
+        fs.lost = lost
+
+    def check(manager):
+        (home,) = (each for each in manager.directories if each.path in homes)
+        assert (home.offline is None) == (lost is None)
+
+    disks.run(step(write), stop=moment == "shutdown")
+    if moment == "shutdown":
+        assert os.path.exists(f"{homes[0]}/.kafka_cleanshutdown") == (lost is None)
+    else:
+        disks.run(step(check))
+    assert fs.synced
+
+
+@pytest.mark.usefixtures("few_logs_suffice")
+def test_a_full_disk_leaves_the_log_online_and_spares_the_others():
+    fs = PowerLossFileSystem()
+    logs = logs_with_unsynced_changes(fs)
+    write = fs.write_temporary
+
+    def write_unless_first(path, data):
+        if path == logs[0].leader_epochs.path:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return write(path, data)
+
+    fs.write_temporary = write_unless_first
+    assert list(flush_all(logs)) == logs[:1]
+    assert [(log.offline, log.recovery_point) for log in logs] == [(None, 1), (None, 2), (None, 2)]
+
+
+@pytest.mark.skipif(not platform.HAS_PROC, reason="counts descriptors in /proc")
+@pytest.mark.usefixtures("few_logs_suffice")
+def test_no_file_stays_open_during_the_volume_sync(tmp_path):
+    fs, counts = LossyFileSystem(), []
+    fs.sync_volume = lambda path: counts.append(len(os.listdir("/proc/self/fd")))
+    gc.collect()
+    fs.sync_volume("")
+    logs = [PartitionDir(f"{tmp_path}{name}-0", fs).open() for name in NAMES]
+    for log in logs:
+        append(log, "full")
+        log.roll()
+        append(log, "active")
+        log.finish_active_segment()
+    assert flush_all(logs) == {}
+    assert max(counts[1:]) <= counts[0]
 
 
 class CountingFileSystem(FileSystem):
