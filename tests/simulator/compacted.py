@@ -195,6 +195,14 @@ class Run:
             self.nodes[leader] if leader in self._in_sync() and self.cluster.leads(leader) else None
         )
 
+    def _await_leader(self):
+        def find():
+            if self.away >= set(self.cluster.zookeeper.state(TP).isr):  # no other can be elected
+                self.come_back()
+            return self._leader()
+
+        return self._until("there is a leader", find)
+
     def _await_replicas(self):
         def is_settled():
             logs = [self.nodes[each].log(TP) for each in self._in_sync()]
@@ -224,9 +232,7 @@ class Run:
             return [replicas.append_internal(*TP, bytearray(each)) for each in batches][-1]
 
         def commits():
-            node = self._leader()
-            if node is None:
-                return False
+            node = self._await_leader()
             partition, process = node.partition(TP), node.process
             epoch = partition.leader_epoch
 
@@ -345,7 +351,7 @@ class Run:
 
     def damage(self):
         rng = self.rng
-        leader = self._until("there is a leader", self._leader).broker_id
+        leader = self._await_leader().broker_id
         broker = self.victim or rng.choice((leader, rng.choice(self.replicas)))
         peers = sorted(set(self._in_sync()) - self.dropped - {broker})
         if not peers:
