@@ -79,7 +79,6 @@ class Partition:
     """A partition with a replica on this broker."""
 
     __slots__ = (
-        "_adding",
         "_append_rules",
         "_append_rules_config",
         "_awaited",
@@ -87,14 +86,13 @@ class Partition:
         "_keep_eligible",
         "_lag_max",
         "_others",
+        "adding",
         "audited_copy",
-        "complete_ms",
         "deleted",
         "elsewhere",
         "epoch_start_offset",
         "index",
         "is_beyond_repair",
-        "is_copying",
         "is_leader",
         "isr",
         "leader_epoch",
@@ -104,6 +102,8 @@ class Partition:
         "node_id",
         "remotes",
         "repair_failure",
+        "repair_read_at",
+        "replace_from",
         "replicas",
         "topic",
         "topic_id",
@@ -140,16 +140,17 @@ class Partition:
         """The leader epoch in which this broker's current, uninterrupted leadership began."""
         self.epoch_start_offset = 0  # the log end offset when the current leader epoch began
         self.replicas: list[int] = []
-        self._adding = 0  # how many of them a reassignment is still adding
+        self.adding = 0  # how many of them a reassignment is still adding
         self.isr = Isr(clock or SystemClock())
         self.under_min_isr = False  # on the leader: the high watermark cannot advance
         self.remotes: dict[int, RemoteReplica] = {}
         """The followers, while this broker leads."""
         self.deleted = False  # the replica on this broker was stopped or deleted
         self.elsewhere = False  # if deleted: whether the partition still exists on other brokers
-        self.complete_ms: int | None = None  # these two are for ``fetching/absence.py``
-        self.is_copying = False
-        self.repair_failure = ""  # why the log's damage has not been repaired in good time
+        self.replace_from: int | None = None
+        """If the log must be replaced with a peer's, the offset at which the copy starts."""
+        self.repair_read_at = NEVER  # when another replica last read from this one for a repair
+        self.repair_failure = ""  # why the log has not been repaired or replaced in good time
         self.is_beyond_repair = False  # every other replica lacks damaged batches too
         self.traffic = PartitionTraffic()
         self.audited_copy: object = None  # identifies the last audited AppendCopy request
@@ -196,7 +197,7 @@ class Partition:
 
         Call this before ``become_leader`` or ``become_follower``.
         """
-        self.replicas, self._adding = list(replicas), len(adding)
+        self.replicas, self.adding = list(replicas), len(adding)
         self.isr.assign(isr, eligible, controller_epoch, partition_epoch)
 
     def become_leader(self, leader_epoch: int) -> None:
@@ -207,7 +208,7 @@ class Partition:
         log = self.log
         if not self.is_leader:
             self.led_since = leader_epoch
-            self.complete_ms, self.is_copying = None, False
+            self.replace_from = None
         self._set_leader(self.node_id, leader_epoch)
         self.epoch_start_offset = log.log_end_offset
         log.leader_epochs.assign(leader_epoch, log.log_end_offset)
@@ -242,7 +243,7 @@ class Partition:
     @property
     def min_isr(self) -> int:
         """The effective ``min.insync.replicas``, capped at the replicas before any reassignment."""
-        return min(self.log.config.min_insync_replicas, len(self.replicas) - self._adding)
+        return min(self.log.config.min_insync_replicas, len(self.replicas) - self.adding)
 
     def config_changed(self) -> None:
         """Recompute the state that depends on the topic's config."""

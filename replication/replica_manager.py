@@ -65,6 +65,7 @@ log = get_logger("kavka.replication")
 
 
 _CLIENT: Final = AppendOrigin.CLIENT
+_REPAIR_PAUSE_SECONDS: Final = 60.0  # a repair that reads nothing for so long has ended
 _settings: Final = attrgetter(*TopicConfig.__slots__)
 
 
@@ -609,6 +610,24 @@ class ReplicaManager:
         self.capacity.credit -= size
         partition.traffic.replicated_in += size
         self.purgatory.notify(partition)
+
+    def replace_log(self, partition: Partition) -> None:
+        """Replace a follower's log with a peer's, from ``partition.replace_from``."""
+        if self.repairer:
+            self.repairer.start(partition)
+
+    def is_copied(self, topic_partition: TopicPartition) -> bool:
+        """Return whether a replica is catching up. Followers ask too, because they may lead."""
+        partition, state = self.find(*topic_partition), self._metadata.partition(*topic_partition)
+        if partition is None or state is None:
+            return False
+        isr = partition.isr.members if partition.is_leader else state.isr
+        behind = (each for each in partition.replicas if each not in (*isr, self.node_id))
+        return (
+            partition.adding > 0
+            or any(map(self._metadata.is_alive, behind))
+            or self._clock.monotonic() - partition.repair_read_at < _REPAIR_PAUSE_SECONDS
+        )
 
     @property
     def truncated(self) -> TruncatedRecords:

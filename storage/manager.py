@@ -123,6 +123,7 @@ class LogManager:
             self.cleaner = LogCleaner(
                 config, self, fs, clock, open_files, workers, self.key_manager.keys
             )
+            self.cleaner.is_moving = self.mover.is_moving
 
     # -- start and stop -----------------------------------------------------------------------
 
@@ -219,7 +220,8 @@ class LogManager:
         With ``is_new``, the checkpoints are ignored and log recovery is skipped.
         """
         directory, topic_partition, config = found
-        return self._load_log(
+        cleaned_to = directory.cleaner_offsets.get(topic_partition, 0)
+        loaded = self._load_log(
             topic_partition,
             directory.partition_path(topic_partition),
             config,
@@ -231,11 +233,13 @@ class LogManager:
             flush=is_new,  # at startup, load_all flushes all logs together
             evidence=Evidence(
                 0 if is_new else directory.high_watermarks.get(topic_partition, 0),
-                directory.cleaner_offsets.get(topic_partition, 0),
+                cleaned_to,
                 directory.lost_unsynced_writes or directory.is_replaced,
                 self._config.embedded,
             ),
         )
+        loaded.log.bounds.load(loaded.log.log_end_offset, cleaned_to, is_compacted=config.compact)
+        return loaded
 
     def _adopt(self, directory: LogDirectory, added: Log) -> None:
         self._logs[added.topic_partition] = added

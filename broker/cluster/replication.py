@@ -76,7 +76,11 @@ def create_replica_manager(
         leader_throttle=ReplicationThrottle("leader", config, node_id, clock),
         rack_aware=config.get_str("replica.selector.class").endswith(".RackAwareReplicaSelector"),
     )
-    replicas.repairer = Repairer(config, logs, metadata, store, connect_for_repair, replicas.reload)
+    if logs.cleaner is not None:
+        logs.cleaner.is_copied = replicas.is_copied
+    replicas.repairer = Repairer(
+        config, logs, metadata, store, connect_for_repair, replicas.reload, fetchers.follow
+    )
     teardown.push_async_callback(replicas.repairer.stop)
     replicas.start(loop)
     teardown.callback(replicas.stop)

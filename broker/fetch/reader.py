@@ -33,6 +33,7 @@ from kavka.protocol.records.batch import (
     crc_ok,
     read_header,
 )
+from kavka.replication.fetching.absence import encode_bounds
 from kavka.replication.partition import (
     CONSUMER_REPLICA_ID,
     DEBUGGING_REPLICA_ID,
@@ -241,6 +242,11 @@ def _read(
                     or broker.logs.scrubber.must_verify(log, read.records)
                 ):
                     result.unverified += (read,)
+                if replica_id == DEBUGGING_REPLICA_ID:
+                    partition.repair_read_at = broker.clock.monotonic()
+                is_copier = replica_id != CONSUMER_REPLICA_ID and offset < log.high_watermark
+                if is_copier and options.isolation_level != READ_COMMITTED:
+                    read.aborted = encode_bounds(log)
         read.high_watermark = log.high_watermark
         read.last_stable_offset = log.last_stable_offset
         read.log_start_offset = log.log_start_offset if replica_id < 0 else log.deleted_before

@@ -1,49 +1,80 @@
-"""Detection of a follower that may have missed tombstones or transaction markers for good.
+"""The rules that keep a replica from missing tombstones and transaction markers (*deletions*).
 
-The leader removes those no sooner than ``delete.retention.ms`` after it appended them. A follower
-that has been behind for longer, and then fetches a compacted range, would keep records that they
-deleted or aborted. It sets its log aside and copies the leader's, before it can join the ISR.
+* A broker sends its log's compaction bounds to a replica that is behind, with the records.
+* That replica appends no gap that may hide a deletion of its own records. Its log is replaced.
+* Log cleaners keep deletions while a replica copies, so that a slow copy ends.
+
+Only the last rule depends on time, and it only saves work.
 """
 
 from typing import Final
 
+from kavka.protocol.messages.k01_fetch import PartitionData
 from kavka.protocol.records.batch import iter_batches, read_header
-from kavka.replication.partition import Partition
+from kavka.storage.log.compaction_bounds import Bounds
+from kavka.storage.log.log import Log
+from kavka.storage.log.txn_index import AbortedTxn
 
-_COPY_PAUSE_MS: Final = 60_000  # throttling and retries must not restart a copy
+_NO_PRODUCERS: Final = (-1, -2)
 
 
-def missed_deletions(partition: Partition, records: memoryview, leader_high_watermark: int) -> bool:
-    """Return whether a follower of a compacted topic must start over, given a Fetch response.
+def encode_bounds(log: Log) -> list[AbortedTxn] | None:
+    """Return a log's bounds as aborted transactions, which Kafka's replicas and ours ignore.
+
+    Replicas fetch with the version of Kafka 2.3, which has no tagged fields.
+    """
+    bounds = log.bounds.value
+    if not (log.config.compact or bounds.clean_to):
+        return None
+    return [AbortedTxn(*each, 0, 0) for each in zip(_NO_PRODUCERS, bounds, strict=True)]
+
+
+def source_bounds(log: Log, data: PartitionData) -> Bounds:
+    """Return the bounds of the replica that sent ``data``, or the worst ones if it sent none."""
+    sent = {each.producer_id: each.first_offset for each in data.aborted_transactions or ()}
+    unknown = data.high_watermark if log.config.compact else 0
+    return Bounds(*(sent.get(each, unknown) for each in _NO_PRODUCERS))
+
+
+def admit(log: Log, records: memoryview, source: Bounds) -> bool:
+    """Return whether ``records`` may continue the log, and if so store the resulting bounds.
 
     Raises KafkaError.
     """
-    log = partition.log
-    offset, now_ms = log.log_end_offset, log.clock.wall_ms()
-    is_behind = offset < leader_high_watermark  # never true of a replica that may be elected
-    if is_behind and log.size and now_ms - _complete_ms(partition) > log.config.delete_retention_ms:
-        for at, _, magic in iter_batches(records):
-            if magic != 2 or offset >= leader_high_watermark:
-                break
-            header = read_header(records, at)
-            if header.records_count < header.next_offset - offset:
-                return True
-            offset = header.next_offset
+    end, bounds = log.log_end_offset, log.bounds.value
+    if not log.size:
+        bounds = source
+    elif _has_gap(records, end, max(end, bounds.clean_to), source.purged_to):
         return False
-    # A copy from the start counts as complete while it advances, or a slow one would never end.
-    partition.is_copying = is_behind and (partition.is_copying or not log.size)
-    if partition.is_copying:
-        partition.complete_ms = now_ms + _COPY_PAUSE_MS
-    elif not is_behind:
-        partition.complete_ms = now_ms
+    elif bounds.clean_to > end:  # an unfinished copy, whose source may have changed
+        clean_to = min(bounds.clean_to, max(end, source.clean_to))
+        bounds = Bounds(min(max(bounds.purged_to, source.purged_to), clean_to), clean_to)
+    if bounds != log.bounds.value:
+        before, log.bounds.value = log.bounds.value, bounds
+        try:
+            log.bounds.save()
+        except OSError as error:
+            log.bounds.value = before
+            raise log.health.handle_error(error, "store the compaction bounds of") from error
+    return True
+
+
+def _has_gap(records: memoryview, offset: int, first: int, end: int) -> bool:
+    """Return whether the records, fetched from ``offset``, may lack one in ``[first, end)``."""
+    for at, _, magic in iter_batches(records) if first < end else ():
+        if magic != 2 or offset >= end:
+            break
+        header = read_header(records, at)
+        if header.next_offset > first and header.records_count < header.next_offset - offset:
+            return True
+        offset = header.next_offset
     return False
 
 
-def _complete_ms(partition: Partition) -> int:
-    """Return a time at which the log still had all of the leader's records."""
-    if partition.complete_ms is None:
-        with partition.log.health.during("read"):
-            newest = next(each for each in reversed(partition.log.segments) if each.size)
-            # Clients choose the timestamps, and log recovery touches the file.
-            partition.complete_ms = min(newest.largest_timestamp, newest.mtime_ms)
-    return partition.complete_ms
+def lacks_marker(log: Log, data: PartitionData) -> bool:
+    """Return whether a follower has caught up, but has a transaction open that its leader ended.
+
+    The bounds cannot show this: a commit marker goes once later records supersede those before it.
+    """
+    is_decided = log.last_stable_offset < min(data.last_stable_offset, log.bounds.value.clean_to)
+    return is_decided and log.high_watermark >= data.high_watermark

@@ -48,6 +48,9 @@ class FetchListener(Protocol):
         ``size`` is 0 if only the high watermark or the log start offset has moved.
         """
 
+    def replace_log(self, partition: Partition) -> None:
+        """Replace a follower's log with a peer's, from ``partition.replace_from``."""
+
     def save_start(self, partition: Partition, callback: Callable[[], None]) -> None:
         """Make the log start offset durable, then call ``callback``, even after a failure."""
 

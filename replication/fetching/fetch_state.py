@@ -21,7 +21,7 @@ class FetchStage(Enum):
     TRUNCATING = "truncating"  # the batches to truncate are being set aside
     SETTLE = "settle"  # an append or truncation is being flushed
     FETCH = "fetch"
-    FAILED = "failed"  # stopped until the next LeaderAndIsr
+    FAILED = "failed"  # stopped until the next LeaderAndIsr, or an attempt to replace the log
 
 
 class PartitionFetchState:
@@ -41,7 +41,6 @@ class PartitionFetchState:
         "not_before",
         "partition",
         "stage",
-        "starts_over",
         "topic_partition",
         "unsaved_starts",
     )
@@ -52,7 +51,6 @@ class PartitionFetchState:
         self.leader_epoch = leader_epoch
         self.max_batch_epoch = leader_epoch  # batches of later leader epochs are not appended
         self.stage = FetchStage.COMPARE
-        self.starts_over = False  # the next reconciliation sets the whole log aside
         self.failures = 0  # consecutive
         self.first_fetch = 0  # responses to fetches with a lower number are ignored
         self.not_before = 0.0  # monotonic seconds

@@ -18,7 +18,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError, error_name
 from kavka.protocol.messages.k01_fetch import FetchResponse, PartitionData
 from kavka.protocol.records.batch import HEADER_SIZE, BatchHeader, read_header
 from kavka.protocol.topics import TopicPartition
-from kavka.replication.fetching.absence import missed_deletions
+from kavka.replication.fetching.absence import admit, lacks_marker, source_bounds
 from kavka.replication.fetching.context import FetcherContext
 from kavka.replication.fetching.fetch_state import FetchStage, PartitionFetchState
 from kavka.replication.fetching.session import (
@@ -316,7 +316,7 @@ class FollowedPartitions:
             return
         partition = state.partition
         partition_log = partition.log
-        size = 0
+        size, is_stale = 0, False
         records = data.records
         try:
             # Skip records that an overlapping fetch has already appended. The rest of the response
@@ -330,14 +330,12 @@ class FollowedPartitions:
                 )
             ):
                 view = records if records.__class__ is memoryview else memoryview(records)
-                if partition_log.config.compact and missed_deletions(
-                    partition, view, data.high_watermark
-                ):
-                    self._start_over(state)
-                    return
-                size = partition_log.append_as_follower(view, state.max_batch_epoch).size
-                if len(view) - size >= HEADER_SIZE:
-                    self._confirm_epoch(state, read_header(view, size).leader_epoch)
+                if partition_log.log_end_offset < data.high_watermark:  # never if it may be elected
+                    is_stale = not admit(partition_log, view, source_bounds(partition_log, data))
+                if not is_stale:
+                    size = partition_log.append_as_follower(view, state.max_batch_epoch).size
+                    if len(view) - size >= HEADER_SIZE:
+                        self._confirm_epoch(state, read_header(view, size).leader_epoch)
             moved = partition.follow_high_watermark(data.high_watermark)
             if data.log_start_offset > partition_log.deleted_before:
                 moved = partition_log.increment_log_start_offset(data.log_start_offset)
@@ -347,6 +345,11 @@ class FollowedPartitions:
             self.on_local_error(state, error)
             return
         state.leader_end_offset = data.high_watermark
+        if is_stale or (partition_log.bounds.value.clean_to and lacks_marker(partition_log, data)):
+            why = "the leader has removed tombstones or markers that this replica lacks"
+            self.replace_log(state, partition_log.log_start_offset, why, stops=is_stale)
+        elif size:
+            partition.replace_from = None  # a new leader has what the last one lacked
         if size:
             state.failures = 0
             # Move the partition to the end: without a session, request order decides which
@@ -374,16 +377,23 @@ class FollowedPartitions:
             self.urgent = True
             self._wake()
 
-    def _start_over(self, state: PartitionFetchState) -> None:
-        log.warning(
-            "Started to copy a compacted log again, because this replica was behind for longer "
-            "than delete.retention.ms partition=%s leader=%d",
-            state.topic_partition,
-            self._leader_id,
-        )
-        state.stage, state.starts_over = FetchStage.COMPARE, True
-        self._changed[state.topic_partition] = None
-        self.reconcile(state)
+    def replace_log(
+        self, state: PartitionFetchState, start: int, why: str, *, stops: bool = True
+    ) -> None:
+        """Have the log replaced with a peer's from ``start``, and stop fetching if ``stops``."""
+        partition = state.partition
+        if partition.replace_from is None:
+            log.warning(
+                "Started to copy a log again, because %s partition=%s leader=%d",
+                why,
+                state.topic_partition,
+                self._leader_id,
+            )
+        partition.replace_from = start
+        self._context.replicas.replace_log(partition)
+        if stops:
+            state.stage = FetchStage.FAILED
+            self._changed[state.topic_partition] = None
 
     def _confirm_epoch(self, state: PartitionFetchState, batch_epoch: int) -> None:
         """Repeat the fetch if a batch has a newer leader epoch than this follower expects.

@@ -133,10 +133,6 @@ class LogReconciler:
             if state.stage is FetchStage.LOCATE:
                 state.stage = FetchStage.LOCATING
                 locating.append(state)
-            elif state.starts_over:
-                state.starts_over = False
-                first = state.partition.log.segments.first.base_offset
-                self._truncate(state, first, is_superseded=True)
             elif state.partition.log.leader_epochs.latest_epoch < 0:
                 self._truncate(state, state.partition.high_watermark)
             else:
@@ -294,7 +290,7 @@ class LogReconciler:
         deleted_before = state.leader_deleted_before
         kept_from = max(deleted_before, partition_log.log_start_offset)
         if deleted_before >= 0 and kept_from < end_offset < start:  # the leader has lost these
-            self._truncate(state, kept_from, is_superseded=True)
+            self._partitions.replace_log(state, start, "the leader has lost its oldest segments")
             return
         try:
             if start > end_offset:

@@ -14,8 +14,10 @@ from kavka.protocol.messages.k01_fetch import (
     FetchTopic,
 )
 from kavka.protocol.records.batch import BatchHeader, crc_ok, iter_batches, read_header
+from kavka.replication.fetching.absence import source_bounds
 from kavka.replication.fetching.leader_queries import FETCH_VERSION
 from kavka.replication.partition import DEBUGGING_REPLICA_ID, Partition
+from kavka.storage.log.compaction_bounds import Bounds
 from kavka.wire_client import BrokerClient, BrokerUnavailable
 
 CHUNK: Final = 1 << 20
@@ -39,6 +41,7 @@ class PeerReader:
         self.broker_id = broker_id
         self.in_sync = in_sync
         self.lacks_batches = False  # it has answered that it is damaged too, or has deleted them
+        self.high_watermark, self.bounds = 0, Bounds()  # as of the last read
         self._partition = partition
         self._connect = connect
         self._client: BrokerClient | None = None
@@ -50,10 +53,11 @@ class PeerReader:
     async def read(self, offset: int, end: int) -> Batches:
         """Return the next verified batches in ``[offset, end)``, or none if the rest is a gap.
 
-        Raises NoIntactCopy.
+        An empty range only updates ``high_watermark``. Raises NoIntactCopy.
         """
         try:
-            return self._verified(await self._fetch(offset), offset, end)
+            data = await self._fetch(offset)
+            return self._verified(data, offset, end) if offset < end else []
         except (BrokerUnavailable, KafkaError, OSError) as error:
             raise NoIntactCopy(f"broker {self.broker_id}: {error}") from None
 
@@ -74,11 +78,13 @@ class PeerReader:
             if data.error_code:
                 self.lacks_batches |= data.error_code in _LACKING
                 raise BrokerUnavailable(error_name(data.error_code))
+            self.high_watermark = data.high_watermark
+            self.bounds = source_bounds(partition.log, data)
             return bytes(data.records or b"")
         return b""
 
     def _verified(self, data: bytes, offset: int, end: int) -> Batches:
-        log, found = self._partition.log, Batches()
+        log, replace_from, found = self._partition.log, self._partition.replace_from, Batches()
         for at, size, magic in iter_batches(data):
             if magic != 2 or not crc_ok(data, at, size):
                 break
@@ -87,10 +93,12 @@ class PeerReader:
                 return found
             # Only the log start offset can lie inside a batch. Either replica may not have
             # truncated its diverging records yet.
-            is_common = self.in_sync and header.last_offset < log.high_watermark
+            is_common = self.in_sync and (
+                header.last_offset < log.high_watermark or replace_from is not None
+            )
             epoch = log.leader_epochs.epoch_for_offset(header.last_offset)
             if (
-                (header.base_offset < offset != log.log_start_offset)
+                (header.base_offset < offset not in (log.log_start_offset, replace_from))
                 or header.next_offset > end
                 or not (is_common or header.leader_epoch == epoch)
             ):

@@ -1,10 +1,12 @@
-"""The scheduling of repairs: one task for each damaged replica, which tries until it succeeds.
+"""The scheduling of repairs: one task for each replica that needs one, until it succeeds.
 
-Only the broker's own verification marks damage, so no client or peer can start a repair. A leader
+A replica needs a repair if it is damaged, or if its leader's log cannot continue it. Only the
+broker's own verification and its fetchers decide that, so no client can start a repair. A leader
 whose repair is not done within seconds hands over to a replica that has the records.
 """
 
 import asyncio
+import errno
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 from itertools import count
@@ -13,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import KafkaError
 from kavka.replication.isr_writer import notify_controller
-from kavka.replication.partition import Partition
+from kavka.replication.partition import NO_LEADER, Partition
 from kavka.replication.repair.peer_reader import ConnectToBroker, NoIntactCopy, PeerReader
 from kavka.replication.repair.restore import Restore
 from kavka.replication.store.base import MetadataStore, StoreError
@@ -56,13 +58,15 @@ class _Repair:
 
     def is_needed(self) -> bool:
         partition = self.partition
-        return not partition.deleted and partition.log.offline is None and partition.log.is_damaged
+        is_unfit = partition.replace_from is not None or partition.log.is_damaged
+        return is_unfit and not partition.deleted and partition.log.offline is None
 
 
 class Repairer:
     """The repairs of one broker's replicas. Owned by the event loop.
 
     ``on_readable`` gets a partition when it is repaired, or turns out to be beyond repair.
+    ``follow`` starts to fetch a partition again.
     """
 
     def __init__(
@@ -73,6 +77,7 @@ class Repairer:
         store: MetadataStore,
         connect: ConnectToBroker,
         on_readable: "Callable[[Partition], None]",
+        follow: "Callable[[Partition], None]",
     ) -> None:
         self._config = config
         self._logs = logs
@@ -80,6 +85,7 @@ class Repairer:
         self._store = SessionRetryingStore(store)
         self._connect = connect
         self._on_readable = on_readable
+        self._follow = follow
         self._now = asyncio.get_running_loop().time
         self._repairs: dict[Partition, tuple[_Repair, asyncio.Task[None]]] = {}
         self._patching = asyncio.Semaphore(_PATCHES_AT_ONCE)
@@ -87,7 +93,7 @@ class Repairer:
         self.repaired = 0  # since the broker started
 
     def start(self, partition: Partition) -> None:
-        """Repair a damaged replica, unless that is under way."""
+        """Repair a replica, unless that is under way."""
         if partition not in self._repairs:
             repair = _Repair(partition)
             self._repairs[partition] = repair, start_restarting(partial(self._run, repair))
@@ -119,13 +125,14 @@ class Repairer:
     async def _repair(self, repair: _Repair) -> None:
         partition, began = repair.partition, self._now()
         for attempt in count(1):
+            was_damaged = partition.log.is_damaged
             try:
                 await self._attempt(repair)
             except (NoIntactCopy, KafkaError, OSError) as error:
                 if self._now() - began >= _GIVE_UP_SECONDS and repair.is_needed():
                     self._give_up(repair, str(error))
             else:
-                if not partition.log.is_damaged:
+                if was_damaged and not partition.log.is_damaged:
                     self.repaired += 1
                     log.warning(
                         "Repaired a damaged replica partition=%s", partition.topic_partition
@@ -140,7 +147,10 @@ class Repairer:
         is_first, partition.repair_failure = not partition.repair_failure, reason
         if is_first:
             log.error(
-                "Failed to repair a damaged replica, and will keep trying: %s partition=%s",
+                "Failed to %s, and will keep trying: %s partition=%s",
+                "repair a damaged replica"
+                if partition.replace_from is None
+                else "replace an outdated log, which was kept and stays out of the ISR",
                 reason,
                 partition.topic_partition,
             )
@@ -152,7 +162,12 @@ class Repairer:
         partition = repair.partition
         with ExitStack() as stack:
             peers = [stack.enter_context(closing(each)) for each in self._peers(repair)]
-            restore = Restore(partition.log, peers, self._logs, self._config)
+            restore = Restore(partition, peers, self._logs, self._config)
+            if partition.replace_from is not None:
+                if self._now() >= repair.next_rebuild:
+                    async with self._rebuilding:
+                        await self._replace(repair, restore)
+                return
             try:
                 async with self._patching:
                     await restore.patch()
@@ -163,6 +178,21 @@ class Repairer:
             if repair.is_needed() and self._now() >= repair.next_rebuild:
                 async with self._rebuilding:
                     await self._rebuild(repair, restore)
+
+    async def _replace(self, repair: _Repair, restore: Restore) -> None:
+        partition = repair.partition
+        try:
+            try:
+                await self._rebuild(repair, restore)
+            except OSError as error:
+                if error.errno != errno.ENOSPC:
+                    raise
+                await restore.drop()
+            partition.replace_from = None
+            log.warning("Replaced an outdated log partition=%s", partition.topic_partition)
+        finally:  # after a failure, the leader's next response shows what is needed now
+            if partition.leader_id not in (NO_LEADER, partition.node_id) and not partition.deleted:
+                self._follow(partition)
 
     async def _rebuild(self, repair: _Repair, restore: Restore) -> None:
         repair.rebuilds += 1

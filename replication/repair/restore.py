@@ -1,10 +1,12 @@
-"""The two ways to restore a damaged log. With either, the replica keeps serving and stays in sync.
+"""The two ways to restore a log. With either, the replica keeps its records until it has others.
 
 * A *patch* overwrites a damaged range with another replica's batches of exactly its size.
-* A *rebuild* copies the log beside itself, with another replica's batches in place of the damage,
-  and so derives its indexes and producer state again. If a compacted log cannot be matched byte for
-  byte, all of it comes from one replica: two states of compaction together could revive a deleted
-  key.
+* A *rebuild* writes a copy beside the log, and swaps it in once it is complete. It takes another
+  replica's batches in place of damage, and derives the indexes and producer state again.
+
+A rebuild is *whole*, and comes from one other replica, if the log cannot be continued from the
+leader's, or was ever compacted and cannot be matched byte for byte: two states of compaction
+together could revive a deleted key.
 
 What is replaced is first set aside like truncated records. Both raise NoIntactCopy, KafkaError and
 OSError, and leave the log no worse than it was.
@@ -13,32 +15,45 @@ OSError, and leave the log no worse than it was.
 import asyncio
 import errno
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.replication.fetching.absence import admit
+from kavka.replication.partition import Partition
 from kavka.replication.repair.peer_reader import CHUNK, Batches, NoIntactCopy, PeerReader
 from kavka.storage.encryption.batches import OVERHEAD
+from kavka.storage.log.compaction_bounds import Bounds
 from kavka.storage.log.damage import damage_in, save_damage
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.survey import Damage
 from kavka.storage.log.truncated_files import FileRange, ranges_from
+from kavka.storage.log.truncation import truncate_fully
 from kavka.storage.log.verification import confirm, screen_slice
 from kavka.storage.manager import LogManager
 
 RATE: Final = "replica.repair.bytes.per.second"
 _PATCH_BYTES_MAX: Final = 4 << 20  # a patch is written on the event loop
+_RETRY_PAUSES: Final = (0.25, 0.5, 1.0, 2.0)  # seconds; a long copy outlives an election
 
 
 class Restore:
     """One attempt to restore a log from ``peers``, which are in order of preference."""
 
     def __init__(
-        self, log: Log, peers: Sequence[PeerReader], logs: LogManager, config: BrokerConfig
+        self,
+        partition: Partition,
+        peers: Sequence[PeerReader],
+        logs: LogManager,
+        config: BrokerConfig,
     ) -> None:
-        self._log = log
+        self._partition = partition
+        self._log = log = partition.log
+        self._replace_from = partition.replace_from
+        self._whole_to: int | None = None  # where a whole copy ends, and local batches follow
         self._peers = peers
         self._logs = logs
         self._config = config
@@ -57,7 +72,12 @@ class Restore:
 
     async def _throttle(self, size: int) -> None:
         await asyncio.sleep(size / self._config.get_int(RATE))
+        self._require_wanted()
+
+    def _require_wanted(self) -> None:
         self._log.health.require_online()
+        if (self._replace_from is None) != (self._partition.replace_from is None):
+            raise NoIntactCopy("the leader has changed")
 
     # -- patches ------------------------------------------------------------------------------
 
@@ -132,12 +152,31 @@ class Restore:
     # -- rebuilds -----------------------------------------------------------------------------
 
     async def rebuild(self) -> None:
-        """Replace the log with a verified copy. Call :meth:`patch` first."""
+        """Replace the log with a verified copy. For damage, call :meth:`patch` first."""
         log = self._log
         self._require_room(log.size)
         if log.segments.last.damage:
             log.roll()
-        await self._logs.mover.rebuild(log, self._fill)
+        await self._logs.mover.rebuild(log, self._fill, self._approve)
+
+    async def drop(self) -> None:
+        """Empty a log that has no room for its replacement, once a peer has served all of that."""
+        offset = self._replace_from or 0
+        peer = await self._source(offset)
+        end = peer.high_watermark
+        while offset < end and (batches := await self._read(peer, offset, end)):
+            offset = batches[-1][0].next_offset
+        self._require_wanted()
+        if self._log.log_end_offset >= end:
+            raise NoIntactCopy("the disk has no room for a copy, and this replica may be elected")
+        truncate_fully(self._log, self._log.deleted_before)
+
+    async def _source(self, start: int) -> PeerReader:
+        """Return the peer whose log replaces this one, knowing its high watermark."""
+        if not self._peers or not (peer := self._peers[0]).in_sync:
+            raise NoIntactCopy("no in-sync replica is online")
+        await peer.read(start := max(start, self._log.log_start_offset), start)
+        return peer
 
     def _require_room(self, size: int) -> None:
         total, free = self._log.fs.disk_space(self._log.directory)
@@ -146,27 +185,28 @@ class Restore:
             raise OSError(errno.ENOSPC, f"a rebuild needs {size + kept_free} free bytes")
 
     async def _fill(self, copy: Log) -> None:
-        """Write the batches of all rolled segments to ``copy``."""
+        """Write the batches of all rolled segments to ``copy``, or more if the copy is whole."""
         log, damage = self._log, [found for _, found in self._damage()]
         end, offset = log.segments.last.base_offset, log.log_start_offset
-        cleaned_to = self._logs.cleaned_to(log.topic_partition) or 0
-        is_whole = log.config.compact and any(
-            each.base_offset not in self._exact for each in damage
-        )
-        if is_whole:
+        bounds = [log.bounds.value, *(each.bounds for each in self._peers)]
+        was_compacted = log.config.compact or any(each.clean_to for each in bounds)
+        if self._replace_from is not None or (
+            was_compacted and any(each.base_offset not in self._exact for each in damage)
+        ):
+            if log.bounds.value.purged_to > end:  # the active segment was copied with its gaps
+                end = log.high_watermark
+            if self._replace_from is not None:
+                offset = self._replace_from
+                end = max(end, (await self._source(offset)).high_watermark)
             # The other replica may be less compacted.
             self._logs.checkpoint_cleaned(log.topic_partition, 0)
-            await self._copy_remote(copy, self._peers[:1], offset, end, allows_gaps=True)
-            offset = end
+            await self._copy_whole(copy, offset, end)
+            self._whole_to = offset = end
         for found in damage:
             await self._copy_local(copy, offset, found.base_offset)
             exact = self._exact.get(found.base_offset)
             await self._copy_remote(
-                copy,
-                self._peers if exact is None else [exact],
-                max(offset, found.base_offset),
-                found.last_offset + 1,
-                allows_gaps=exact is not None or found.base_offset < cleaned_to,
+                copy, exact, max(offset, found.base_offset), found.last_offset + 1
             )
             offset = max(offset, found.last_offset + 1)
         await self._copy_local(copy, offset, end)
@@ -174,12 +214,42 @@ class Restore:
             copy.segments.first.create()  # its name keeps the log start offset
         copy.skip_to(end)
         # Records that an unconfirmed start offset hides are not copied either.
-        replaced_to = (
-            end if is_whole else log.log_start_offset * (log.deleted_before < log.log_start_offset)
-        )
+        hidden_to = log.log_start_offset * (log.deleted_before < log.log_start_offset)
+        replaced_to = self._whole_to or hidden_to
         ranges = ranges_from(log, -1)
         old = [each for each in ranges if each.is_damaged or each.base_offset < replaced_to]
-        await self._logs.truncated.keep(log, old, end - 1)
+        await self._logs.truncated.keep(log, old, min(end, log.log_end_offset) - 1)
+
+    def _approve(self, copy: Log) -> None:
+        self._require_wanted()
+        log, end = self._log, self._whole_to
+        if end is None:
+            copy.bounds.value = log.bounds.value
+        elif log.log_end_offset > end:
+            if log.bounds.value.purged_to > end:
+                raise NoIntactCopy("the newest records may lack tombstones for the copied ones")
+            copy.bounds.value = Bounds(*(min(each, end) for each in copy.bounds.value))
+
+    async def _copy_whole(self, copy: Log, offset: int, end: int) -> None:
+        log, peer = self._log, self._peers[0]
+        while (offset := max(offset, log.log_start_offset)) < end:
+            batches = await (self._read_patiently if copy.size else self._read)(peer, offset, end)
+            if not batches:
+                return
+            if offset > log.log_end_offset and not copy.size:  # the leader has lost its head
+                truncate_fully(copy, min(offset, batches[0][0].base_offset))
+            data = memoryview(b"".join(data for _, data in batches))
+            if not admit(copy, data, peer.bounds):
+                raise NoIntactCopy(f"broker {peer.broker_id} removed tombstones during the copy")
+            self._append(copy, data)
+            offset = copy.log_end_offset
+
+    async def _read_patiently(self, peer: PeerReader, offset: int, end: int) -> Batches:
+        for pause in _RETRY_PAUSES:
+            with suppress(NoIntactCopy):
+                return await self._read(peer, offset, end)
+            await asyncio.sleep(pause)
+        return await self._read(peer, offset, end)
 
     async def _copy_local(self, copy: Log, offset: int, end: int) -> None:
         log = self._log
@@ -195,11 +265,11 @@ class Restore:
             await self._throttle(part.size)
 
     async def _copy_remote(
-        self, copy: Log, peers: Sequence[PeerReader], offset: int, end: int, *, allows_gaps: bool
+        self, copy: Log, exact: PeerReader | None, offset: int, end: int
     ) -> None:
         while (offset := max(offset, self._log.log_start_offset)) < end:
             reasons = []
-            for peer in peers:
+            for peer in [exact] if exact else self._peers:
                 try:
                     batches = await self._read(peer, offset, end)
                 except NoIntactCopy as error:
@@ -207,7 +277,7 @@ class Restore:
                     continue
                 covered = sum(header.last_offset_delta + 1 for header, _ in batches)
                 after = batches[-1][0].next_offset if batches else end
-                if allows_gaps or covered >= after - offset:
+                if exact or covered >= after - offset:
                     break
                 reasons.append(f"broker {peer.broker_id} lacks records after {offset} too")
             else:

@@ -74,6 +74,7 @@ SETTINGS: Final = frozenset(
 
 _SHORTEST_BACKOFF: Final = 0.02  # seconds; polling without a pause would stall the event loop
 _MAX_WORKER_CRASHES: Final = 3  # worker crashes on one log before it is marked uncleanable
+_HOLD_MS: Final = 7 * 86_400_000  # the longest that tombstones and markers wait for a copy
 
 _T = TypeVar("_T")
 
@@ -128,6 +129,9 @@ class LogCleaner:
         self._stopping = False
         self.uncleanable: dict[TopicPartition, str] = {}
         """Partitions that are skipped until the broker restarts, each with the reason."""
+        self.is_moving: Callable[[TopicPartition], bool] = lambda _: False
+        self.is_copied: Callable[[TopicPartition], bool] = lambda _: False
+        """Whether another broker is copying a partition, and may still need its tombstones."""
         self.dirtiest = 0.0
         """The highest dirty ratio at the last check."""
 
@@ -248,6 +252,7 @@ class LogCleaner:
             or topic_partition in self._running
             or topic_partition in self.uncleanable
             or candidate.is_damaged
+            or self.is_moving(topic_partition)
             or self._logs.get(topic_partition) is not candidate
         ):
             return None
@@ -283,7 +288,8 @@ class LogCleaner:
             )
             return None
         try:
-            job = make_job(cleaned, found, self._config, self._keys)
+            hold_ms = _HOLD_MS if self.is_copied(topic_partition) else 0
+            job = make_job(cleaned, found, self._config, self._keys, hold_ms)
         except (OSError, CorruptIndex) as error:
             self._mark_uncleanable(topic_partition, str(error))
             return None

@@ -22,6 +22,7 @@ from kavka.storage.compaction.job import (
 from kavka.storage.compaction.swap import Swap
 from kavka.storage.encryption.keys import NO_KEYS, Keyring
 from kavka.storage.fs import FileSystem, is_transient, storage_error
+from kavka.storage.log.compaction_bounds import Bounds
 from kavka.storage.log.deletion import set_old_snapshots_aside
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.log import Log
@@ -43,7 +44,7 @@ _REASON: Final = "compacted"
 
 
 def make_job(
-    cleaned: Log, found: DirtyRange, config: BrokerConfig, keys: Keyring = NO_KEYS
+    cleaned: Log, found: DirtyRange, config: BrokerConfig, keys: Keyring = NO_KEYS, hold_ms: int = 0
 ) -> CleaningJob:
     """Return the job that compacts the given log. Raises OSError and CorruptIndex."""
     topic, segments = cleaned.config, cleaned.segments
@@ -67,6 +68,7 @@ def make_job(
         now_ms=expiry_time_ms(cleaned.clock),
         # New delete horizons must also hold if a jump of the clock turns out to be right.
         delete_retention_ms=topic.delete_retention_ms + jump_ms(cleaned.clock),
+        hold_ms=hold_ms,
         segment_bytes=topic.segment_bytes,
         segment_index_bytes=topic.segment_index_bytes,
         index_interval_bytes=topic.index_interval_bytes,
@@ -142,10 +144,28 @@ class CleaningPass:
             for event in events:
                 if isinstance(event, CleanedLog):
                     if not self.aborted.is_set():
+                        self._raise_bounds(Bounds(0, event.end_offset), on_loop)
                         self._drop_old_snapshots(on_loop)
                     return event
+                if event.purged_to:
+                    self._raise_bounds(Bounds(event.purged_to, event.purged_to), on_loop)
                 self._put_in_place(event, on_loop)
         raise CleaningFailed("a log cleaner worker ended without a result")
+
+    def _raise_bounds(self, least: Bounds, on_loop: OnLoop) -> None:
+        """Store the log's compaction bounds, before the change that they describe is durable."""
+        bounds = self.log.bounds
+
+        def update() -> None:
+            if self.aborted.is_set():
+                raise CleaningAborted
+            bounds.value = Bounds(*map(max, bounds.value, least))
+
+        on_loop(update)
+        try:
+            bounds.save()
+        except OSError as error:
+            raise CleaningFailed.of(error) from error
 
     def _drop_old_snapshots(self, on_loop: OnLoop) -> None:
         # Errors are harmless: an offline log needs no cleanup, and the next startup removes

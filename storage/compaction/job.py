@@ -73,6 +73,7 @@ class CleaningJob(NamedTuple):
     producers: tuple[ProducerLastBatch, ...]
     now_ms: int  # existing delete horizons are compared with it, and new ones count from it
     delete_retention_ms: int
+    hold_ms: int  # how long tombstones and markers stay past their horizon
     segment_bytes: int  # maximum size of a group of segments that is merged into one
     segment_index_bytes: int  # maximum size of that group's offset index, and of its time index
     index_interval_bytes: int
@@ -95,6 +96,7 @@ class CleanedGroup(NamedTuple):
     max_timestamp: int
     max_timestamp_offset: int
     first_timestamp: int | None  # max timestamp of the first batch
+    purged_to: int = 0  # the pass has removed no tombstone or marker from this offset on
 
 
 class CleanedLog(NamedTuple):

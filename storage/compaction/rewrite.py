@@ -158,6 +158,7 @@ class Rewriter:
         self._spare_bytes = 0  # bytes that new delete horizons may add to the current segment
         self._legacy_horizon = 0  # v0 and v1 tombstones expire in segments with an mtime up to this
         self._keeps_deletes = True  # whether the current batch keeps its tombstones
+        self._purged_to = 0
         self._bytes_read = 0
         self._bytes_written = 0
         self._records_read = 0
@@ -179,7 +180,7 @@ class Rewriter:
             self._mtimes[source.base_offset] = stat.mtime_ms
         clean = [each.base_offset for each in job.segments if each.base_offset < job.first_dirty]
         if clean:
-            self._legacy_horizon = self._mtimes[clean[-1]] - job.delete_retention_ms
+            self._legacy_horizon = self._mtimes[clean[-1]] - job.delete_retention_ms - job.hold_ms
         aborted = [*decode_entries(job.aborted)]
         self._build_map(CleanedTransactions(self._reaching(aborted, job.first_dirty)))
         transactions = CleanedTransactions(aborted)
@@ -357,7 +358,8 @@ class Rewriter:
                     target.write(self._buffer)
             cleaned = target.complete(self._mtimes[group[-1].base_offset])
             self._bytes_written += cleaned.size
-            return cleaned._replace(sources=tuple(each.base_offset for each in group))
+            sources = tuple(each.base_offset for each in group)
+            return cleaned._replace(sources=sources, purged_to=self._purged_to)
 
     def _rewrite_message_set(
         self, data: bytes, at: int, size: int, magic: int, target: NewSegment
@@ -372,7 +374,7 @@ class Rewriter:
     ) -> None:
         header = self._header(data, at, size)
         horizon = header.delete_horizon
-        self._keeps_deletes = horizon is None or self._job.now_ms < horizon
+        self._keeps_deletes = horizon is None or self._job.now_ms - self._job.hold_ms < horizon
         self._records_read += header.records_count
         whole = memoryview(data)[at : at + size]
         left = FilteredBatch(whole, header.records_count, header.last_offset, header.max_timestamp)
@@ -385,7 +387,7 @@ class Rewriter:
                 if self._keeps_deletes or must_stay:
                     left = self._filter(data, at, header, _keep_all)
                 else:
-                    left = _REMOVED
+                    left, self._purged_to = _REMOVED, header.next_offset
         elif transactions.on_data(header):
             left = _REMOVED
         elif header.base_offset < self._end:
@@ -448,7 +450,10 @@ class Rewriter:
         if key is None:
             self._keyless += 1
             return False
-        return (has_value or self._keeps_deletes) and offset >= self._map.get(key)
+        if not (has_value or self._keeps_deletes):
+            self._purged_to = offset + 1
+            return False
+        return offset >= self._map.get(key)
 
 
 def _keep_all(offset: int, key: bytes | None, has_value: bool) -> bool:

@@ -8,6 +8,8 @@ the old one to ``-delete``. That step runs between two requests, so it is atomic
 A move that is interrupted by a shutdown is not resumed. The next startup removes the future
 directory, and the partition stays where it was. It also stays if any of its bytes is not part of a
 valid batch, because the copy would lack the records behind the damage.
+
+A log is not compacted meanwhile, or the copy could get a record but miss its tombstone.
 """
 
 import asyncio
@@ -107,6 +109,10 @@ class LogDirMover:
     def __iter__(self) -> Iterator[LogDirMove]:
         return iter(self._moves.values())
 
+    def is_moving(self, topic_partition: TopicPartition) -> bool:
+        """Return whether a partition is being moved or rebuilt."""
+        return topic_partition in self._moves
+
     def move(self, topic_partition: TopicPartition, path: str) -> None:
         """Start moving a partition to the log directory ``path``, unless it is already there.
 
@@ -154,6 +160,7 @@ class LogDirMover:
 
         future.health.on_error = lambda error: self._logs.directories.failed(target, error)
         self._moves[move.topic_partition] = move
+        self._logs.abort_cleaning(current)
         move.task = start_essential(self._run(move))
         log.info(
             "Log directory move started partition=%s from=%s to=%s bytes=%d",
@@ -163,10 +170,13 @@ class LogDirMover:
             current.size,
         )
 
-    async def rebuild(self, current: Log, fill: Callable[[Log], Awaitable[None]]) -> None:
+    async def rebuild(
+        self, current: Log, fill: Callable[[Log], Awaitable[None]], approve: Callable[[Log], None]
+    ) -> None:
         """Replace a log with a copy in the same directory. ``fill`` writes the copy's beginning.
 
-        Raises KafkaError, OSError and the errors of ``fill``.
+        ``approve`` gets the copy in the step that swaps it in, and sets its compaction bounds.
+        Raises KafkaError, OSError and the errors of both.
         """
         current.health.require_online()
         tp, home = current.topic_partition, self._logs.directory_of(current.topic_partition)
@@ -178,9 +188,11 @@ class LogDirMover:
         )
         move.future.health.on_error = current.health.on_error
         self._moves[tp] = move
+        self._logs.abort_cleaning(current)
         try:
             await fill(move.future)
             await self._copy(move)
+            approve(move.future)
             self._swap(move)
         except BaseException as error:
             if isinstance(error, KafkaError) and error.code is ErrorCode.CORRUPT_MESSAGE:
@@ -229,6 +241,7 @@ class LogDirMover:
     async def _run(self, move: LogDirMove) -> None:
         try:
             await self._copy(move)
+            move.future.bounds.value = move.current.bounds.value
             self._swap(move)
         except (KafkaError, OSError) as error:
             log.error("Log directory move failed: %s partition=%s", error, move.topic_partition)
@@ -293,8 +306,9 @@ class LogDirMover:
         topic_partition = move.topic_partition
         home = logs.directory_of(topic_partition)
         assert home is not None
-        logs.abort_cleaning(current)
         self._catch_up(move)
+        if future.bounds.value.clean_to or current.config.compact:
+            future.bounds.save()
         future.restore_high_watermark(current.high_watermark)
         future.leader_epochs.merge(current.leader_epochs)  # they confirm the start offset
         future.leader_epochs.truncate_from_start(current.deleted_before)
@@ -314,6 +328,7 @@ class LogDirMover:
             logs.directories.failed(target, error)
             current.health.go_offline(error, str(target.offline))
             raise
+        moved.bounds.value = future.bounds.value
         moved.restore_high_watermark(current.high_watermark)
         logs.replace(current, moved, target)
         try:

@@ -38,6 +38,7 @@ from kavka.storage.log.append import (
     read_leader_batches,
 )
 from kavka.storage.log.checkpoint import BATCH_COST, Checkpoints
+from kavka.storage.log.compaction_bounds import StoredBounds
 from kavka.storage.log.damage import LostTail, report_damage, save_damage
 from kavka.storage.log.epochs import EpochEndOffset, LeaderEpochCache
 from kavka.storage.log.fetch_slice import EMPTY_SLICE, FetchSlice
@@ -86,6 +87,7 @@ class Log:
     __slots__ = (
         "__weakref__",
         "aging_before",
+        "bounds",
         "checkpoints",
         "clock",
         "config",
@@ -150,6 +152,7 @@ class Log:
         self.leader_epochs = leader_epochs
         self.producers = producers
         self.checkpoints = checkpoints
+        self.bounds = StoredBounds(fs, directory)  # the log manager loads them
         self.log_start_offset = log_start_offset
         self.deleted_before = log_start_offset
         """The offset below which a request or a policy is known to have deleted the records.
@@ -423,6 +426,8 @@ class Log:
                 files.active.create()
                 self.unsynced.mark_new_entry()
                 write_topic_id(self.fs, self.directory, self.topic_id)
+                if self.config.compact and not self.bounds.value.clean_to:
+                    self.bounds.try_save()
             is_due = files.should_roll(size, timestamp, last, now_ms)
         segment = self.roll(now_ms, first) if is_due else files.active
         segment.encrypt_with(key)
@@ -699,6 +704,8 @@ class Log:
 
     def update_config(self, config: TopicConfig) -> None:
         """Apply a changed topic configuration."""
+        if config.compact and not (self.config.compact or self.bounds.value.clean_to) and self.size:
+            self.bounds.try_save()
         self.config = config
         self.files.configure(config)
         if self.on_config is not None:
