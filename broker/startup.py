@@ -28,6 +28,7 @@ from kavka.replication import registration
 from kavka.replication.controller_inbox import DeletionSyncChannel
 from kavka.replication.store.base import MetadataStore
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.supervision import start_restarting
 from kavka.storage.directories.meta import LogDirectoryError
 from kavka.storage.manager import LogManager
 
@@ -104,6 +105,7 @@ class Startup:
     ) -> None:
         """Register the broker, wait for the controller's metadata, and accept clients."""
         from kavka.replication.disk_history import DiskHistory
+        from kavka.replication.lost_heads import LostHeads
         from kavka.replication.stray_logs import reconcile_logs
 
         directories = broker.logs.directories
@@ -115,6 +117,9 @@ class Startup:
         await membership.wait_for_id(has_latest_disk=history.is_latest)
         await reconcile_logs(broker.store, broker.node_id, broker.logs, self._config)
         await history.begin_generation()
+        heads = LostHeads(broker.store, broker.node_id, broker.logs)
+        await heads.publish()
+        self._teardown.callback(start_restarting(heads.watch).cancel)
         if broker.rollback is not None and not self._failed.is_set():
             await broker.rollback.start()
         # if elected controller, this broker would drop others from the ISR

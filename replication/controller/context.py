@@ -110,6 +110,7 @@ class ControllerContext:
     * ``deleting``: topics marked for deletion.
     * ``failed``: replicas whose broker is alive but cannot open their log.
     * ``stale``: partitions whose old log has yet to be deleted, by broker and topic.
+    * ``lost_heads``: the first offsets of replicas whose oldest segments were deleted by hand.
     """
 
     def __init__(self) -> None:
@@ -120,6 +121,7 @@ class ControllerContext:
         self.deleting: set[str] = set()
         self.failed: set[Replica] = set()
         self.stale: dict[int, dict[str, frozenset[int]]] = {}
+        self.lost_heads: dict[Replica, int] = {}
 
     def is_stale(self, broker: int, partition: TopicPartition) -> bool:
         topics = self.stale.get(broker)
@@ -148,6 +150,12 @@ class ControllerContext:
             and broker not in self.isolated
             and not self.is_offline(broker, partition)
         ]
+
+    def ranked(self, partition: TopicPartition, replicas: Sequence[int]) -> Sequence[int]:
+        """Return ``replicas`` in the order of election: those that lack old records come last."""
+        if not self.lost_heads:
+            return replicas
+        return sorted(replicas, key=lambda each: self.lost_heads.get((each, partition), 0))
 
     def find(self, partition: TopicPartition) -> ControllerPartition | None:
         topic = self.topics.get(partition.topic)

@@ -1,7 +1,7 @@
 """Leader election rules, as pure functions (Kafka's ``PartitionLeaderElectionAlgorithms``).
 
-``replicas`` is always in assignment order, with the preferred leader first. ``isr`` is the current
-ISR, and ``live`` are the brokers that may be elected.
+``replicas`` is in the order of ``ControllerContext.ranked``, with the preferred leader first.
+``isr`` is the current ISR, and ``live`` are the brokers that may be elected.
 """
 
 from collections.abc import Collection, Mapping, Sequence

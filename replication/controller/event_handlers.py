@@ -29,6 +29,7 @@ from kavka.replication.controller.reassignments import ReassignmentManager
 from kavka.replication.controller.request_batch import RequestBatch
 from kavka.replication.controller.stale_replicas import StaleReplicas
 from kavka.replication.controller.topic_admin import new_topic_id
+from kavka.replication.lost_heads import parse_lost_heads
 from kavka.replication.store.base import (
     BadVersion,
     Create,
@@ -65,6 +66,15 @@ class EventHandlers:
     async def _send(self, batch: RequestBatch) -> None:
         await self._controller.send(batch, self.responded)
 
+    async def _read_lost_heads(self) -> None:
+        names: list[str] = []
+        if await self._store.exists(znodes.LOST_HEADS, self._on_lost_heads) is not None:
+            names = await self._store.children(znodes.LOST_HEADS, self._on_lost_heads)
+        self.cluster.lost_heads = parse_lost_heads(names)
+
+    def _on_lost_heads(self, event: WatchEvent) -> None:
+        self._controller.enqueue(self._read_lost_heads)
+
     # -- controller failover ------------------------------------------------------------------
 
     async def on_elected(self) -> None:
@@ -77,6 +87,7 @@ class EventHandlers:
         await self._controller.read_states([tp for tp, _ in cluster.partitions()])
         await self._stale.load()
         await self._isolated.load()
+        await self._read_lost_heads()
         await self._mark_deletions()
         batch = self._controller.batch()
         # Full metadata goes first. Followers need their leaders' addresses, and a broker that has

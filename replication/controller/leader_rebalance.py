@@ -27,8 +27,8 @@ def imbalanced_partitions(cluster: ControllerContext, percentage: int) -> list[T
 
     A broker's imbalance is the share of its preferred partitions that other brokers lead. For each
     live broker whose imbalance exceeds ``percentage`` percent, the result includes the partitions
-    that the broker should lead but does not. The result is empty while any reassignment is in
-    progress.
+    that the broker should lead but does not. So does any partition whose leader lacks old records.
+    The result is empty while any reassignment is in progress.
     """
     preferred: Counter[int] = Counter()
     elsewhere: dict[int, list[TopicPartition]] = {}
@@ -38,16 +38,18 @@ def imbalanced_partitions(cluster: ControllerContext, percentage: int) -> list[T
                 return []
             if topic.name in cluster.deleting or not partition.replicas:
                 continue
-            broker = partition.replicas[0]
+            tp = TopicPartition(topic.name, index)
+            broker = cluster.ranked(tp, partition.replicas)[0]
             preferred[broker] += 1
             if partition.leader != broker:
-                elsewhere.setdefault(broker, []).append(TopicPartition(topic.name, index))
+                elsewhere.setdefault(broker, []).append(tp)
     chosen: list[TopicPartition] = []
     for broker, partitions in sorted(elsewhere.items()):
         if broker not in cluster.brokers or broker in cluster.shutting_down:
             continue
-        if len(partitions) * 100 > percentage * preferred[broker]:
-            chosen += [tp for tp in partitions if broker in cluster.get(tp).isr]
+        if len(partitions) * 100 <= percentage * preferred[broker]:
+            partitions = [p for p in partitions if (cluster.get(p).leader, p) in cluster.lost_heads]
+        chosen += [tp for tp in partitions if broker in cluster.get(tp).isr]
     return chosen
 
 

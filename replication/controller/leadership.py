@@ -144,8 +144,9 @@ class LeaderElector:
 
     def _clean(self, tp: TopicPartition) -> ElectionResult | None:
         partition, usable = self._cluster.get(tp), self._cluster.usable(tp)
+        ranked = self._cluster.ranked(tp, partition.replicas)
         return elections.elect_offline(
-            partition.replicas, partition.isr, usable, partition.eligible, unclean=False
+            ranked, partition.isr, usable, partition.eligible, unclean=False
         )
 
     def _best(self, tp: TopicPartition, ends: Mapping[int, LogEnd]) -> ElectionResult | None:
@@ -264,7 +265,8 @@ class LeaderElector:
             isr = tuple(replica for replica in partition.isr if replica in target)
             if partition.leader in target and self.has_leader(tp):
                 return ElectionResult(partition.leader, isr, partition.removing)
-            choice = elections.elect_for_reassignment(target, isr, self._cluster.usable(tp))
+            ranked = self._cluster.ranked(tp, target)
+            choice = elections.elect_for_reassignment(ranked, isr, self._cluster.usable(tp))
             assert choice is not None
             return choice._replace(barred=partition.removing)
 
@@ -278,11 +280,10 @@ class LeaderElector:
         """Run a preferred or unclean leader election, and return each partition's outcome."""
 
         def preferred(tp: TopicPartition, partition: ControllerPartition) -> ElectionResult | None:
-            if partition.replicas[:1] == (partition.leader,) and self.has_leader(tp):
+            ranked = self._cluster.ranked(tp, partition.replicas)
+            if partition.leader in ranked[:1] and self.has_leader(tp):
                 raise KafkaError(ErrorCode.ELECTION_NOT_NEEDED, "Leader election not needed.")
-            choice = elections.elect_preferred(
-                partition.replicas, partition.isr, self._cluster.usable(tp)
-            )
+            choice = elections.elect_preferred(ranked, partition.isr, self._cluster.usable(tp))
             if choice is None:
                 raise KafkaError(
                     ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE,
@@ -349,7 +350,7 @@ class LeaderElector:
             if partition.leader != broker_id:
                 return None
             return elections.elect_for_shutdown(
-                partition.replicas,
+                self._cluster.ranked(tp, partition.replicas),
                 partition.isr,
                 self._cluster.usable(tp),
                 self._cluster.shutting_down,
