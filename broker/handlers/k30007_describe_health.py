@@ -122,6 +122,8 @@ def _add_truncations(broker: "Broker", request: "Request", report: DescribeHealt
 
 def _add_damage(broker: "Broker", request: "Request", report: DescribeHealthResponse) -> None:
     damaged = broker.logs.damaged()
+    failed = (each for each in broker.replicas if each.repair_failure)
+    damaged += [e.log for e in failed if e.replace_from is not None and not e.log.is_damaged]
     report.damaged_partitions = len(damaged)
     visible = (
         log
@@ -155,6 +157,8 @@ def _damage_of(broker: "Broker", log: "Log") -> str:
     if (replica := broker.replicas.partitions_of(topic).get(index)) and len(replica.replicas) > 1:
         failure = replica.repair_failure
         state = f"repair failed: {failure:.300}" if failure else "being repaired"
+    if not ranges:
+        return f"{log.directory} is outdated, and stays out of the ISR ({state})"
     return f"{log.directory} offsets {offsets} ({state})"
 
 
