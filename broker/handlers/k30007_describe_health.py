@@ -25,6 +25,7 @@ from kavka.protocol.messages.k30007_describe_health import (
     DescribeHealthRequest,
     DescribeHealthResponse,
     ExpiringCertificate,
+    ReplicaRange,
     ScrubStatus,
     ShortIsr,
     ZooKeeperState,
@@ -39,6 +40,7 @@ if TYPE_CHECKING:
     from kavka.storage.log.log import Log
 
 _PLACES_MAX: Final = 20
+_REPLICAS_MAX: Final = 1_000
 _RANGES_MAX: Final = 5  # per partition
 _BUSIEST_CLIENTS: Final = 3
 
@@ -67,6 +69,7 @@ async def handle(
         broker_id=broker.node_id,
         zookeeper=zookeeper,
         short_isrs=_short_isrs(broker, request),
+        missing_heads=_missing_heads(broker, request)[:_REPLICAS_MAX],
         directory_failures=failures,
         slow_directories=slow,
         capacity_rejections=broker.capacity.rejection_reasons(),
@@ -114,9 +117,7 @@ def _add_truncations(broker: "Broker", request: "Request", report: DescribeHealt
     report.truncated_bytes = broker.logs.truncated.size
     report.truncated_partitions = len({partition for partition, _ in alarms})
     report.truncated_places = [
-        place
-        for partition, place in alarms[:_PLACES_MAX]
-        if would_allow(broker, request, Operation.DESCRIBE, Resource.TOPIC, partition.topic)
+        place for each, place in alarms[:_PLACES_MAX] if _may_see(broker, request, each.topic)
     ]
 
 
@@ -125,14 +126,12 @@ def _add_damage(broker: "Broker", request: "Request", report: DescribeHealthResp
     failed = (each for each in broker.replicas if each.repair_failure)
     damaged += [e.log for e in failed if e.replace_from is not None and not e.log.is_damaged]
     report.damaged_partitions = len(damaged)
-    visible = (
-        log
-        for log in damaged
-        if would_allow(
-            broker, request, Operation.DESCRIBE, Resource.TOPIC, log.topic_partition.topic
-        )
-    )
-    report.damaged_places = [_damage_of(broker, log) for log in islice(visible, _PLACES_MAX)]
+    visible = [log for log in damaged if _may_see(broker, request, log.topic_partition.topic)]
+    report.damaged_places = [_damage_of(broker, log) for log in visible[:_PLACES_MAX]]
+    for log in visible[:_REPLICAS_MAX]:
+        if found := [each for _, each in damage_in(log.segments, log.log_end_offset)]:
+            last = max(found[-1].base_offset, found[-1].last_offset)
+            report.damaged_ranges.append(_range(log, found[0].base_offset, last))
     report.repairs = broker.replicas.repairer.repaired if broker.replicas.repairer else 0
     report.scrubs = [
         ScrubStatus(
@@ -162,6 +161,27 @@ def _damage_of(broker: "Broker", log: "Log") -> str:
     return f"{log.directory} offsets {offsets} ({state})"
 
 
+def _missing_heads(broker: "Broker", request: "Request") -> list[ReplicaRange]:
+    """Return the oldest offsets that replicas lack. In a compacted topic, that is damage."""
+    return [
+        _range(each.log, each.log.deleted_before, each.log.segments.first.base_offset - 1)
+        for each in broker.replicas
+        if len(each.replicas) > 1
+        and each.log.deleted_before < each.log.segments.first.base_offset
+        and "compact" not in each.log.config.cleanup_policy
+        and _may_see(broker, request, each.topic)
+    ]
+
+
+def _range(log: "Log", first: int, last: int) -> ReplicaRange:
+    topic, index = log.topic_partition
+    return ReplicaRange(topic=topic, partition=index, first_offset=first, last_offset=last)
+
+
+def _may_see(broker: "Broker", request: "Request", topic: str) -> bool:
+    return would_allow(broker, request, Operation.DESCRIBE, Resource.TOPIC, topic)
+
+
 def _add_saturation(broker: "Broker", report: DescribeHealthResponse) -> None:
     saturation = broker.scheduler.saturation
     ratio, clients = saturation.report(_BUSIEST_CLIENTS)
@@ -189,7 +209,7 @@ def _short_isrs(broker: "Broker", request: "Request") -> list[ShortIsr]:
         for each in broker.replicas
         if len(each.isr.members) < len(each.replicas)
         and each.is_leader
-        and would_allow(broker, request, Operation.DESCRIBE, Resource.TOPIC, each.topic)
+        and _may_see(broker, request, each.topic)
     ]
 
 

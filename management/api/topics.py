@@ -1,7 +1,7 @@
 """``/topics``: list, create, alter, purge and delete topics."""
 
 import math
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
@@ -43,6 +43,7 @@ from kavka.management.api.models import (
 )
 from kavka.management.http import auditing
 from kavka.management.http.routes import Call, delete, get, patch, post
+from kavka.management.metrics.health import damage_of
 from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import INTERNAL_TOPICS
@@ -79,7 +80,8 @@ class TopicRow(msgspec.Struct):
     Size, message count and rates are null for a few seconds after creation, and while a partition
     is unavailable. The fields that come from settings are null if the user may not read the
     topic's settings. A retention of -1 is unlimited. ``on_full_brokers`` counts the partitions
-    whose leader rejects records at the capacity threshold.
+    whose leader rejects records at the capacity threshold, and ``damaged`` those in which a replica
+    has damaged records.
     """
 
     name: str
@@ -99,6 +101,7 @@ class TopicRow(msgspec.Struct):
     synchronous_replication: bool | None = None
     synchronous_flush: bool | None = None
     on_full_brokers: int = 0
+    damaged: int = 0
 
 
 @get("/topics")
@@ -106,7 +109,8 @@ async def list_(call: Call, query: TopicQuery) -> Page[TopicRow]:
     """List the topics that the user is authorized to describe."""
     topics = await list_topics(call.cluster)
     sample = await call.sample()
-    rows = [_row(each, sample) for each in topics if query.internal or not each.internal]
+    damage = damage_of(sample.reading)
+    rows = [_row(each, sample, damage) for each in topics if query.internal or not each.internal]
     field = query.sort.removeprefix("-")
     if field in _SETTING_FIELDS:
         rows = await _sorted_by_setting(call, rows, field, descending=query.sort != field)
@@ -119,7 +123,8 @@ async def list_(call: Call, query: TopicQuery) -> Page[TopicRow]:
 
 async def summarize(call: Call, topic: Topic) -> TopicRow:
     """Return the summary of one topic."""
-    row = _row(topic, await call.sample())
+    sample = await call.sample()
+    row = _row(topic, sample, damage_of(sample.reading))
     await _add_settings(call, [row], _SETTING_FIELDS)
     return row
 
@@ -161,7 +166,7 @@ async def _sorted_by_setting(
     return known + [row for row in rows if getattr(row, field) is None]
 
 
-def _row(topic: Topic, sample: "Sample") -> TopicRow:
+def _row(topic: Topic, sample: "Sample", damage: Container[tuple[str, int]]) -> TopicRow:
     key, values = (topic.name,), sample.values
     full = () if topic.name in INTERNAL_TOPICS else rejecting_brokers(sample.reading)
     return TopicRow(
@@ -177,6 +182,7 @@ def _row(topic: Topic, sample: "Sample") -> TopicRow:
         bytes_in_rate=values.get("topic_bytes_in_rate", {}).get(key),
         bytes_out_rate=values.get("topic_bytes_out_rate", {}).get(key),
         on_full_brokers=sum(each.leader in full for each in topic.partitions),
+        damaged=sum((topic.name, each.index) in damage for each in topic.partitions),
     )
 
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from kavka.client.admin.brokers import ClusterDescription
 from kavka.client.admin.statistics import Reading, read_report
 from kavka.client.admin.topics import Topic
+from kavka.client.diagnostics.damage import DamagedPartitions, damage_by_partition
 from kavka.client.diagnostics.health_checks import Facts
 
 if TYPE_CHECKING:
@@ -23,6 +24,11 @@ def facts_of(reading: Reading) -> Facts:
     return Facts(
         reading.controller, reading.registered, reports, reading.topics.values(), min_isr(reading)
     )
+
+
+def damage_of(reading: Reading) -> DamagedPartitions:
+    """Return the damage that the brokers reported in one poll."""
+    return damage_by_partition({n: each.report for n, each in reading.brokers.items() if each})
 
 
 def min_isr(reading: Reading) -> dict[str, int]:

@@ -18,6 +18,7 @@ from kavka.client.admin.groups import (
 )
 from kavka.client.admin.offset_resets import ResetStrategy, Target
 from kavka.client.admin.uncommitted import uncommitted_partitions
+from kavka.client.diagnostics.damage import check_unread
 from kavka.client.errors import unwrap
 from kavka.management.api.groups import (
     GroupQuery,
@@ -31,6 +32,7 @@ from kavka.management.api.groups import (
 )
 from kavka.management.http.routes import Call, get, post
 from kavka.management.http.signature import segment
+from kavka.management.metrics.health import facts_of
 from kavka.management.problems import Problem
 from kavka.management.web.forms import INT64_MAX, integer
 from kavka.management.web.messages import parse_time
@@ -117,11 +119,13 @@ async def _render(call: Call, group: str, error: str = "") -> Response:
     omitted = set(await uncommitted_partitions(call.cluster, found))
     omitted_topics = {each.topic for each in omitted}
     omitted_members = {e.member for e in found.partitions if (e.topic, e.partition) in omitted}
+    facts = facts_of((await call.sample()).reading)
     return page(
         call,
         "consumer",
         name=group,
         group=found.group,
+        damage=list(check_unread(found.partitions, facts.topics, facts.reports)),
         lag=_sum(found.group, found.partitions, bool(omitted)),
         topics={
             topic: _sum(found.group, rows, topic in omitted_topics)

@@ -17,9 +17,9 @@ from kavka.config.profiles import REPLICATION
 from kavka.management.api.alarms import alarms
 from kavka.management.api.brokers import versions, with_liveness
 from kavka.management.api.capacity import seconds_until_full
-from kavka.management.api.health import current_facts, health
+from kavka.management.api.health import current_facts
 from kavka.management.api.topic_lists import current_flavour
-from kavka.management.http.permissions import has_role
+from kavka.management.http.permissions import has_role, require_role
 from kavka.management.http.routes import Call, get
 from kavka.management.instances.instance import Instance
 from kavka.management.instances.views import own_folder, select
@@ -49,6 +49,7 @@ class BrokerRow(NamedTuple):
     full_in: float | None  # seconds until the disk reaches the capacity threshold
     threshold: int | None  # in percent
     version: str | None = None
+    damaged: int = 0  # replicas
 
 
 class Lag(NamedTuple):
@@ -63,7 +64,7 @@ async def home(call: Call) -> Response:
     """Show the cluster overview."""
     cluster, topics = await cluster_state(call)
     facts = await current_facts(call, cluster, topics)
-    found = assess(facts)
+    found = assess(facts, for_scripts=False)
     viewer = await has_role(call, "viewer")
     open_alarms = (await alarms(call)).open if viewer else []
     sample = await call.sample()
@@ -102,7 +103,9 @@ async def home(call: Call) -> Response:
 @get("/health")
 async def checks(call: Call) -> Response:
     """Show every health check, with the affected brokers and partitions."""
-    return page(call, "health", checks=(await health(call)).checks.by_name().items())
+    await require_role(call, "viewer")
+    facts = await current_facts(call, *await describe_with_topics(call.cluster))
+    return page(call, "health", checks=assess(facts, for_scripts=False).checks.by_name().items())
 
 
 def _causes(found: Health) -> list[tuple[str, HealthCheck]]:
@@ -205,6 +208,7 @@ async def rows_of(call: Call, brokers: list[Broker]) -> list[BrokerRow]:
             full_in=full_in.get(broker.id),
             threshold=disks[broker.id].threshold_percent if broker.alive else None,
             version=reading.report.version if reading and reading.report else None,
+            damaged=reading.report.damaged_partitions if reading and reading.report else 0,
         )
 
     return [row(each) for each in brokers]

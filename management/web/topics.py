@@ -29,6 +29,7 @@ from kavka.management.api.topics import (
     update,
 )
 from kavka.management.http.routes import Call, get, post
+from kavka.management.metrics.health import damage_of
 from kavka.management.metrics.sampler import Sample
 from kavka.management.problems import Problem
 from kavka.management.web.forms import INT64_MAX, integer
@@ -290,6 +291,7 @@ async def _render(call: Call, topic: str, error: str = "") -> Response:
         produced=_total([row.end for row in rows]),
         readers=readers[topic],
         hosts=_hosts(described),
+        damage=damage_of(sample.reading),
         limits=await limits(call),
         error=error,
     )

@@ -61,6 +61,13 @@ class ScrubStatus(Struct):
     verified_bytes: int = int64()  # since the broker started
 
 
+class ReplicaRange(Struct):
+    topic: str = string()
+    partition: int = int32()
+    first_offset: int = int64()
+    last_offset: int = int64()
+
+
 class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
     throttle_time_ms: int = int32()
     error_code: int = int16()
@@ -91,5 +98,7 @@ class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
     damaged_places: list[str] = array(string, tag=31)  # the first of them, with their offsets
     repairs: int = int64(tag=32)  # replicas repaired since the broker started
     scrubs: list[ScrubStatus] = array(ScrubStatus, tag=33)
+    damaged_ranges: list[ReplicaRange] = array(ReplicaRange, tag=34)  # each spans a log's damage
+    missing_heads: list[ReplicaRange] = array(ReplicaRange, tag=35)  # segments deleted by hand
     certificates: list[ExpiringCertificate] = array(ExpiringCertificate, tag=40)
     security_problems: list[str] = array(string, tag=41)  # of TLS and SASL, each with its remedy

@@ -5,6 +5,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
+from kavka.client.diagnostics import damage
 from kavka.client.diagnostics.checks import (
     SLOW_DISK_ADVICE,
     CheckResult,
@@ -81,6 +82,9 @@ def explain(
     seconds = (now.clock_us - before.clock_us) / 1_000_000
     yield _check_machine(before, now)
     yield _check_disks(before, now)
+    if now.report is not None and now.report.damaged_partitions:
+        places = format_list(now.report.damaged_places) or tr("Yes")
+        yield CheckResult(damage.QUESTION, False, places, damage.ADVICE)
     yield _check_requests(before, now, seconds)
     yield _check_topics(before, now, seconds)
     clients = Counter(f"{e.client_id}@{e.host}" for e in connections)

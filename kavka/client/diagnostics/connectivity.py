@@ -27,7 +27,11 @@ from kavka.client.diagnostics.findings import (
     identify,
 )
 from kavka.client.diagnostics.health_checks import Reports
-from kavka.client.diagnostics.risks import check_certificates, check_internal_topics
+from kavka.client.diagnostics.risks import (
+    check_certificates,
+    check_internal_topics,
+    check_oldest_segments,
+)
 from kavka.client.settings import (
     ClientSettings,
     connector,
@@ -124,6 +128,7 @@ async def diagnose(settings: ClientSettings) -> AsyncIterator[Finding]:
         others = [
             *check_clocks(identities),
             *check_certificates(reports, await _certificates(settings, reports, visited)),
+            *check_oldest_segments(reports),
             *await check_internal_topics(cluster, metadata, reports),
         ]
         health = await check_health(cluster, metadata, reports)

@@ -168,7 +168,7 @@ def health_findings(facts: Facts) -> Iterator[Finding]:
         yield Finding("health", "cluster", True, f"all {len(by_name)} checks passed")
     for each in checks:
         if each.is_problem:
-            more = format_list(each.partitions, 5) if each.partitions else "; ".join(each.details)
+            more = "; ".join(each.details) or format_list(each.partitions, 5)
             detail = f"{each.summary} [{more}]" if more else each.summary
             yield Finding("health", each.title, False, detail, each.advice)
     if unknown := [each.title for each in checks if each.state == "unknown"]:

@@ -14,6 +14,7 @@ from kavka.client.admin.groups import (
     counted_lag,
 )
 from kavka.client.diagnostics.checks import CheckResult, format_list, format_number
+from kavka.client.diagnostics.damage import check_unread
 from kavka.client.diagnostics.group_observation import (
     REBALANCING,
     GroupObservation,
@@ -59,9 +60,9 @@ async def diagnose_group(
 ) -> list[CheckResult]:
     """Investigate why a group is lagging, and return the result of each check.
 
-    ``sender`` is used to request the group's rebalance history, which only Kavka brokers provide.
-    Without ``sender``, the history is not checked. Raises KafkaError, with GROUP_ID_NOT_FOUND for
-    an unknown group.
+    ``sender`` is used to request the rebalance history and damage, which only Kavka brokers report.
+    Without ``sender``, these are not checked. Raises KafkaError, with GROUP_ID_NOT_FOUND for an
+    unknown group.
     """
     return list(explain(await observe(cluster, name, sender, seconds)))
 
@@ -141,8 +142,10 @@ def explain(found: GroupObservation) -> Iterator[CheckResult]:
     # Rebalances do not pause the consumers of a share group.
     rebalances = [] if is_share else list(_check_rebalances(found))
     offsets, transactions = _check_offsets(found), _check_transactions(found)
+    damage = list(check_unread(now.partitions, found.topics, found.reports))
     # If one of these explains the lag, speculating about other causes would mislead.
-    cause_found = any(each.good is False for each in (*rebalances, offsets, transactions))
+    cause_found = any(each.good is False for each in (*damage, *rebalances, offsets, transactions))
+    yield from damage
     yield from rebalances
     if found.seconds:
         yield _check_rates(found, total, cause_found=cause_found)

@@ -15,8 +15,10 @@ from kavka.client.admin.groups import (
 )
 from kavka.client.admin.offsets import EARLIEST, LATEST, Offset, list_offsets
 from kavka.client.admin.quotas import describe_quotas
+from kavka.client.admin.statistics import read_report
 from kavka.client.admin.topics import Topic, describe_topics
 from kavka.client.admin.uncommitted import uncommitted_partitions
+from kavka.client.diagnostics.health_checks import Reports
 from kavka.client.errors import unwrap
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30004_describe_rebalances import (
@@ -54,6 +56,9 @@ class GroupObservation(msgspec.Struct):
     at_ms: int = 0
     limits: dict[str, float] | None = None
     """The consumer quota in bytes per second for each client id that the group's members use."""
+    topics: list[Topic] = []
+    reports: Reports = {}
+    """The health reports of the topics' leaders."""
 
 
 async def observe(
@@ -82,8 +87,13 @@ async def observe(
     tps = [tp for each in now.partitions if (tp := topic_partition_of(each)) is not None]
     starts = await list_offsets(cluster, dict.fromkeys(tps, EARLIEST))
     stable = await list_offsets(cluster, dict.fromkeys(tps, LATEST), committed=True)
-    rebalances, awaited = None, []
+    described = await describe_topics(cluster, sorted({each.topic for each in tps}))
+    topics = [each for each in described.values() if isinstance(each, Topic)]
+    rebalances, awaited, reports = None, [], {}
     if sender is not None:
+        nodes = {e.leader for topic in topics for e in topic.partitions if e.leader is not None}
+        found = await asyncio.gather(*(read_report(sender, node) for node in nodes))
+        reports = dict(zip(nodes, found, strict=True))
         request = DescribeRebalancesRequest(group_id=name)
         response = await sender.send(request, DescribeRebalancesResponse, now.group.coordinator)
         if response.error_code == ErrorCode.NONE:
@@ -96,23 +106,18 @@ async def observe(
         stable=_offsets(stable),
         rebalances=rebalances,
         awaited=awaited,
-        never=await _never_read(cluster, tps),
+        never=_never_read(topics, set(tps)),
         uncommitted=list(map(str, await uncommitted_partitions(cluster, now))),
         at_ms=int(time.time() * 1000),
         limits=await _limits(cluster, {each.client_id for each in now.group.members}),
+        topics=topics,
+        reports=reports,
     )
 
 
-async def _never_read(cluster: "ClusterClient", tps: list[TopicPartition]) -> list[str]:
-    topics = await describe_topics(cluster, sorted({each.topic for each in tps}))
-    read = set(tps)
-    return [
-        f"{name}-{partition.index}"
-        for name, topic in topics.items()
-        if isinstance(topic, Topic)
-        for partition in topic.partitions
-        if TopicPartition(name, partition.index) not in read
-    ]
+def _never_read(topics: list[Topic], read: set[TopicPartition]) -> list[str]:
+    every = (TopicPartition(topic.name, e.index) for topic in topics for e in topic.partitions)
+    return [str(each) for each in every if each not in read]
 
 
 def topic_partition_of(row: PartitionLag) -> TopicPartition | None:

@@ -10,6 +10,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
+from kavka.client.diagnostics import damage
 from kavka.client.diagnostics import health_checks as checks
 from kavka.client.diagnostics.checks import SLOW_DISK_ADVICE
 from kavka.client.diagnostics.health_checks import Cluster, Facts, HealthCheck, Reported, State
@@ -32,6 +33,7 @@ class HealthChecks(msgspec.Struct, frozen=True):
     zookeeper: HealthCheck
     brokers: HealthCheck
     controller: HealthCheck
+    damaged_records: HealthCheck
     log_directories: HealthCheck
     capacity: HealthCheck
     complete_replicas: HealthCheck
@@ -109,17 +111,24 @@ _SLOW_DISK: Final = msgspec.structs.replace(
     ),
     advice=SLOW_DISK_ADVICE,
 )
-_DAMAGED: Final = msgspec.structs.replace(
-    _FAILED_DIRECTORY,
+_DAMAGED: Final = damage.DamageCheck(
+    title=tr("Damaged records"),
+    state="critical",
     affects=lambda report: report.damaged_partitions,
     reasons=lambda report: report.damaged_places,
+    problem=lambda names: tr("Records are damaged on %(brokers)s", brokers=names),
+    passed=tr("No damage is known"),
+    advice=damage.ADVICE,
+    on_disk=True,
+)
+_DAMAGED_DIRECTORY: Final = msgspec.structs.replace(
+    _FAILED_DIRECTORY,
+    affects=_DAMAGED.affects,
+    reasons=_DAMAGED.reasons,
     problem=lambda names: tr(
         "None has failed, but records are damaged on %(brokers)s", brokers=names
     ),
-    advice=tr(
-        "Start all replicas, so that the broker can repair the records. If none has them, stop "
-        "the broker and run kavka salvage. Check the disk."
-    ),
+    advice=damage.ADVICE,
 )
 _FULL: Final = Reported(
     title=tr("Capacity"),
@@ -185,9 +194,7 @@ CONDITIONS: Final[Mapping[str, Condition]] = {
     "no_controller": Condition("controller", checks.controller, "no-controller"),
     "failed_disk": Condition("log_directories", _FAILED_DIRECTORY, "failed-log-directories"),
     "damaged_records": Condition(
-        "log_directories",
-        _DAMAGED,
-        DefaultAlarm(tr("Damaged records"), _DAMAGED.advice, "critical"),
+        "damaged_records", _DAMAGED, DefaultAlarm(_DAMAGED.title, _DAMAGED.advice, "critical")
     ),
     "slow_disk": Condition(
         "log_directories", _SLOW_DISK, DefaultAlarm(tr("Disk slow or stalled"), SLOW_DISK_ADVICE)
@@ -230,9 +237,18 @@ def assess_conditions(facts: Facts) -> dict[str, HealthCheck]:
     return {name: each.assess(cluster) for name, each in CONDITIONS.items()}
 
 
-def assess(facts: Facts) -> Health:
-    """Compute a cluster's health. Each check shows the first of its worst conditions."""
+def assess(facts: Facts, *, for_scripts: bool = True) -> Health:
+    """Compute a cluster's health. Each check shows the first of its worst conditions.
+
+    With ``for_scripts``, damage also fails ``log_directories``, where existing scripts look for it.
+    """
     results = assess_conditions(facts)
     ranked = sorted(results, key=lambda name: -_SEVERITY.index(results[name].state))
     worst = {CONDITIONS[name].check: results[name] for name in reversed(ranked)}
+    if (
+        for_scripts
+        and worst["damaged_records"].is_problem
+        and not results["failed_disk"].is_problem
+    ):
+        worst["log_directories"] = _DAMAGED_DIRECTORY(Cluster(facts))
     return Health(results[ranked[0]].state, HealthChecks(**worst))

@@ -23,7 +23,7 @@ from kavka.protocol.topics import FACTOR_SETTINGS, INTERNAL_TOPICS
 from kavka.runtime.texts import join, tr
 
 State = Literal["ok", "unknown", "warning", "critical"]
-_PARTITIONS_MAX: Final = 100
+PARTITIONS_MAX: Final = 100
 
 SKEW_MS: Final = 30_000  # well above the time that a report may take to arrive
 CLOCK_ADVICE: Final = tr("Synchronize the clocks with NTP. A fast broker deletes records too early")
@@ -399,7 +399,7 @@ def _partition_check(
             summary=problem,
             count=len(names),
             partial=outdated,
-            partitions=names[:_PARTITIONS_MAX],
+            partitions=names[:PARTITIONS_MAX],
             advice=advice,
         )
     if outdated:
@@ -545,5 +545,5 @@ def producers(cluster: Cluster) -> HealthCheck:
         count=len(names),
         partial=partial,
         brokers=cluster.full,
-        partitions=names[:_PARTITIONS_MAX],
+        partitions=names[:PARTITIONS_MAX],
     )

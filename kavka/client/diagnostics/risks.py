@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from kavka.client.admin.replication_factor import configured_values
 from kavka.client.connection import ClusterClient
 from kavka.client.diagnostics.checks import format_list
+from kavka.client.diagnostics.damage import describe_range
 from kavka.client.diagnostics.findings import Finding
 from kavka.client.diagnostics.health_checks import Reports, current_reports
 from kavka.protocol.errors import KafkaError
@@ -38,6 +39,19 @@ def check_certificates(reports: Reports, seen: list[tuple[str, bytes]]) -> Itera
             )
             advice = "Renew it. If it is a CA that is no longer used, remove it from the store"
             yield Finding("health", "Certificates", not fails, detail, advice, conclusive=fails)
+
+
+def check_oldest_segments(reports: Reports) -> Iterator[Finding]:
+    """Yield a remark for each broker whose replicas lack segments that no policy has deleted."""
+    for node, report in current_reports(reports).items():
+        if report.missing_heads:
+            places = format_list(map(describe_range, report.missing_heads), 5)
+            detail = f"Broker {node} lacks the oldest records of {places}"
+            advice = (
+                "Such a replica stays in the ISR and is not refilled. It is elected last while "
+                "another has more, until retention or kavka records delete removes those records"
+            )
+            yield Finding("health", "Oldest segments", True, detail, advice, conclusive=False)
 
 
 async def check_internal_topics(

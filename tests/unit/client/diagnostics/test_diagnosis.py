@@ -13,6 +13,8 @@ from kavka.client.admin.groups import (
     PartitionLag,
     TopicAssignment,
 )
+from kavka.client.admin.topics import Partition, Topic
+from kavka.client.diagnostics import damage
 from kavka.client.diagnostics import group as subject
 from kavka.client.diagnostics.broker import QUESTIONS, diagnose_broker
 from kavka.client.diagnostics.group import diagnose_group, explain
@@ -22,6 +24,7 @@ from kavka.protocol.messages.k30004_describe_rebalances import (
     AwaitedMember,
     RebalanceDescription,
 )
+from kavka.protocol.messages.k30007_describe_health import DescribeHealthResponse, ReplicaRange
 from kavka.protocol.topics import TopicPartition
 from tests.support.admin import produce_numbers, run_admin
 from tests.support.broker_process import BrokerProcess
@@ -81,6 +84,20 @@ class Situation:
 def diagnosis_of(look: GroupObservation, question: str) -> tuple[bool | None, str]:
     [result] = [each for each in explain(look) if each.question == question]
     return result.good, f"{result.text}. {result.advice}"
+
+
+@pytest.mark.parametrize(
+    ("offset", "damaged_broker", "results"),
+    [(10, 1, [False]), (29, 1, [False]), (30, 1, []), (10, 2, []), (None, 1, [None])],
+)
+def test_only_the_leaders_unread_damage_explains_a_stuck_group(offset, damaged_broker, results):
+    span = ReplicaRange(topic="t", partition=0, first_offset=20, last_offset=29)
+    look = Situation((offset, 10)).look(
+        topics=[Topic("t", None, False, [Partition(0, 1, [1, 2], [1, 2], [], 0)])],
+        reports={damaged_broker: DescribeHealthResponse(broker_id=1, damaged_ranges=[span])},
+    )
+    assert [each.good for each in explain(look) if each.question == damage.QUESTION] == results
+    assert ("another system" in diagnosis_of(look, subject._SPEED)[1]) == (results != [False])
 
 
 STUCK = Situation(state="PreparingRebalance").look(

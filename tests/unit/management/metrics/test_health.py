@@ -23,6 +23,7 @@ from kavka.management.metrics.values import values
 from kavka.protocol.messages.k30007_describe_health import (
     ConfiguredFactor,
     DescribeHealthResponse,
+    ReplicaRange,
     ShortIsr,
 )
 from tests.support.memory_store import AnyCredentials
@@ -87,6 +88,7 @@ def test_registered_brokers_that_do_not_respond_lose_their_roles() -> None:
     assert not_ok(facts({3: report(3)})) == {
         "brokers": ("critical", 2),
         "controller": ("critical", 1),
+        "damaged_records": UNKNOWN,
         "log_directories": UNKNOWN,
         "capacity": UNKNOWN,
         "truncated_records": UNKNOWN,
@@ -102,6 +104,32 @@ def test_a_broker_without_a_full_report_makes_health_unknown(missing) -> None:
     observed = facts({**ALL, 2: missing})
     assert assess(observed).state == "unknown"
     assert not_ok(observed).keys() >= {"zookeeper", "capacity", "producers"}
+
+
+def damaged(node: int, *partitions: int, topic: str = "t") -> DescribeHealthResponse:
+    ranges = [ReplicaRange(topic=topic, partition=index) for index in partitions]
+    return report(node, damaged_partitions=len(ranges), damaged_ranges=ranges)
+
+
+@pytest.mark.parametrize(
+    ("second", "count", "partial", "names"),
+    [
+        (damaged(2, 0, 2), 2, False, ["t-0", "t-2"]),
+        (damaged(2, 0, topic="hidden"), 2, False, ["t-0"]),
+        (report(2, damaged_partitions=3), 3, True, ["t-0"]),  # an older broker
+    ],
+)
+def test_damage_is_counted_by_partition(second, count, partial, names) -> None:
+    check = assess(facts({**ALL, 1: damaged(1, 0), 2: second})).checks.damaged_records
+    assert (check.count, check.partial, check.partitions) == (count, partial, names)
+
+
+def test_a_failed_directory_and_damage_do_not_hide_each_other() -> None:
+    observed = facts({**ALL, 1: damaged(1, 0), 2: report(2, failed_directories=2)})
+    assert not_ok(observed) == {
+        "damaged_records": ("critical", 1),
+        "log_directories": ("critical", 2),
+    }
 
 
 def test_an_unknown_min_isr_makes_the_count_partial() -> None:

@@ -5,6 +5,7 @@ import gc
 import os
 import random
 from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
@@ -109,7 +110,7 @@ def test_a_write_error_behind_a_volume_sync_fails_the_directory(tmp_path, moment
 
     disks.run(step(write), stop=moment == "shutdown")
     if moment == "shutdown":
-        assert os.path.exists(f"{homes[0]}/.kafka_cleanshutdown") == (lost is None)
+        assert Path(homes[0], ".kafka_cleanshutdown").exists() == (lost is None)
     else:
         disks.run(step(check))
     assert fs.synced
@@ -135,7 +136,7 @@ def test_a_full_disk_leaves_the_log_online_and_spares_the_others():
 @pytest.mark.usefixtures("few_logs_suffice")
 def test_no_file_stays_open_during_the_volume_sync(tmp_path):
     fs, counts = LossyFileSystem(), []
-    fs.sync_volume = lambda path: counts.append(len(os.listdir("/proc/self/fd")))
+    fs.sync_volume = lambda path: counts.append(len([*Path("/proc/self/fd").iterdir()]))
     gc.collect()
     fs.sync_volume("")
     logs = [PartitionDir(f"{tmp_path}{name}-0", fs).open() for name in NAMES]
