@@ -140,7 +140,8 @@ class Run:
         now, in_sync = self.world.now, self._in_sync()
         end = max((self.nodes[each].log(TP).high_watermark for each in in_sync), default=0)
         for broker, node in self.nodes.items():
-            if broker in in_sync and node.log(TP).log_end_offset >= end:
+            is_unused = broker not in self.replicas and node.is_ready and node.log(TP) is None
+            if is_unused or (broker in in_sync and node.log(TP).log_end_offset >= end):
                 self.complete_at[broker] = now
             # A broker knows only roughly since when it is behind, and must err on the safe side.
             elif now - self.complete_at[broker] > self.retention / 2:
@@ -320,13 +321,9 @@ class Run:
 
     def _assign(self, replicas):
         self._note(f"reassign to {replicas}")
-        for broker in self.nodes:
-            if broker not in replicas:
-                self.dropped.add(broker)
-                self.copies.forget(broker)
-            elif broker not in self.cluster.zookeeper.replicas(TP):
-                self.complete_at[broker] = self.world.now
-                self.long_absent.discard(broker)
+        for broker in set(self.nodes) - set(replicas):
+            self.dropped.add(broker)
+            self.copies.forget(broker)
         self.replicas = replicas
         self._ask_controller(
             admin.reassignment(replicas),
