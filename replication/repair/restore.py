@@ -77,7 +77,7 @@ class Restore:
     def _require_wanted(self) -> None:
         self._log.health.require_online()
         if (self._replace_from is None) != (self._partition.replace_from is None):
-            raise NoIntactCopy("the leader has changed")
+            raise KafkaError(ErrorCode.FENCED_LEADER_EPOCH, "the leader has changed")
 
     # -- patches ------------------------------------------------------------------------------
 

@@ -40,10 +40,68 @@ def test_followers_keep_the_segments_that_were_deleted_by_hand_on_their_leader(c
     cluster.nodes[1].fs.unlink(FIRST)
     start(cluster, 1)
     cluster.wait(lambda: cluster.isr() == {1, 2, 3})
-    kill(cluster, state(cluster).leader)
-    cluster.wait(lambda: cluster.leads(1))
+    kill(cluster, 2, 3)
+    start(cluster, 3)
+    assert cluster.leads(1)
     produce(cluster, 1)
     assert [cluster.log(number).log_start_offset for number in (1, 3)] == [30, 0]
+
+
+def trim(cluster, *, while_running=False):
+    """Delete the oldest segment of broker 1, the preferred leader."""
+    cluster.nodes[1].process.loop.call_soon(cluster.log(1).roll)
+    produce(cluster, 1)
+    pass_time(cluster, 1)
+    if while_running:
+        cluster.nodes[1].fs.unlink(FIRST)
+        logs = cluster.nodes[1].process.broker.logs
+        cluster.nodes[1].process.loop.call_soon(logs._damaged, cluster.log(1))
+        pass_time(cluster, 6)
+    else:
+        kill(cluster, 1)
+        cluster.nodes[1].fs.unlink(FIRST)
+        start(cluster, 1)
+    cluster.wait(lambda: cluster.isr() == {1, 2, 3})
+
+
+def elect_preferred(cluster):
+    assert cluster.zookeeper.elect(cluster.tps)
+    pass_time(cluster, 1)
+    return state(cluster).leader
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_a_trimmed_replica_stays_in_sync_but_is_elected_last(cluster, is_killed):
+    trim(cluster)
+    assert elect_preferred(cluster) == 2
+    if is_killed:
+        kill(cluster, 2)
+    else:
+        cluster.nodes[2].process.loop.start(cluster.nodes[2].process.stop())
+        pass_time(cluster, 3)
+    assert cluster.leads(3) and cluster.isr() == {1, 3}
+    assert cluster.log(1).log_start_offset == 30
+
+
+def test_a_trimmed_replica_is_preferred_again_once_the_others_have_no_more(cluster):
+    trim(cluster, while_running=True)
+    assert elect_preferred(cluster) == 2
+    leader = cluster.nodes[2].partition(cluster.tps[0])
+    cluster.nodes[2].process.loop.call_soon(leader.delete_records_before, 30)
+    pass_time(cluster, 7)
+    assert elect_preferred(cluster) == 1
+
+
+def test_a_trimmed_leader_gives_way_however_balanced_the_cluster_is():
+    cluster = Cluster(
+        auto_leader_rebalance_enable="true",
+        leader_imbalance_check_interval_seconds="2",
+        leader_imbalance_per_broker_percentage="100",
+        log_retention_ms="-1",
+    )
+    produce(cluster, 30)
+    trim(cluster, while_running=True)
+    cluster.wait(lambda: cluster.leads(2))
 
 
 def test_a_follower_that_copies_a_trimmed_leader_does_not_confirm_its_start(cluster):
@@ -58,8 +116,9 @@ def test_a_follower_that_copies_a_trimmed_leader_does_not_confirm_its_start(clus
     assert cluster.nodes[2].process.broker.logs.truncated.size
     kill(cluster, 2)
     start(cluster, 2)
-    kill(cluster, 1)
-    cluster.wait(lambda: cluster.leads(2))
+    kill(cluster, 3, 1)
+    start(cluster, 3)
+    assert cluster.leads(2)
     produce(cluster, 1)
     assert [cluster.log(number).log_start_offset for number in (2, 3)] == [35, 0]
 

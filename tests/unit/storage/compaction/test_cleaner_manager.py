@@ -288,3 +288,25 @@ def test_a_truncation_lowers_the_checkpoint(disks: Compacting) -> None:
         assert noted[A] <= 95
 
     disks.run(work)
+
+
+def test_a_log_is_not_compacted_during_a_move(tmp_path: Path) -> None:
+    disks = Compacting(tmp_path, 2)
+
+    async def work(manager: LogManager) -> None:
+        log = make(manager, disks, A)
+        fill(log)
+        to = next(each for each in manager.directories if each is not manager.directory_of(A))
+        manager.mover.move(A, to.path)
+        assert manager.cleaner.dirty_range(log) is None
+        await until(lambda: manager.directory_of(A) is to)
+        need(manager, A).roll()
+        await until(lambda: is_clean(manager, A))
+        bounds = need(manager, A).bounds.value
+        manager.mover.move(A, next(each for each in manager.directories if each is not to).path)
+        await until(lambda: manager.directory_of(A) is not to)
+        moved = need(manager, A)
+        assert moved.bounds.value == bounds == (0, 100)
+        assert Path(moved.directory, "compaction-bounds").read_text() == "0 100\n"
+
+    disks.run(work)

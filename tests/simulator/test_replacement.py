@@ -1,0 +1,350 @@
+"""Compacted replicas that were away, copied or damaged keep live keys, and revive no others."""
+
+import errno
+
+import pytest
+
+from kavka.protocol.messages.k30007_describe_health import (
+    DescribeHealthRequest,
+    DescribeHealthResponse,
+)
+from kavka.protocol.records.batch import Record, build_batch
+from kavka.replication.repair.restore import Restore
+from tests.simulator.cleaning import cleaning_in_steps
+from tests.simulator.cluster import TP, Cluster
+from tests.simulator.damage import overwrite, segment_files
+from tests.simulator.steps import kill, pass_time, start, state
+
+pytestmark = pytest.mark.simulator
+
+HOME = "/data/t-0"
+KEYS = [b"<live %02d>" % number for number in range(12)]
+TRANSACTION = {"producer_id": 7, "producer_epoch": 0, "transactional": True}
+
+
+@pytest.fixture(autouse=True)
+def cleaners():
+    with cleaning_in_steps():
+        yield
+
+
+def compacted(retention_ms=1000, age_ms=0, **settings):
+    """Return a cluster with a key to delete, followed by several segments of live keys."""
+    cluster = Cluster(
+        log_cleanup_policy="compact",
+        log_retention_ms="-1",
+        log_cleaner_enable="true",
+        log_cleaner_backoff_ms="400",
+        log_cleaner_min_cleanable_ratio="0.01",
+        log_cleaner_dedupe_buffer_size="2000000",
+        log_cleaner_delete_retention_ms=str(retention_ms),
+        replica_fetch_max_bytes="1500",
+        **settings,
+    )
+    cluster.age_ms = age_ms
+    append(cluster, (b"gone", b"<deleted>"), (b"stays", b"<neighbour>"))
+    for key in KEYS:
+        append(cluster, (key, bytes(1000)))
+    pass_time(cluster, 6)  # the high watermarks are checkpointed
+    return cluster
+
+
+def append(cluster, *pairs, **how):
+    node = cluster.nodes[state(cluster).leader]
+    now = node.clock.wall_ms() - cluster.age_ms
+    records = [Record(index, now, *pair) for index, pair in enumerate(pairs)]
+    batch = bytearray(build_batch(records, base_offset=0, **how))
+    node.process.loop.call_soon(node.process.broker.replicas.append_internal, *TP, batch)
+    pass_time(cluster, 0.05)
+
+
+def churn(cluster, rounds=12):
+    """Keep the cleaners busy, by default for longer than they keep tombstones."""
+    for _ in range(rounds):
+        append(cluster, (b"filler", bytes(2500)))
+        pass_time(cluster, 0.4)
+
+
+def delete_key(cluster):
+    append(cluster, (b"gone", None))
+    churn(cluster)
+
+
+def miss_tombstone(cluster, *numbers):
+    kill(cluster, *numbers)
+    delete_key(cluster)
+    assert b"gone" not in stored(cluster, state(cluster).leader)
+
+
+def stored(cluster, number):
+    return b"".join(file.content() for file in segment_files(cluster.nodes[number], TP))
+
+
+def has_live_keys(cluster, number):
+    return all(key in stored(cluster, number) for key in (*KEYS, b"<neighbour>"))
+
+
+def assert_converges(cluster, *numbers):
+    cluster.wait(lambda: cluster.isr() == set(numbers), 60)
+    churn(cluster, 4)
+    for number in numbers:
+        assert has_live_keys(cluster, number) and not cluster.log(number).is_damaged
+        assert b"<deleted>" not in stored(cluster, number)
+
+
+def was_replaced(cluster, number):
+    return any(name.startswith("truncated") for name in cluster.nodes[number].fs.listdir(HOME))
+
+
+def spoil(cluster, number, text):
+    file = next(e for e in segment_files(cluster.nodes[number], TP) if text in e.content())
+    overwrite(file, file.content().index(text), b"!")
+    if log := cluster.nodes[number].log(TP):
+        log.old_before = log.log_end_offset
+    return file
+
+
+def scrub(cluster, number):
+    process = cluster.nodes[number].process
+    process.loop.call_soon(process.broker.logs.scrubber.directories["/data"].request)
+
+
+def configure(cluster, overrides):
+    for node in cluster.nodes.values():
+        node.settings |= overrides
+
+
+def restart(cluster, number):
+    kill(cluster, number)
+    start(cluster, number)
+
+
+def no_room(*_):
+    raise OSError(errno.ENOSPC, "no room")
+
+
+# -- absences -------------------------------------------------------------------------------------
+
+
+def test_old_timestamps_do_not_make_a_short_absence_long():
+    cluster = compacted(retention_ms=86_400_000, age_ms=2 * 86_400_000)
+    kill(cluster, 3)
+    delete_key(cluster)
+    start(cluster, 3)
+    assert_converges(cluster, 1, 2, 3)
+    assert not was_replaced(cluster, 3)
+
+
+def test_a_long_absence_needs_no_copy_if_no_tombstone_was_missed():
+    cluster = compacted()
+    delete_key(cluster)
+    kill(cluster, 3)
+    churn(cluster)
+    start(cluster, 3)
+    assert_converges(cluster, 1, 2, 3)
+    assert not was_replaced(cluster, 3)
+
+
+def test_a_returning_follower_repairs_its_leader_before_its_log_is_replaced():
+    cluster = compacted()
+    miss_tombstone(cluster, 2, 3)
+    spoil(cluster, 1, KEYS[5])
+    start(cluster, 3)
+    assert_converges(cluster, 1, 3)
+
+
+@pytest.mark.parametrize("has_room", [True, False])
+def test_a_follower_keeps_its_log_and_says_so_while_no_peer_can_replace_it(has_room, monkeypatch):
+    cluster = compacted()
+    miss_tombstone(cluster, 2, 3)
+    spoil(cluster, 1, b"<neighbour>")  # the follower's batch has the deleted key too
+    if not has_room:
+        monkeypatch.setattr(Restore, "_require_room", no_room)
+    start(cluster, 3)
+    cluster.wait(lambda: cluster.nodes[3].partition(TP).repair_failure, 60)
+    assert cluster.isr() == {1} and has_live_keys(cluster, 3)
+    assert b"<deleted>" not in stored(cluster, 1)
+    (place,) = cluster.call(3, DescribeHealthRequest(), DescribeHealthResponse, 0).damaged_places
+    assert "stays out of the ISR" in place and "CORRUPT_MESSAGE" in place
+
+
+def test_a_follower_without_room_drops_its_log_once_a_peer_has_served_all_of_it(monkeypatch):
+    cluster = compacted()
+    miss_tombstone(cluster, 3)
+    monkeypatch.setattr(Restore, "_require_room", no_room)
+    start(cluster, 3)
+    assert_converges(cluster, 1, 2, 3)
+
+
+@pytest.mark.parametrize("event", ["kill", "power loss", "leader dies", "elected"])
+def test_an_interrupted_replacement_loses_nothing(event, monkeypatch):
+    monkeypatch.setattr("kavka.replication.repair.peer_reader.CHUNK", 1500)
+    cluster = compacted(replica_repair_bytes_per_second="65536")
+    node = cluster.nodes[3]
+    node.process.loop.call_soon(cluster.log(3).flush)
+    pass_time(cluster, 0.1)
+    node.fs.sync_dir("/data")
+    miss_tombstone(cluster, 3)
+    node.start()
+    cluster.wait(
+        lambda: node.is_ready and any(e.future.size for e in node.process.broker.logs.mover)
+    )
+    assert has_live_keys(cluster, 3)
+    if event == "elected":
+        partition, log = node.partition(TP), cluster.log(3)
+        node.process.loop.call_soon(partition.become_leader, partition.leader_epoch)
+        pass_time(cluster, 2)
+        assert cluster.log(3) is log and not any(node.process.broker.logs.mover)
+    elif event == "leader dies":
+        kill(cluster, 1)
+        assert_converges(cluster, 2, 3)
+    else:
+        node.kill(power=event == "power loss")
+        assert has_live_keys(cluster, 3)
+        start(cluster, 3)
+        assert_converges(cluster, 1, 2, 3)
+
+
+@pytest.mark.parametrize("leader", ["copied", "not compacted", "file lost", "rolled back", "old"])
+def test_a_missed_tombstone_is_noticed_whatever_the_leader_has_been_through(leader, monkeypatch):
+    cluster = compacted()
+    fs = cluster.nodes[1].fs
+    miss_tombstone(cluster, 3)
+    kill(cluster, 1)
+    cluster.nodes[1].settings["log.cleaner.enable"] = "false"
+    if leader == "copied":
+        cluster.nodes[1].replace_disk()
+    elif leader == "not compacted":
+        configure(cluster, {"log.cleanup.policy": "delete"})
+    elif leader == "file lost":
+        fs.unlink(f"{HOME}/compaction-bounds", missing_ok=True)
+        fs.unlink("/data/cleaner-offset-checkpoint")
+    elif leader == "rolled back":
+        fs.atomic_write(f"{HOME}/compaction-bounds", b"0 3\n")
+    else:
+        monkeypatch.setattr("kavka.broker.fetch.reader.encode_bounds", lambda _: None)
+    start(cluster, 1)
+    cluster.wait(lambda: cluster.isr() == {1, 2})
+    restart(cluster, 1)
+    cluster.wait(lambda: cluster.isr() == {1, 2})
+    kill(cluster, 2)
+    start(cluster, 3)
+    assert_converges(cluster, 1, 3)
+
+
+# -- slow copies ----------------------------------------------------------------------------------
+
+
+def copy_slowly(cluster):
+    """Give broker 3 a new disk, and wait until it has the first batch again."""
+    node = cluster.nodes[3]
+    kill(cluster, 3)
+    node.replace_disk()
+    node.start()
+    cluster.wait(lambda: node.is_ready and b"<neighbour>" in stored(cluster, 3))
+    cluster.network.cut(1, 3)
+    assert not has_live_keys(cluster, 3)
+
+
+@pytest.mark.parametrize("event", ["none", "restart", "leader dies", "hold ends"])
+def test_a_copy_that_outlasts_delete_retention_ms_revives_no_key(event, monkeypatch):
+    if event == "hold ends":
+        monkeypatch.setattr("kavka.storage.compaction.cleaner._HOLD_MS", 500, raising=False)
+    cluster = compacted(fast_failover_enable="false", zookeeper_session_timeout_ms="2000")
+    append(cluster, (b"earlier", None))
+    churn(cluster)  # the copy has to pass a gap that hides a tombstone
+    copy_slowly(cluster)
+    delete_key(cluster)
+    assert (b"gone" in stored(cluster, 2)) is (event != "hold ends")
+    if event == "restart":
+        restart(cluster, 3)
+    elif event == "leader dies":
+        kill(cluster, 1)
+    cluster.network.heal_all()
+    assert_converges(cluster, *(2, 3) if event == "leader dies" else (1, 2, 3))
+    assert was_replaced(cluster, 3) is (event == "hold ends")
+    churn(cluster)
+    assert b"gone" not in stored(cluster, 2)
+
+
+def test_a_copy_does_not_continue_from_a_leader_whose_cleaner_was_further():
+    cluster = compacted(fast_failover_enable="false", zookeeper_session_timeout_ms="2000")
+    cluster.nodes[1].process.broker.logs.cleaner.uncleanable[TP] = "it is busy"
+    delete_key(cluster)
+    copy_slowly(cluster)
+    assert b"<deleted>" in stored(cluster, 3) and b"gone" not in stored(cluster, 2)
+    kill(cluster, 1)
+    assert_converges(cluster, 2, 3)
+
+
+def test_a_copy_that_missed_a_commit_marker_does_not_leave_the_transaction_open():
+    cluster = compacted(
+        fast_failover_enable="false",
+        zookeeper_session_timeout_ms="2000",
+        producer_id_expiration_ms="1000",
+        producer_id_expiration_check_interval_ms="500",
+    )
+    append(cluster, (b"txn", b"<superseded>"), base_sequence=0, **TRANSACTION)
+    for number in range(20):
+        append(cluster, (b"pad%d" % number, bytes(1000)))
+    append(cluster, (b"\0\0\0\1", bytes(6)), control=True, **TRANSACTION)
+    churn(cluster, 4)
+    kill(cluster, 3)
+    cluster.nodes[3].replace_disk()
+    cluster.nodes[3].start()
+    cluster.wait(lambda: cluster.nodes[3].is_ready and b"<superseded>" in stored(cluster, 3))
+    kill(cluster, 3)
+    append(cluster, (b"txn", b"new"))
+    churn(cluster, 20)
+    start(cluster, 3)
+    cluster.wait(lambda: cluster.isr() == {1, 2, 3})
+    cluster.wait(lambda: cluster.log(3).last_stable_offset == cluster.log(1).log_end_offset)
+    assert was_replaced(cluster, 3)
+
+
+# -- damage ---------------------------------------------------------------------------------------
+
+
+def test_a_patch_is_on_the_disk_when_the_damage_is_forgotten():
+    cluster = compacted()
+    file = spoil(cluster, 2, KEYS[1])
+    file.sync()
+    scrub(cluster, 2)
+    cluster.wait(lambda: cluster.nodes[2].process.broker.replicas.repairer.repaired)
+    assert file in segment_files(cluster.nodes[2], TP) and KEYS[1] in file.disk
+
+
+@pytest.mark.parametrize("policy", ["compact", "delete"])
+@pytest.mark.parametrize("lost", ["value", "tombstone"])
+def test_a_rebuild_does_not_mix_two_states_of_compaction(lost, policy):
+    """Either the damaged replica or its peers have removed both the value and its tombstone."""
+    cluster = compacted()
+    for number in (1, 3) if lost == "value" else (2,):
+        cluster.nodes[number].process.broker.logs.cleaner.uncleanable[TP] = "it is busy"
+    append(cluster, (b"gone", None), (b"too", b"<beside>"))
+    churn(cluster)
+    kill(cluster, 2)
+    cluster.nodes[2].settings |= {"log.cleanup.policy": policy, "log.cleaner.enable": "false"}
+    spoil(cluster, 2, b"<neighbour>" if lost == "value" else b"<beside>")
+    start(cluster, 2)
+    scrub(cluster, 2)
+    cluster.wait(lambda: cluster.nodes[2].process.broker.replicas.repairer.repaired)
+    assert has_live_keys(cluster, 2) and b"<beside>" in stored(cluster, 2)
+    assert stored(cluster, 2).count(b"gone") == (2 if lost == "value" else 0)
+
+
+@pytest.mark.parametrize("has_new_follower", [False, True])
+def test_a_leader_without_its_oldest_segment_is_rebuilt(has_new_follower):
+    cluster = compacted()
+    kill(cluster, 3, 2, 1)
+    fs = cluster.nodes[1].fs
+    fs.atomic_write(f"{HOME}/{0:020}.log", b"")
+    fs.atomic_write(f"{HOME}/damaged-offsets", b"0 -1\n")
+    if has_new_follower:
+        cluster.nodes[3].replace_disk()
+    start(cluster, 1, 3)
+    assert cluster.leads(1)
+    assert cluster.log(1).is_damaged is has_new_follower
+    start(cluster, 2)
+    cluster.wait(lambda: all(has_live_keys(cluster, each) for each in cluster.nodes), 60)
+    cluster.wait(lambda: cluster.isr() == {1, 2, 3})
