@@ -605,7 +605,7 @@ _OWN_ROWS: Final[tuple[_Row, ...]] = (
      "Verify all fetched records that are over a minute or two old. Otherwise only those that are "
      "not in the page cache are verified, and a sample of the rest."),
     ("replica.repair.bytes.per.second", LONG, 52_428_800, Range(65_536), LOW, CLUSTER,
-     "Rate at which the repair of a damaged replica copies records."),
+     "Rate at which the repair of a damaged or outdated replica copies records."),
     ("log.validate.all.batches", BOOLEAN, False, None, MEDIUM, CLUSTER,
      "Parse the records of every produced batch, as Kafka does. Otherwise the broker parses only "
      "a connection's first batches, batches with implausible headers, and batches from clients "
