@@ -143,7 +143,9 @@ class FlushJob:
         The job runs only once, even if several threads call this. After a successful
         :func:`sync_together`, ``is_volume_synced`` replaces its syncs by checks for lost writes.
         """
-        self._step(lambda: self._run(is_volume_synced))
+        work = (self._files, self._indexed, self._full, self._directories, self._wait)
+        if any(work) or self.checkpoint:  # closing a flushed log runs an empty job
+            self._step(lambda: self._run(is_volume_synced))
 
     def write_unsynced(self) -> None:
         """Write the job's files without syncing them, the leader epochs under a temporary name."""
