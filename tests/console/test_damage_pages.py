@@ -5,7 +5,7 @@ import json
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from tests.support.broker_process import free_port, running_broker
+from tests.support.broker_process import free_port, running_broker, wait_for
 from tests.support.browser import Browser
 from tests.support.cli import kavka
 from tests.support.damage import flip_batches
@@ -85,6 +85,17 @@ def test_pages_name_the_damage(browser, node, path, words):
     page = browser.get(path.format(id=node)).text
     assert words in page
     assert "Outage" not in page and "None has failed" not in page
+
+
+def test_the_alarm_page_names_the_partition(browser):
+    rule = {"name": "Now", "figure": "damaged_records", "comparison": ">", "threshold": 0}
+    browser.send("PUT", "/api/v1/alarm-rules/now", rule | {"periods": 1})
+
+    def is_named():
+        browser.request("POST", "/api/v1/alarms:evaluate")
+        return "ledger-0 offsets 1 to 1" in browser.get("/alarms").text
+
+    wait_for("the alarm", is_named)
 
 
 @pytest.mark.parametrize("path", ["/topics/intact", "/consumers/past", "/consumers/elsewhere"])
