@@ -29,7 +29,7 @@ from kavka.storage.log.compaction_bounds import Bounds
 from kavka.storage.log.damage import damage_in, save_damage
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment import Segment
-from kavka.storage.log.survey import Damage
+from kavka.storage.log.survey import Damage, read_around_errors
 from kavka.storage.log.truncated_files import FileRange, ranges_from
 from kavka.storage.log.truncation import truncate_fully
 from kavka.storage.log.verification import confirm, screen_slice
@@ -58,7 +58,8 @@ class Restore:
         self._logs = logs
         self._config = config
         self._disk = logs.directories.disk_of(log.directory)
-        self._exact: dict[int, PeerReader] = {}  # by the base offset of the damage
+        self._exact: dict[int, tuple[PeerReader, int, int]] = {}
+        """By the base offset of a damaged range: the replica and the offsets that fill it."""
         self.has_source = False
         """Whether another replica can serve batches that this one still cannot."""
 
@@ -113,10 +114,28 @@ class Restore:
                 reasons.append(str(error))
                 continue
             if offset >= end and size == found.size > 0:
-                self._exact[found.base_offset] = peer
+                self._exact[found.base_offset] = peer, first, end
                 return b"".join(parts) if segment.has_file else b""
+        if found.size and segment.has_file and (same := await self._same_batch(segment, found)):
+            return same
         if len(reasons) == len(self._peers):
             raise NoIntactCopy("; ".join(reasons) or "no other replica is online")
+        return b""
+
+    async def _same_batch(self, segment: Segment, found: Damage) -> bytes:
+        """Return a replica's batch with the damaged one's offset and size, or nothing.
+
+        The range includes the gaps around it, in which a less compacted replica has more batches.
+        """
+        read = partial(read_around_errors, self._log.fs, segment.file(), 8, found.position)
+        offset, end = int.from_bytes(await self._disk.reads.run(read), "big"), found.last_offset + 1
+        size = found.size - (OVERHEAD if segment.key_id else 0)
+        for peer in self._peers if found.base_offset <= offset < end else ():
+            with suppress(NoIntactCopy):
+                for header, data in (await self._read(peer, offset, end))[:1]:
+                    if (header.base_offset, len(data)) == (offset, size):
+                        self._exact[found.base_offset] = peer, offset, header.next_offset
+                        return data
         return b""
 
     async def _overwrite(self, segment: Segment, found: Damage, data: bytes) -> bool:
@@ -204,10 +223,9 @@ class Restore:
             self._whole_to = offset = end
         for found in damage:
             await self._copy_local(copy, offset, found.base_offset)
-            exact = self._exact.get(found.base_offset)
-            await self._copy_remote(
-                copy, exact, max(offset, found.base_offset), found.last_offset + 1
-            )
+            anywhere = None, found.base_offset, found.last_offset + 1
+            exact, first, after = self._exact.get(found.base_offset, anywhere)
+            await self._copy_remote(copy, exact, max(offset, first), after)
             offset = max(offset, found.last_offset + 1)
         await self._copy_local(copy, offset, end)
         if not copy.segments.first.exists:

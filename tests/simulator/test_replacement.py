@@ -153,6 +153,26 @@ def test_a_returning_follower_repairs_its_leader_before_its_log_is_replaced():
     assert_converges(cluster, 1, 3)
 
 
+@pytest.mark.parametrize("is_replayed", [True, False])
+def test_a_leader_takes_only_its_damaged_batch_from_a_less_compacted_follower(is_replayed):
+    cluster = compacted()
+    for pair in (b"gone", b"<deleted>"), (b"last", b"<between>"), (b"gone", b"<deleted>"):
+        append(cluster, pair)
+    pass_time(cluster, 6)
+    cluster.nodes[3].settings["log.cleaner.enable"] = "false"
+    miss_tombstone(cluster, 2, 3)
+    spoil(cluster, 1, b"<between>")
+    if not is_replayed:  # so the leader rebuilds its log
+        kill(cluster, 1)
+        for name in cluster.nodes[1].fs.listdir(HOME):
+            if name.endswith((".index", ".snapshot")):
+                cluster.nodes[1].fs.unlink(f"{HOME}/{name}")
+        start(cluster, 1)
+    start(cluster, 3)
+    assert_converges(cluster, 1, 3)
+    assert b"<between>" in stored(cluster, 1)
+
+
 @pytest.mark.parametrize("has_room", [True, False])
 def test_a_follower_keeps_its_log_and_says_so_while_no_peer_can_replace_it(has_room, monkeypatch):
     cluster = compacted()
