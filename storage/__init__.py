@@ -4,7 +4,7 @@ Start with ``manager.py`` (all logs of a broker) and ``log/log.py`` (one log). B
 * Memory-mapped appends: ``log/segment_file.py``
 * Zero-copy reads (``sendfile``): ``log/fetch_slice.py``
 * Group commit (batched fsync): ``log/flush.py``
-* Log recovery after a crash: ``log/recovery.py``
+* Log recovery after a crash: ``loading/loader.py``
 * Retention: ``log/retention.py`` and ``maintenance/``
 * The log cleaner (compaction): ``compaction/``
 * Idempotent and transactional producer state: ``producers/``

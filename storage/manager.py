@@ -38,12 +38,13 @@ from kavka.storage.directories.log_directories import LogDirectories
 from kavka.storage.directories.log_directory import CHECKPOINTS, LogDirectory
 from kavka.storage.directories.moves import LogDirMover
 from kavka.storage.fs import FileSystem, storage_error
+from kavka.storage.integrity.verdict import Evidence
+from kavka.storage.loading.loader import LoadedLog, RecoveryStats, load_log
 from kavka.storage.log.deletion import forget_missing_head
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.flush import Flusher
 from kavka.storage.log.log import Log
-from kavka.storage.log.losses import Evidence, note_lost_head
-from kavka.storage.log.recovery import LoadedLog, RecoveryStats, load_log
+from kavka.storage.log.losses import accept_lost_head
 from kavka.storage.log.topic_id import ZERO_TOPIC_ID
 from kavka.storage.maintenance.removal import FileRemover
 from kavka.storage.maintenance.scheduler import LogMaintenance
@@ -220,31 +221,36 @@ class LogManager:
         With ``is_new``, the checkpoints are ignored and log recovery is skipped.
         """
         directory, topic_partition, config = found
-        cleaned_to = directory.cleaner_offsets.get(topic_partition, 0)
+        is_clean = directory.was_clean
+        evidence = Evidence(
+            recovery_point=directory.recovery_points.get(topic_partition, 0),
+            high_watermark=directory.high_watermarks.get(topic_partition, 0),
+            cleaned_to=directory.cleaner_offsets.get(topic_partition, 0),
+            is_clean=is_clean,
+            lost_writes=not is_clean and (directory.lost_unsynced_writes or directory.is_replaced),
+            is_compacted=config.compact,
+            syncs_writes=config.flush_messages <= 1,
+        )
         loaded = self._load_log(
             topic_partition,
             directory.partition_path(topic_partition),
             config,
             log_start_offset=0 if is_new else directory.log_start_offsets.get(topic_partition, 0),
-            recovery_point=0 if is_new else directory.recovery_points.get(topic_partition, 0),
-            clean=is_new or directory.was_clean,
+            evidence=Evidence(is_compacted=config.compact) if is_new else evidence,
             producer_expiration_ms=self._config.get_int(_PRODUCER_EXPIRATION),
             topic_id=topic_id,
             flush=is_new,  # at startup, load_all flushes all logs together
-            evidence=Evidence(
-                0 if is_new else directory.high_watermarks.get(topic_partition, 0),
-                cleaned_to,
-                directory.lost_unsynced_writes or directory.is_replaced,
-                self._config.embedded,
-            ),
+            is_only_copy=self._config.embedded,
         )
-        loaded.log.bounds.load(loaded.log.log_end_offset, cleaned_to, is_compacted=config.compact)
+        end = loaded.log.log_end_offset
+        loaded.log.bounds.load(end, evidence.cleaned_to, is_compacted=config.compact)
         return loaded
 
     def _adopt(self, directory: LogDirectory, added: Log) -> None:
         self._logs[added.topic_partition] = added
         self._directory_of[added.topic_partition] = directory
         directory.add(added)
+        added.on_flush_due = self.flusher.request
         added.on_rolled = self._rolled
         added.on_records_deleted = self._records_deleted
         added.on_truncated = self._truncated
@@ -549,7 +555,7 @@ class LogManager:
         with contextlib.suppress(KafkaError):  # the disk has failed, which was logged
             if damaged.offline is None and (deletions := forget_missing_head(damaged)):
                 self.remove_segments(deletions)
-                note_lost_head(damaged)
+                accept_lost_head(damaged)
         if damaged.offline is None and damaged.is_damaged:
             self._damaged_logs[damaged] = None
             if self.cleaner is not None:

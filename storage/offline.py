@@ -57,15 +57,6 @@ def unfinished_swap(path: str) -> RewriteError:
     )
 
 
-def open_segment(fs: FileSystem, directory: str, base_offset: int, keys: Keyring) -> Segment:
-    """Return an existing segment."""
-    segment = Segment(fs, directory, base_offset, OpenFiles(4), created_ms=0, keys=keys)
-    stat = fs.stat(segment.path)
-    assert stat is not None
-    segment.size = stat.size
-    return segment
-
-
 def write_copy(
     fs: FileSystem,
     old: Segment,

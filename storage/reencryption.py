@@ -15,6 +15,7 @@ from kavka.storage.directories import meta
 from kavka.storage.directories.key_use import keys_in_use, segment_paths
 from kavka.storage.encryption.keys import Key, Keyring, id_of
 from kavka.storage.fs import FileSystem
+from kavka.storage.loading.stored_log import open_segment
 from kavka.storage.log.batch_scan import BatchPosition
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.survey import Damage
@@ -66,7 +67,7 @@ def _change_all(
         parsed = parse_segment_file(name)
         if parsed is None:
             raise offline.unfinished_swap(path)
-        old = offline.open_segment(fs, directory, parsed[0], keys)
+        old = open_segment(fs, directory, parsed[0], keys)
         if not old.size or old.key_id == id_of(key):
             continue
         try:

@@ -11,8 +11,8 @@ from kavka.runtime.loggers import get_logger
 from kavka.runtime.thread_pool import take_turns
 from kavka.storage.directories.log_directory import LogDirectory
 from kavka.storage.directories.meta import LogDirectoryError
+from kavka.storage.loading.loader import LoadedLog
 from kavka.storage.log.bulk_flush import flush_all
-from kavka.storage.log.recovery import LoadedLog
 
 log = get_logger("kavka.storage.manager")
 

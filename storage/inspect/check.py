@@ -1,6 +1,6 @@
 """``kavka check``: consistency check of a log directory that no broker is using.
 
-Every file is read once, sequentially. A *problem* is anything that would make a broker fail, lose
+Every file is read sequentially. A *problem* is anything that would make a broker fail, lose
 records, or repair a directory that was shut down cleanly. The check is more lenient after a crash,
 because log recovery rebuilds everything past the recovery point and truncates a torn write.
 """
@@ -18,12 +18,13 @@ from kavka.storage.directories import meta
 from kavka.storage.directories.key_use import keys_in_use
 from kavka.storage.encryption.keys import NO_KEYS, Keyring
 from kavka.storage.fs import FileSystem
-from kavka.storage.inspect.check_partition import LogExtent, PartitionCheck, UnflushedRange
+from kavka.storage.inspect.check_partition import PartitionCheck
 from kavka.storage.inspect.findings import CheckReport, Finding
+from kavka.storage.integrity.verdict import Evidence
+from kavka.storage.loading.stored_log import StoredLog
 from kavka.storage.log.topic_id import PARTITION_METADATA, ZERO_TOPIC_ID, read_topic_id
 from kavka.storage.names import DirectoryName, parse_directory, parse_segment_file
 
-_ALL_FLUSHED: Final = UnflushedRange(2**63)
 _CANNOT_LOCK: Final = frozenset({errno.EROFS, errno.EACCES, errno.EPERM})
 _OWN_DIRECTORIES: Final = frozenset({"lost+found"})
 
@@ -111,28 +112,29 @@ class _DirectoryCheck:
                 "missing: the broker did not shut down cleanly, so its next startup will recover "
                 "the records past the recovery points",
             )
-        extents: dict[TopicPartition, LogExtent] = {}
-        for name, found in partitions:
-            self._check_topic_id(name, found.topic_partition.topic)
-            extent = PartitionCheck(
-                self._fs,
-                os.path.join(self._path, name),
-                name,
-                self.report,
-                unflushed=_ALL_FLUSHED
-                if self._clean
-                else UnflushedRange(recovery_points.get(found.topic_partition, 0)),
-                log_start_offset=starts.get(found.topic_partition, 0),
-                compacted=found.topic_partition in cleaned,
-                deep=self._deep,
-                keys=self._keys,
+        boot = meta.boot_id(self._fs)
+        has_cache = bool(boot) and meta.read_boot_id(self._fs, self._path) == boot
+        lost_writes = not (self._clean or has_cache)
+        ends: dict[TopicPartition, int] = {}
+        for name, (partition, _) in partitions:
+            self._check_topic_id(name, partition.topic)
+            evidence = Evidence(
+                recovery_point=recovery_points.get(partition, 0),
+                high_watermark=high_watermarks.get(partition, 0),
+                cleaned_to=cleaned.get(partition, 0),
+                is_clean=self._clean,
+                lost_writes=lost_writes,
+            )
+            log = StoredLog(self._fs, os.path.join(self._path, name), self._keys, evidence)
+            ends[partition] = PartitionCheck(
+                log, self.report, starts.get(partition, 0), deep=self._deep
             ).run()
-            extents[found.topic_partition] = extent
-        self._compare(checkpoints.RECOVERY_POINTS, recovery_points, extents)
-        self._compare(checkpoints.LOG_START_OFFSETS, starts, extents)
-        if self._clean:  # after a crash, these checkpoints may be ahead of the synced log
-            self._compare(checkpoints.HIGH_WATERMARKS, high_watermarks, extents)
-            self._compare(checkpoints.CLEANER_OFFSETS, cleaned, extents)
+        self._compare(checkpoints.RECOVERY_POINTS, recovery_points, ends, is_loss=True)
+        self._compare(checkpoints.LOG_START_OFFSETS, starts, ends)
+        if not lost_writes:  # otherwise these checkpoints may be ahead of the synced log
+            self._compare(checkpoints.HIGH_WATERMARKS, high_watermarks, ends, is_loss=True)
+        if self._clean:
+            self._compare(checkpoints.CLEANER_OFFSETS, cleaned, ends)
 
     # -- meta.properties and checkpoints ------------------------------------------------------
 
@@ -173,21 +175,21 @@ class _DirectoryCheck:
         self,
         name: str,
         offsets: dict[TopicPartition, int],
-        extents: dict[TopicPartition, LogExtent],
+        ends: dict[TopicPartition, int],
+        *,
+        is_loss: bool = False,
     ) -> None:
-        """Report each log that ends before its checkpointed offset, and so has lost records."""
-        for topic_partition, offset in offsets.items():
-            extent = extents.get(topic_partition)
-            if extent is None:
-                self.report.note(name, None, f"{topic_partition} is not in this directory")
-            elif offset > extent.end_offset:
-                self.report.has_lost_records |= name == checkpoints.RECOVERY_POINTS
-                self.report.problem(
-                    name,
-                    offset,
-                    f"{topic_partition} is checkpointed at this offset, but its log ends at "
-                    f"{extent.end_offset}",
-                )
+        """Report each log that ends before its checkpointed offset."""
+        for partition, offset in offsets.items():
+            end = ends.get(partition)
+            if end is None:
+                self.report.note(name, None, f"{partition} is not in this directory")
+            elif offset > end:
+                what = f"{partition} is checkpointed at this offset, but its log ends at {end}"
+                if is_loss:
+                    self.report.loss(name, offset, what, range(end, offset))
+                else:
+                    self.report.problem(name, offset, what)
 
     # -- partitions ---------------------------------------------------------------------------
 

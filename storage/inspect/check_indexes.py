@@ -7,9 +7,9 @@ from typing import NamedTuple, TypeVar
 
 from kavka.protocol.records.batch import NO_TIMESTAMP
 from kavka.storage.fs import FileSystem
-from kavka.storage.inspect.batches import Batch
 from kavka.storage.inspect.check_producers import EndedTxn
 from kavka.storage.inspect.findings import CheckReport
+from kavka.storage.log.batch_scan import BatchPosition
 from kavka.storage.log.index import (
     CorruptIndex,
     OffsetIndex,
@@ -38,7 +38,7 @@ class OffsetIndexCheck:
         self._entry = next(self._entries, None)
         self._waiting: deque[int] = deque()  # offsets whose batch has not been reached yet
 
-    def batch(self, batch: Batch) -> None:
+    def batch(self, batch: BatchPosition) -> None:
         """Check the entries against the next batch of the log."""
         entry = self._entry
         while entry is not None and entry.position < batch.position:
@@ -92,11 +92,11 @@ class TimeIndexCheck:
         self._largest = NO_TIMESTAMP
         self._last_indexed = NO_TIMESTAMP
 
-    def batch(self, batch: Batch) -> None:
+    def batch(self, batch: BatchPosition) -> None:
         """Check the entries against the next batch of the log."""
         self._largest = max(self._largest, batch.max_timestamp)
         while (entry := self._entry) is not None and entry.offset <= batch.last_offset:
-            if batch.magic == 2 and entry.offset < batch.base_offset:
+            if batch.header is not None and entry.offset < batch.base_offset:
                 self._report.problem(self._file, entry.offset, "no batch contains this offset")
             elif entry.timestamp != self._largest:
                 self._report.problem(
@@ -169,7 +169,7 @@ class TransactionIndexCheck:
                 f"the index has no entry for this aborted transaction of producer {producer_id}",
             )
 
-    def batch(self, batch: Batch) -> None:
+    def batch(self, batch: BatchPosition) -> None:
         """Check that no index entry points to ``batch``, which is not an abort marker."""
         self._skip_removed(batch.base_offset)
         while self._entries and self._entries[0].last_offset <= batch.last_offset:
@@ -254,7 +254,7 @@ class SegmentIndexes(NamedTuple):
             checked(TXN_INDEX_SUFFIX, transactions),
         )
 
-    def batch(self, batch: Batch, *, aborts: bool) -> None:
+    def batch(self, batch: BatchPosition, *, aborts: bool) -> None:
         """Check the segment's indexes against the next batch.
 
         ``aborts`` is true if the batch is an abort marker. The caller must then have called

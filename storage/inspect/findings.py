@@ -15,6 +15,7 @@ class Finding(NamedTuple):
     offset: int | None  # of the record or batch, if any
     what: str
     problem: bool = True
+    lost: range = range(0)  # the offsets of the records that it costs
 
     def __str__(self) -> str:
         where = self.file if self.offset is None else f"{self.file} offset {self.offset}"
@@ -43,11 +44,16 @@ class CheckReport:
         self.problems = 0
         self.has_lost_records = False  # some are damaged or missing
 
-    def problem(self, file: str, offset: int | None, what: str) -> None:
+    def problem(self, file: str, offset: int | None, what: str, lost: range = range(0)) -> None:
         """Report a problem."""
         self.problems += 1
-        self._on_finding(Finding(file, offset, what))
+        self._on_finding(Finding(file, offset, what, True, lost))
 
-    def note(self, file: str, offset: int | None, what: str) -> None:
+    def loss(self, file: str, offset: int, what: str, lost: range) -> None:
+        """Report damaged or missing records."""
+        self.has_lost_records = True
+        self.problem(file, offset, what, lost)
+
+    def note(self, file: str, offset: int | None, what: str, lost: range = range(0)) -> None:
         """Report an informational note."""
-        self._on_finding(Finding(file, offset, what, problem=False))
+        self._on_finding(Finding(file, offset, what, False, lost))

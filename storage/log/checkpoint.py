@@ -160,6 +160,11 @@ class Checkpoints:
                 self._delete(slot)
         return None
 
+    def flushed_to(self, segments: Segments) -> int:
+        """Return the offset of the newest stored checkpoint that matches, or 0. Deletes none."""
+        stored = filter(None, map(self._read, (0, 1)))
+        return max((each.offset for each in stored if self._matches(each, segments)), default=0)
+
     def _read(self, slot: int) -> Checkpoint | None:
         with suppress(OSError):
             data = self._fs.read_bytes(f"{self._directory}/{CHECKPOINT_FILES[slot]}")

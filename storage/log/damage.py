@@ -27,8 +27,8 @@ class LostTail(NamedTuple):
     """The newest records of a log, which log recovery found missing or had to truncate."""
 
     end_offset: int  # according to the checkpoints, or the present log end offset if that is higher
-    is_certain: bool  # a file of the log confirms that they had been flushed
-    may_be_new: bool  # the directory was empty, so the checkpoints may be those of a deleted topic
+    is_certain: bool = False  # a file of the log confirms that they had been flushed
+    may_be_new: bool = False  # the directory was empty, so the checkpoints may be a deleted topic's
     had_intact: bool = False  # intact batches were truncated, so it may have been damage
 
 
@@ -68,15 +68,20 @@ def report_damage(partition: TopicPartition, path: str, found: Damage, end_offse
 
 def save_damage(fs: FileSystem, directory: str, segments: Segments, *, sync: bool = False) -> bool:
     """Write or remove the file, and return whether that worked. Unsaved damage is found again."""
-    path = os.path.join(directory, DAMAGE_FILE)
-    ranges = (each for segment in segments for each in segment.damage)
+    known = {each.base_offset: each.unreplayed_from for one in segments for each in one.damage}
     with suppress(OSError):
-        if text := "".join(f"{each.base_offset} {each.unreplayed_from}\n" for each in ranges):
-            fs.atomic_write(path, text.encode(), sync=sync)
-        else:
-            fs.unlink(path, missing_ok=True)
+        write_damage(fs, directory, known, sync=sync)
         return True
     return False
+
+
+def write_damage(fs: FileSystem, directory: str, known: dict[int, int], *, sync: bool) -> None:
+    """Store what :func:`read_damage` returns. Raises OSError."""
+    path = os.path.join(directory, DAMAGE_FILE)
+    if text := "".join(f"{offset} {unreplayed}\n" for offset, unreplayed in known.items()):
+        fs.atomic_write(path, text.encode(), sync=sync)
+    else:
+        fs.unlink(path, missing_ok=True)
 
 
 def read_damage(fs: FileSystem, directory: str) -> dict[int, int]:

@@ -86,8 +86,13 @@ def _confirm_age(segment: Segment, offset: int) -> int | None:
 
 
 def forget_missing_head(log: Log) -> list[SegmentDeletion]:
-    """Drop the oldest segments if their files were deleted by hand. Raises KAFKA_STORAGE_ERROR."""
-    deletions = []
+    """Drop the oldest segments if their files were deleted by hand. Raises KAFKA_STORAGE_ERROR.
+
+    A compacted log keeps them as damage, because they may hold the only value of a key.
+    """
+    deletions: list[SegmentDeletion] = []
+    if log.config.compact:
+        return deletions
     with log.health.during("delete a segment of"):
         for _ in range(min(committed(log.segments, _bounds(log)), len(log.segments) - 1)):
             if log.swap is not None or log.fs.exists(log.segments.first.path):
@@ -178,6 +183,8 @@ def _delete(log: Log, reasons: Sequence[str]) -> list[SegmentDeletion]:
     log.recovery_point = max(log.recovery_point, first)
     reach = log.segments[min(_SNAPSHOTS_AT_ONCE, len(log.segments) - 1)].base_offset
     deletions[-1].add(set_old_snapshots_aside(log, reach))
+    if log.on_flush_due is not None:  # the leader epochs must show that this was no loss
+        log.on_flush_due(log)
     return deletions
 
 

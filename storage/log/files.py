@@ -210,13 +210,13 @@ class LogFiles:
     def mark_gap(self, end_offset: int, base_offset: int) -> None:
         """Write a marker if a new segment at ``base_offset`` would follow an offset gap.
 
-        A topic keeps its gaps when compaction is turned off. Without the marker, log recovery would
-        take the gap for lost records and delete the later segments. *Blocks* if there is a gap.
+        Without the marker, log recovery could take the gap for lost records. *Blocks* if there is a
+        gap.
         """
         path = os.path.join(self._directory, segment_file(base_offset, GAP_SUFFIX))
         if end_offset == self._truncated_to:  # which may be inside a gap
             end_offset = self.active.read_end()
-        if base_offset > end_offset and not self._config.compact:
+        if base_offset > end_offset:
             self._fs.atomic_write(path, b"%d" % end_offset)
         elif self._fs.stat(path) is not None:  # left by a segment that was truncated away
             self._fs.unlink(path)

@@ -5,7 +5,7 @@ other threads. The log delegates to three helpers: ``files`` rolls and removes s
 ``unsynced`` tracks the changes that are not durable yet, and ``health`` handles I/O errors.
 
 Other operations on a log are functions in their own modules: loading and log recovery in
-``recovery.py``, truncation in ``truncation.py``, segment deletion in ``deletion.py``, and timestamp
+``loading/``, truncation in ``truncation.py``, segment deletion in ``deletion.py``, and timestamp
 and aborted-transaction lookups in ``queries.py``.
 """
 
@@ -105,6 +105,7 @@ class Log:
         "old_before",
         "on_config",
         "on_damage",
+        "on_flush_due",
         "on_records_deleted",
         "on_rolled",
         "on_truncated",
@@ -141,7 +142,7 @@ class Log:
     ) -> None:
         """Assemble a log from parts that have already been loaded.
 
-        To open a log, call :func:`kavka.storage.log.recovery.load_log` instead. ``new_names`` is
+        To open a log, call :func:`kavka.storage.loading.loader.load_log` instead. ``new_names`` is
         true if the directory has entries that are not durable yet.
         """
         self.topic_partition = topic_partition
@@ -170,6 +171,7 @@ class Log:
         self.swap: SegmentSwap | None = None
         self.on_config: Callable[[Log], None] | None = None
         self.on_damage: Callable[[Log], object] | None = None
+        self.on_flush_due: Callable[[Log], None] | None = None
         self.on_records_deleted: Callable[[Log], None] | None = None
         self.on_rolled: Callable[[Log], None] | None = None
         """A callback that runs after each roll, to schedule the flush of the previous segment."""

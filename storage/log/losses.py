@@ -1,24 +1,18 @@
-"""The rules by which log recovery tells a torn write from damage, and a loss from a valid gap.
-
-* A *tear* is the unfinished end of a log. It is set aside with all that follows, and the log is
-  truncated. Intact batches can follow a tear only if unsynced writes were lost.
-* Anything else that is unreadable is *damage*. It stays in place, and the log continues after it.
-* Compaction leaves offset gaps, so a gap is damage only if another file shows that it had records.
-"""
+"""What a log does about a torn tail, and about records that are missing at either of its ends."""
 
 import os
 from collections.abc import Collection
 from contextlib import suppress
-from typing import NamedTuple
 
 from kavka.runtime.loggers import get_logger
 from kavka.storage.checkpoints import LOG_START_OFFSETS
 from kavka.storage.fs import is_transient
+from kavka.storage.integrity.verdict import Evidence, Verdict
+from kavka.storage.loading.witnesses import Witnesses
 from kavka.storage.log.damage import DAMAGE_FILE, LostTail, damage_in, placeholder
 from kavka.storage.log.log import Log
 from kavka.storage.log.replay import skip_in_replay
-from kavka.storage.log.segment import MAX_RELATIVE_OFFSET, Segment
-from kavka.storage.log.segment_file import MAPPED_APPEND_LIMIT
+from kavka.storage.log.segment import MAX_RELATIVE_OFFSET
 from kavka.storage.log.survey import Damage
 from kavka.storage.log.truncated_files import Tail, ranges_from, write_tail
 from kavka.storage.log.truncation import truncate, truncate_fully
@@ -27,27 +21,23 @@ from kavka.storage.names import ABSENT_SUFFIX, parse_segment_file, segment_file
 logger = get_logger("kavka.storage.log.recovery")
 
 
-class Evidence(NamedTuple):
-    """The facts about a log's last run, apart from its start offset and recovery point."""
-
-    high_watermark: int = 0
-    cleaned_to: int = 0  # compaction may have left gaps below this offset
-    lost_writes: bool = True  # whether an unclean shutdown may have lost unsynced writes
-    is_only_copy: bool = False
-
-
-def cut_tear(log: Log, recovery_point: int, evidence: Evidence) -> int:
+def cut_tear(log: Log, witnesses: Witnesses, *, is_only_copy: bool) -> int:
     """Set aside and truncate the log's torn end, if any; return its bytes. Raises OSError."""
+    # A replica fetches the records again, so only the only copy needs an operator.
+    committed_to = witnesses.evidence.high_watermark if is_only_copy else 0
     for segment, found in [*damage_in(log.segments, log.log_end_offset)]:
-        if _is_tear(log, segment, found, recovery_point, evidence):
-            size = _set_aside(log, found.base_offset, evidence)
+        # The log cannot continue after damage at its end, because its offsets are unknown.
+        is_last = segment is log.segments.last and found.position + found.size == segment.size
+        outcome = witnesses.judge(log.segments, segment, found, was_longer=True)
+        if is_last or outcome is Verdict.TORN_TAIL:
+            size = _set_aside(log, found.base_offset, committed_to)
             if size is None:
                 continue
             later = len(log.segments.reaching(segment.base_offset)) - 1
             had_intact = size > found.size
             truncate(log, found.base_offset)
             if size:
-                log.lost_tail = LostTail(log.log_end_offset, False, False, had_intact)
+                log.lost_tail = LostTail(log.log_end_offset, had_intact=had_intact)
             logger.warning(
                 "Log recovery truncated a corrupt segment: %s partition=%s file=%s position=%d "
                 "offset=%d bytes=%d later_segments_set_aside=%d",
@@ -63,29 +53,12 @@ def cut_tear(log: Log, recovery_point: int, evidence: Evidence) -> int:
     return 0
 
 
-def _is_tear(
-    log: Log, segment: Segment, found: Damage, recovery_point: int, evidence: Evidence
-) -> bool:
-    is_last = segment is log.segments.last
-    if is_last and found.position + found.size == segment.size:
-        return True  # its offsets are unknown, so the log cannot continue after it
-    if (found.base_offset if found.size else found.last_offset) < recovery_point:
-        return False
-    # A kill can interrupt the copy into a memory mapping, which writes its bytes in any order.
-    return evidence.lost_writes or (
-        is_last
-        and segment.size - found.position <= MAPPED_APPEND_LIMIT
-        and found.base_offset >= evidence.high_watermark
-    )
-
-
-def _set_aside(log: Log, offset: int, evidence: Evidence) -> int | None:
+def _set_aside(log: Log, offset: int, committed_to: int = 0) -> int | None:
     """Copy the log from ``offset``; return the bytes, or None if intact batches found no room."""
     ranges = ranges_from(log, offset)
     size = sum(each.size for each in ranges)
     intact = [each.base_offset for each in ranges if not each.is_damaged]
-    # A replica fetches the records again, so only the only copy needs an operator.
-    is_committed = evidence.is_only_copy and bool(intact) and intact[0] < evidence.high_watermark
+    is_committed = bool(intact) and intact[0] < committed_to
     tail = Tail(log.clock.wall_ms(), is_committed, offset, log.log_end_offset - 1, size)
     while log.fs.exists(path := os.path.join(log.directory, tail.name)):
         tail = tail._replace(time_ms=tail.time_ms + 1)
@@ -110,7 +83,7 @@ def apply_start_offset(log: Log, checkpointed: int, confirmed: int, evidence: Ev
     if checkpointed <= log.log_start_offset:
         return False
     is_emptied = checkpointed > end and (evidence.lost_writes or checkpointed == confirmed)
-    is_emptied = is_emptied and _set_aside(log, log.deleted_before, Evidence()) is not None
+    is_emptied = is_emptied and _set_aside(log, log.deleted_before) is not None
     if is_emptied:
         outcome = "the log restarts there"
         truncate_fully(log, checkpointed)
@@ -144,17 +117,15 @@ def restart_after_lost_head(log: Log, offset: int, deleted_before: int) -> None:
     log.deleted_before = deleted_before
 
 
-def read_lost_head(log: Log, names: Collection[str]) -> None:
-    """Apply the marker of :func:`restart_after_lost_head`, if it still holds. Raises OSError."""
-    if (name := segment_file(log.deleted_before, ABSENT_SUFFIX)) in names:
-        with suppress(ValueError):
-            stored = int(log.fs.read_bytes(os.path.join(log.directory, name)))
-            log.deleted_before = min(stored, log.deleted_before)
+def accept_lost_head(log: Log, *, is_certain: bool = True) -> None:
+    """Note that the oldest segments are gone, although no request or policy deleted them.
 
-
-def note_lost_head(log: Log) -> None:
-    """Warn if the oldest segments are gone, although no request or policy deleted them."""
-    if log.deleted_before < log.segments.first.base_offset:
+    The marker keeps their absence from counting as damage if the topic is compacted later.
+    """
+    name = segment_file(log.segments.first.base_offset, ABSENT_SUFFIX)
+    with suppress(OSError):  # the disk may be full, and the next start tries again
+        log.fs.atomic_write(os.path.join(log.directory, name), b"%d" % log.deleted_before)
+    if is_certain:
         logger.warning(
             "The segments before this file are missing; other replicas keep theirs partition=%s "
             "file=%s first_offset=%d last_offset=%d",
@@ -165,22 +136,17 @@ def note_lost_head(log: Log) -> None:
         )
 
 
-def note_lost_tail(
-    log: Log, recovery_point: int, evidence: Evidence, names: Collection[str]
-) -> None:
+def note_lost_tail(log: Log, evidence: Evidence, names: Collection[str]) -> None:
     """Set ``lost_tail`` if the log ends before records that no crash can have taken.
 
     ``names`` are the files that its directory had.
     """
-    known_end = recovery_point
-    if not evidence.lost_writes or log.config.flush_messages <= 1:
-        known_end = max(known_end, evidence.high_watermark)
+    known_end = evidence.known_end
     if known_end > log.log_end_offset:
         named = max((found[0] for found in map(parse_segment_file, names) if found), default=0)
         is_torn = log.lost_tail is not None and DAMAGE_FILE not in names  # see cut_tear
-        log.lost_tail = LostTail(
-            known_end, min(named, recovery_point) > log.log_end_offset and not is_torn, not names
-        )
+        is_certain = min(named, evidence.recovery_point) > log.log_end_offset and not is_torn
+        log.lost_tail = LostTail(known_end, is_certain=is_certain, may_be_new=not names)
         logger.error(
             "The log ended before its checkpoint, so its newest records are missing partition=%s "
             "file=%s first_offset=%d last_offset=%d",

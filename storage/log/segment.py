@@ -100,7 +100,7 @@ class Segment(SegmentReader):
         self.created_ms = created_ms
         self.index_interval = index_interval
         self.roll_jitter_ms = roll_jitter_ms
-        self.known_end = -1
+        self.known_end = self.exact_end = -1
         base = f"{directory}/{segment_file(base_offset, '')}"
         self.offset_index = OffsetIndex(fs, base + INDEX_SUFFIX, base_offset, index_bytes)
         self.time_index = TimeIndex(fs, base + TIME_INDEX_SUFFIX, base_offset, index_bytes)
@@ -453,6 +453,7 @@ class Segment(SegmentReader):
             self._cut(self.file(), position)
             self.size = position
         self.damage = tuple(each for each in self.damage if each not in removed)
+        self.known_end = -1
         self.offset_index.truncate_to(offset)
         self.time_index.truncate_to(offset)
         self.txn_index.truncate_to(offset)

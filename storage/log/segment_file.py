@@ -93,6 +93,7 @@ class SegmentFile:
         "directory",
         "exists",
         "in_use",
+        "is_writable",
         "mapped",
         "may_be_encrypted",
         "size",
@@ -124,6 +125,7 @@ class SegmentFile:
         self.exists = True  # if False, the file is created with the first record
         self.size = 0  # bytes of data; the file may be longer
         self.mapped = mapped
+        self.is_writable = True
         self.in_use = False  # recently used; OpenFiles clears it
         self._open_files = open_files
         self._file: File | None = None
@@ -181,7 +183,7 @@ class SegmentFile:
         return file
 
     def _open(self) -> File:
-        return self._fs.open(self.path, write=True, create=not self.exists)
+        return self._fs.open(self.path, write=self.is_writable, create=not self.exists)
 
     def close_file(self) -> None:
         """Close the file and its mapping until they are needed again."""

@@ -26,10 +26,19 @@ MISSING_FILE: Final = "the segment file is missing"
 class SegmentReader(SegmentFile):
     """A ``.log`` file with its offset index and its known damage. ``Segment`` initializes it."""
 
-    __slots__ = ("damage", "known_end", "last_batch", "next_base", "offset_index", "on_damage")
+    __slots__ = (
+        "damage",
+        "exact_end",
+        "known_end",
+        "last_batch",
+        "next_base",
+        "offset_index",
+        "on_damage",
+    )
 
     damage: tuple[Damage, ...]  # in file order
-    known_end: int  # the recovery point when the log was loaded, or -1
+    exact_end: int  # the log end offset while that is being verified, or -1
+    known_end: int  # a log end offset that was stored when the log was loaded, or -1
     last_batch: BatchPosition | None  # if known while the log is loaded, which saves three scans
     next_base: int | None  # the base offset of the next segment
     offset_index: OffsetIndex
@@ -95,7 +104,12 @@ class SegmentReader(SegmentFile):
     def reader(self, end: int = 0) -> BatchReader:
         """Return a verifying reader up to position ``end``, or the segment's present size."""
         return BatchReader(
-            self._fs, self.file(), end or self.size, self.offset_limit, self.known_end
+            self._fs,
+            self.file(),
+            end or self.size,
+            self.offset_limit,
+            self.known_end,
+            self.exact_end,
         )
 
     def anchor(self, offset: int) -> tuple[int, int]:

@@ -16,6 +16,7 @@ from kavka.storage.encryption.batches import CRC_OF_FORMAT, ENCRYPTED
 from kavka.storage.fs import PAGE_SIZE, File, FileSystem
 from kavka.storage.log.batch_scan import BatchPosition, parse_batch
 
+BAD_CHECKSUM: Final = "the checksum of a batch does not match"
 _FIRST_READ: Final = 1 << 13  # bytes; doubles with each read, because most surveys are short
 _LARGEST_READ: Final = 1 << 20
 _SECTOR: Final = 512
@@ -64,13 +65,14 @@ class BatchReader:
     """Buffered, verifying reader for the first ``end`` bytes of a log file. Raises OSError.
 
     ``offset_limit`` is the first offset that the file cannot hold. ``known_end`` is an offset that
-    is known to follow a batch.
+    is known to follow a batch, and ``exact_end`` one that is known to follow the file's last batch.
     """
 
     __slots__ = (
         "_chunk",
         "_data_end",
         "_end",
+        "_exact_end",
         "_file",
         "_fs",
         "_known_end",
@@ -80,7 +82,13 @@ class BatchReader:
     )
 
     def __init__(
-        self, fs: FileSystem, file: File, end: int, offset_limit: int, known_end: int = -1
+        self,
+        fs: FileSystem,
+        file: File,
+        end: int,
+        offset_limit: int,
+        known_end: int = -1,
+        exact_end: int = -1,
     ) -> None:
         self._fs = fs
         self._file = file
@@ -88,6 +96,7 @@ class BatchReader:
         self._data_end = -1  # only zeros follow; -1 until it is needed
         self._limit = offset_limit
         self._known_end = known_end
+        self._exact_end = exact_end
         self._chunk = b""
         self._start = 0  # file position of the chunk
         self._read_size = _FIRST_READ
@@ -105,7 +114,7 @@ class BatchReader:
                 reason = (
                     f"a batch of {cut.size} bytes is incomplete" if cut else "invalid batch header"
                 )
-            elif not (reason := self.flaw(batch, expected, epoch)):
+            elif not (reason := self.flaw(batch, expected, epoch) or self._shift(batch, expected)):
                 yield batch
                 position, expected = position + batch.size, batch.last_offset + 1
                 epoch = batch.leader_epoch
@@ -139,7 +148,7 @@ class BatchReader:
         if not expected <= batch.base_offset <= batch.last_offset:
             return f"offset {batch.base_offset} is out of order"
         if not self._checksum_ok(batch):
-            return "the checksum of a batch does not match"
+            return BAD_CHECKSUM
         has_gap = batch.base_offset > expected
         if has_gap and batch.last_offset >= self._limit:
             return f"offset {batch.last_offset} is too large for the segment"
@@ -151,6 +160,20 @@ class BatchReader:
                 return f"offset {batch.base_offset} is out of order"
             if batch.header is not None and 0 <= epoch == after.leader_epoch != batch.leader_epoch:
                 return f"leader epoch {batch.leader_epoch} is out of order"
+        return ""
+
+    def _shift(self, batch: BatchPosition, expected: int) -> str:
+        """Return what is wrong with a last batch's offset, which no later batch can contradict."""
+        if batch.base_offset == expected:
+            return ""
+        lowest_end = expected + batch.last_offset - batch.base_offset + 1
+        # After a truncation into a gap, a known end may be where the next batch begins.
+        is_shifted = (
+            lowest_end <= self._exact_end <= batch.last_offset
+            or lowest_end == self._known_end != batch.base_offset
+        )
+        if is_shifted and self.batch_at(batch.position + batch.size) is None:
+            return f"offset {batch.last_offset} is beyond the end of the log"
         return ""
 
     def _checksum_ok(self, batch: BatchPosition) -> bool:

@@ -15,8 +15,7 @@ from kavka.protocol.records.crc import crc32c
 from kavka.storage.encryption.batches import CRC_OF_FORMAT, ENCRYPTED
 from kavka.storage.log.fetch_slice import FetchSlice
 from kavka.storage.log.log import Log
-from kavka.storage.log.segment import Segment
-from kavka.storage.log.survey import Damage, read_around_errors
+from kavka.storage.log.survey import read_around_errors
 
 _HEAD: Final = Struct(">qiIbI2xi")  # offset, length, leader epoch, magic, CRC, last offset delta
 _BATCH_COST: Final = 2048  # a batch takes about as much CPU as this many bytes
@@ -96,20 +95,14 @@ def screen_slice(log: Log, part: FetchSlice) -> Screened:
 
 def confirm(log: Log, suspects: list[int]) -> None:
     """Verify the first batch at or after each of these offsets, and mark it if it is damaged."""
-    for offset in dict.fromkeys(suspects):
-        if log.offline is None and offset < log.log_end_offset:
-            with suppress(KafkaError), log.health.during("read"):  # either was logged
-                for segment in log.segments.reaching(offset):
-                    if segment.size and (position := segment.verify(offset)) < segment.size:
-                        _check_last_offset(log, segment, position)
-                        break
-
-
-def _check_last_offset(log: Log, segment: Segment, position: int) -> None:
-    """Compare the newest batch with the log end offset, since no later batch can contradict it."""
-    batch, last = segment.reader().batch_at(position), log.log_end_offset - 1
-    if batch and not segment.damage and batch.last_offset > last:
-        first = last - (batch.last_offset - batch.base_offset)
-        reason = f"offset {batch.last_offset} is beyond the end of the log"
-        if position + batch.size == segment.size:
-            segment.mark(Damage(position, batch.size, first, last, reason))
+    active = log.segments.last
+    active.exact_end = log.log_end_offset
+    try:
+        for offset in dict.fromkeys(suspects):
+            if log.offline is None and offset < log.log_end_offset:
+                with suppress(KafkaError), log.health.during("read"):  # either was logged
+                    for segment in log.segments.reaching(offset):
+                        if segment.size and segment.verify(offset) < segment.size:
+                            break
+    finally:
+        active.exact_end = -1

@@ -17,25 +17,25 @@ from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
 from kavka.storage.checkpoints import LEADER_EPOCHS, CorruptCheckpoint
 from kavka.storage.encryption.batches import FRONT_SIZE, key_id_of
+from kavka.storage.loading.loader import load_log
 from kavka.storage.log.batch_scan import BatchPosition, parse_batch
 from kavka.storage.log.checkpoint import CHECKPOINT_FILES
 from kavka.storage.log.damage import placeholder
 from kavka.storage.log.epochs import LeaderEpochCache
-from kavka.storage.log.recovery import load_log
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.survey import Damage
 from kavka.storage.log.truncated_files import FileRange, Tail, write_tail
 from kavka.storage.offline import replace_log, write_copy
 from kavka.storage.open_files import OpenFiles
 from kavka.storage.producers.snapshots import SnapshotFiles, encode_snapshot
-from kavka.storage.salvage.stored_log import Loss, StoredLog, intact_batches
+from kavka.storage.salvage.damaged_log import DamagedLog, Loss, intact_batches
 from kavka.storage.salvage.transactions import MarkerPlan
 
 
 class Salvage:
     """The salvage of one log. Only :meth:`execute` writes. Raises KafkaError and OSError."""
 
-    def __init__(self, partition: TopicPartition, log: StoredLog, losses: list[Loss]) -> None:
+    def __init__(self, partition: TopicPartition, log: DamagedLog, losses: list[Loss]) -> None:
         self.partition = partition
         self.plan = MarkerPlan(log, losses)
         self.losses = sorted(losses + self.plan.displaced, key=lambda each: each.offsets.start)
@@ -128,7 +128,7 @@ class Salvage:
             rng=rng,
             open_files=OpenFiles(4),
             producer_expiration_ms=2**62,
-            recovery_point=stored.end_offset,
+            evidence=stored.evidence,
             keys=stored.keys,
         )
         # A producer whose last batch is lost can continue its sequence only if it is unknown.

@@ -16,7 +16,7 @@ from kavka.storage.log.replay import marker_of
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.survey import Damage
 from kavka.storage.log.txn_index import AbortedTxn, TransactionIndex
-from kavka.storage.salvage.stored_log import Loss, StoredLog, intact_batches
+from kavka.storage.salvage.damaged_log import DamagedLog, Loss, intact_batches
 
 
 class Marker(NamedTuple):
@@ -38,7 +38,7 @@ class _Run(NamedTuple):
 class MarkerPlan:
     """The markers for one log's losses. Raises KafkaError and OSError."""
 
-    def __init__(self, log: StoredLog, losses: list[Loss]) -> None:
+    def __init__(self, log: DamagedLog, losses: list[Loss]) -> None:
         self.markers: dict[int, Marker] = {}  # by offset
         self.displaced: list[Loss] = []  # aborted batches whose offsets a marker needs
         self.has_transactions = False

@@ -20,9 +20,10 @@ from kavka.runtime.clock import Clock, ManualClock
 from kavka.runtime.thread_pool import ThreadPool, ThreadPoolFactory
 from kavka.storage.encryption.keys import Keyring
 from kavka.storage.fs import Buffer, File, FileSystem
+from kavka.storage.integrity.verdict import Evidence
+from kavka.storage.loading.loader import LoadedLog, load_log
 from kavka.storage.log.append import AppendInfo, AppendOrigin
 from kavka.storage.log.log import Log
-from kavka.storage.log.recovery import LoadedLog, load_log
 from kavka.storage.log.time_search import (
     Search,
     TimestampedOffset,
@@ -111,8 +112,12 @@ class PartitionDir:
             rng=random.Random(1),
             open_files=self.open_files,
             producer_expiration_ms=DAY_MS,
-            clean=clean,
-            recovery_point=recovery_point,
+            evidence=Evidence(
+                recovery_point,
+                is_clean=clean,
+                lost_writes=not clean,
+                is_compacted=self.config.compact,
+            ),
             log_start_offset=log_start_offset,
             topic_id=topic_id,
             keys=self.keys,

@@ -14,8 +14,8 @@ from kavka.cli.output import format_time
 if TYPE_CHECKING:
     from kavka.protocol.topics import TopicPartition
     from kavka.storage.encryption.keys import Keyring
+    from kavka.storage.salvage.damaged_log import DamagedLog
     from kavka.storage.salvage.rewrite import Salvage
-    from kavka.storage.salvage.stored_log import StoredLog
 
 _RISKS: Final = {
     "__consumer_offsets": "A committed offset may be among them: its group then resumes from an "
@@ -73,9 +73,10 @@ def _salvage_all(directory: str, names: tuple[str, ...], keys: "Keyring", execut
     from kavka.runtime.clock import SystemClock
     from kavka.storage import checkpoints
     from kavka.storage.fs import FileSystem
+    from kavka.storage.integrity.verdict import Evidence
     from kavka.storage.names import parse_directory
+    from kavka.storage.salvage.damaged_log import DamagedLog
     from kavka.storage.salvage.rewrite import Salvage
-    from kavka.storage.salvage.stored_log import StoredLog
 
     def offsets(name: str) -> "dict[TopicPartition, int]":
         with suppress(checkpoints.CorruptCheckpoint):
@@ -84,6 +85,7 @@ def _salvage_all(directory: str, names: tuple[str, ...], keys: "Keyring", execut
 
     fs, damaged, status = FileSystem(), 0, 0
     ends, cleaned = offsets(checkpoints.RECOVERY_POINTS), offsets(checkpoints.CLEANER_OFFSETS)
+    committed, starts = offsets(checkpoints.HIGH_WATERMARKS), offsets(checkpoints.LOG_START_OFFSETS)
     partitions = {
         name: found.topic_partition
         for name in fs.listdir(directory)
@@ -94,8 +96,14 @@ def _salvage_all(directory: str, names: tuple[str, ...], keys: "Keyring", execut
     for name in dict.fromkeys(names) or partitions:
         partition = partitions[name]
         try:
-            log = StoredLog(fs, os.path.join(directory, name), keys, ends.get(partition, 0))
-            if losses := log.find_losses(is_compacted=partition in cleaned):
+            evidence = Evidence(*(each.get(partition, 0) for each in (ends, committed, cleaned)))
+            log = DamagedLog(fs, os.path.join(directory, name), keys, evidence)
+            if head := log.lost_head(starts.get(partition, 0)):
+                click.echo(
+                    f"{partition} lacks {_span(head)} before its first segment. If the topic is "
+                    "compacted, start and stop the broker once, so that they can be salvaged."
+                )
+            if losses := log.find_losses():
                 job = Salvage(partition, log, losses)
                 _describe(job, log, is_compacted=partition in cleaned)
                 if execute and (path := job.execute(SystemClock(), Random())):
@@ -113,7 +121,7 @@ def _salvage_all(directory: str, names: tuple[str, ...], keys: "Keyring", execut
     return status
 
 
-def _describe(job: "Salvage", log: "StoredLog", *, is_compacted: bool) -> None:
+def _describe(job: "Salvage", log: "DamagedLog", *, is_compacted: bool) -> None:
     click.echo(f"{job.partition} loses:")
     for loss in job.losses:
         place = f"{loss.damage.size} bytes of {os.path.basename(loss.segment.path)}"

@@ -1,11 +1,13 @@
 """One cell of the damage matrix: damage one file, and then read, move, rewrite and expire the log.
 
 ``python -m tests.unit.storage.damage_matrix FIRST LAST`` runs all cells with those seeds. Odd seeds
-take a segment checkpoint every few batches.
+take a segment checkpoint every few batches. In every cell, the broker, ``kavka check`` and
+``kavka salvage`` must name the same offsets.
 
 Kafka's format cannot reveal the following, so no log line is required for them:
 
-* A wrong offset or leader epoch in the log's last batch, or beside an offset gap or epoch change.
+* A wrong offset beside an offset gap, or in a last batch that no checkpoint covers.
+* A wrong leader epoch in a segment's first or last batch, or beside an epoch change.
 * Missing records above the checkpointed high watermark, or unflushed ones after a power loss.
 * A compacted segment that was cut at a batch boundary after its last index entry.
 * A wrong number in a checkpoint that stays plausible, and a wrong inner entry of the time index.
@@ -17,6 +19,7 @@ import itertools
 import logging
 import random
 import re
+import shutil
 import sys
 import tempfile
 from contextlib import suppress
@@ -29,7 +32,13 @@ from kavka.runtime.clock import ManualClock
 from kavka.storage.checkpoints import HIGH_WATERMARKS, RECOVERY_POINTS
 from kavka.storage.compaction.workers import ThreadWorker
 from kavka.storage.directories.log_directory import CHECKPOINTS
-from kavka.storage.directories.meta import LogDirectoryError
+from kavka.storage.directories.meta import (
+    BOOT,
+    LogDirectoryError,
+    boot_id,
+    read_boot_id,
+    was_clean_shutdown,
+)
 from kavka.storage.encryption.keys import Key, Keyring
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.checkpoint import CHECKPOINT_FILES
@@ -38,6 +47,7 @@ from kavka.storage.log.queries import aborted_transactions
 from kavka.storage.reencryption import ReencryptionError, reencrypt
 from tests.support.logs import DAY_MS, TP, new_manager, offset_for_timestamp, records, topic_config
 from tests.unit.storage.cleaner_support import end_transaction, put
+from tests.unit.storage.judges import by_broker, by_check, by_salvage
 from tests.unit.storage.manager_support import crash, disk_done, flushed
 
 SEGMENTS = ("oldest.log", "middle.log", "newest.log")
@@ -105,11 +115,14 @@ class Cell(logging.Handler):
     def log(self):
         return self.manager.get(TP)
 
-    async def start(self):
+    async def load(self):
         self.manager = new_manager(self.config, self.fs, self.clock, boot=self.boot)
         self.manager.directories.open(lambda path: "mount")
         self.manager.directories.claim(1, "cluster")
         await self.manager.start(self.topic)
+
+    async def start(self):
+        await self.load()
         await self.manager.directories.clear_data_loss()
         if self.log is None:
             self.manager.get_or_create(TP, self.topic(), bytes(range(16)))
@@ -243,6 +256,31 @@ class Cell(logging.Handler):
         while scrub.is_running:
             await asyncio.sleep(0.001)
 
+    async def judge(self):
+        """Let all three judge a copy of the log directory, and return the offsets they agree on."""
+        with tempfile.TemporaryDirectory() as root:
+            copy, said = Cell(root, 0), len(self.said)
+            copy.policy, copy.boot, home = self.policy, boot_id(self.fs), copy.paths[0]
+            shutil.copytree(self.paths[0], home)
+            has_cache = read_boot_id(self.fs, home) == self.boot
+            Path(home, BOOT).write_bytes(copy.boot if has_cache else b"earlier")
+            is_clean = was_clean_shutdown(self.fs, home)
+            checked = by_check(self.fs, home)
+            facts = {"is_clean": is_clean, "lost_writes": not (is_clean or has_cache)}
+            salvaged = by_salvage(self.fs, home, **facts)
+            try:
+                await copy.load()
+            except LogDirectoryError:
+                return None
+            await copy.verify()
+            found, end = by_broker(copy.log), copy.log.log_end_offset
+            await crash(copy.manager)
+            del self.said[said:]
+        cut_at = checked.cut_at
+        assert found.below(cut_at) == checked.below(cut_at) == salvaged.below(cut_at)
+        assert cut_at in (None, end)
+        return found.offsets
+
     async def prepare(self):
         await self.start()
         await self.fill(20)
@@ -269,6 +307,7 @@ class Cell(logging.Handler):
             for segment in self.log.segments[:-1]:
                 segment.release()
         has_wrong_offset = self.damage(name, kind)
+        await self.judge()
         intact = {each for each in self.on_disk() if each >= START}
         if moment != "running":
             try:

@@ -10,12 +10,17 @@ import pytest
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.directories.log_directories import DataLoss
 from kavka.storage.fs import DiskSpace
+from kavka.storage.inspect.check import check_directory
 from kavka.storage.log import verification
+from kavka.storage.log.deletion import delete_oldest
 from kavka.storage.log.log import Log
+from tests.support.cli import run
 from tests.support.logs import TP, batch, new_manager
+from tests.support.scale import scaled
 from tests.unit.storage.cleaner_support import end_transaction, put
 from tests.unit.storage.damage_matrix import START, Cell
-from tests.unit.storage.manager_support import crash, disk_done
+from tests.unit.storage.judges import by_check
+from tests.unit.storage.manager_support import crash, disk_done, flushed
 
 
 @pytest.fixture
@@ -267,3 +272,118 @@ async def test_a_replica_that_cut_intact_batches_is_not_eligible(cell, index, lo
     cell.manager.directories.open()
     await cell.manager.start(cell.topic)
     assert cell.manager.directories.loss(TP) is loss
+
+
+@pytest.mark.parametrize("index", [(1, 0), (1, 5), (1, -1), (-1, -2), (-1, -1)], ids=str)
+@filled
+async def test_all_name_the_same_offsets_for_a_flipped_header_bit(cell, index):
+    segment = cell.log.segments[index[0]]
+    found = [*segment.batches()][index[1]]
+    header = segment.pread(61, found.position)
+    await cell.manager.stop()
+    for bit in (4 * 8, *cell.rng.sample(range(61 * 8), scaled(61 * 8, default=8))):
+        at = bit // 8
+        overwrite(segment.path, found.position + at, bytes([header[at] ^ 1 << bit % 8]))
+        lost = await cell.judge()
+        # A leader epoch counts as damage only between two neighbours that contradict it.
+        is_harmless = 12 <= at < 16 and index[1] in (0, -1)
+        assert lost == (set() if is_harmless else {*range(found[2], found[3] + 1)}), bit
+        overwrite(segment.path, found.position, header)
+    await cell.start()
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+@filled
+async def test_a_checkpoint_or_the_log_end_contradicts_a_wrong_last_offset(cell, is_running):
+    segment, end = cell.log.segments.last, cell.log.log_end_offset
+    last = [*segment.batches()][-1]
+    await cell.checkpoint("replication-offset-checkpoint")
+    overwrite(segment.path, last.position + 4, b"\1")
+    if is_running:
+        await cell.verify()
+    else:
+        await crash(cell.manager)
+        await cell.start()
+    assert cell.log.log_end_offset == end
+    assert any(f"first_offset={last.base_offset} last_offset={end - 1}" in x for x in cell.said)
+
+
+@filled
+async def test_a_segment_that_vanished_with_all_its_files_is_damage(cell):
+    lost = range(cell.log.segments[1].base_offset, cell.log.segments[2].base_offset)
+    await cell.manager.stop()
+    for path in files(cell, f"{lost.start:020}.*"):
+        path.unlink()
+    assert await cell.judge() == {*lost}
+    await cell.start()
+    assert is_damaged(cell.log)
+
+
+@filled
+async def test_snapshots_that_a_power_loss_emptied_are_no_problem(cell):
+    await cell.manager.stop()
+    for path in files(cell, "*.snapshot"):
+        path.write_bytes(b"")
+    assert check_directory(cell.fs, cell.paths[0], print).problems == 0
+    await cell.start()
+
+
+@filled
+async def test_a_kill_tears_nothing_below_the_high_watermark(cell):
+    end, segment = cell.log.log_end_offset, cell.log.segments.last
+    found = [*segment.batches()][-3]
+    await cell.checkpoint("replication-offset-checkpoint")
+    await crash(cell.manager)
+    overwrite(segment.path, found.position + 65, b"!")
+    await cell.start()
+    assert [each[:4] for each in cell.log.segments.last.damage] == [found[:4]]
+    assert cell.log.log_end_offset == end and end - 1 in cell.consume()
+
+
+@pytest.mark.parametrize(
+    ("policy", "pattern", "moment"),
+    [
+        *(("compact", pattern, moment) for pattern in ("log", "*") for moment in ("stop", "kill")),
+        ("compact", "log", "running"),
+        ("compact,delete", "log", "stop"),
+    ],
+)
+@filled
+async def test_the_oldest_segment_of_a_compacted_log_is_damage(cell, policy, pattern, moment):
+    cell.policy, after = policy, cell.log.segments[1].base_offset
+    cell.log.update_config(cell.topic())
+    if moment != "running":
+        await (crash(cell.manager) if moment == "kill" else cell.manager.stop())
+    for path in files(cell, f"{0:020}.{pattern}"):
+        path.unlink()
+    await (cell.verify() if moment == "running" else cell.start())
+    for _ in range(2):
+        await asyncio.sleep(0)
+        assert cell.log.log_start_offset == 0
+        assert [each[2:4] for each in cell.log.segments.first.damage] == [(0, after - 1)]
+        await cell.manager.stop()
+        await cell.start()
+    await cell.manager.stop()
+    assert by_check(cell.fs, cell.paths[0]).offsets == {*range(after)}
+    run("salvage", cell.paths[0], "--execute")
+    await cell.start()
+    assert cell.consume() == {each for each in cell.written if each >= after}
+    assert not is_damaged(cell.log)
+
+
+@pytest.mark.parametrize("cause", ["retention", "hand"])
+@filled
+async def test_old_segments_that_went_before_compaction_began_are_no_damage(cell, cause):
+    start = cell.log.segments[1].base_offset
+    if cause == "retention":
+        cell.manager.remove_segments(delete_oldest(cell.log, 1, "test"))
+        await asyncio.sleep(0)
+        await flushed(cell.manager)
+    else:
+        await cell.manager.stop()
+        files(cell, "*.log")[0].unlink()
+        await cell.start()
+    await crash(cell.manager)
+    cell.policy = "compact"
+    await cell.start()
+    assert (cell.log.log_start_offset, is_damaged(cell.log)) == (start, False)

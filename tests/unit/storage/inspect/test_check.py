@@ -178,7 +178,7 @@ DAMAGE: dict[str, tuple[Callable[[Path], object], list[str]]] = {
     ),
     "a base offset": (
         lambda data: patch(data / file(SECOND, ".log"), 0, bytes(8)),
-        [f"{file(SECOND, '.log')} offset 0: a batch begins at offset 0, but 38 was expected"],
+        [f"{file(SECOND, '.log')} offset 38: unreadable from position 0, 96 bytes: offset 0 is"],
     ),
     "a leader epoch": (
         lambda data: patch(data / file(SECOND, ".log"), 12, b"\0\0\0\x01"),

@@ -4,7 +4,8 @@ import pytest
 
 from kavka.storage.encryption.keys import NO_KEYS
 from kavka.storage.fs import FileSystem
-from kavka.storage.salvage.stored_log import StoredLog
+from kavka.storage.integrity.verdict import Evidence
+from kavka.storage.salvage.damaged_log import DamagedLog
 from tests.support.logs import PartitionDir, append
 from tests.unit.storage.recovery_support import change
 
@@ -83,6 +84,6 @@ def test_the_header_before_a_lost_sector_confirms_the_last_batch(tmp_path):
 
 def test_salvage_keeps_a_last_batch_that_the_recovery_point_confirms(tmp_path):
     _, offset = damaged(tmp_path, 6, 0)
-    stored = StoredLog(FileSystem(), str(tmp_path / "orders-0"), NO_KEYS, offset + 1)
-    (loss,) = stored.find_losses(is_compacted=False)
+    stored = DamagedLog(FileSystem(), str(tmp_path / "orders-0"), NO_KEYS, Evidence(offset + 1))
+    (loss,) = stored.find_losses()
     assert loss.damage.last_offset == offset - 1

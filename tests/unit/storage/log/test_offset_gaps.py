@@ -4,6 +4,7 @@ import os
 
 import pytest
 
+from kavka.protocol.records.batch import Record, build_batch
 from kavka.storage.log.truncation import truncate
 from tests.support.logs import PartitionDir, append, batch, read_values
 
@@ -44,12 +45,41 @@ def test_a_truncation_into_a_gap_is_no_loss(directory, log):
     assert directory.files(".gap") == [f"{3:020}.gap"]
 
 
-def test_a_flushed_gap_needs_no_marker(directory, log):
-    log.flush()
-    log.recovery_point = 5
+@pytest.mark.parametrize("has_other_gaps", [True, False])
+def test_a_flushed_gap_needs_a_marker_or_other_gaps(directory, log, has_other_gaps):
+    last = build_batch([Record(7, 0, None, b"7")], base_offset=7, last_offset=7 + has_other_gaps)
+    log.append_as_follower(memoryview(last))
+    log.close()
     for name in directory.files(".gap"):
         directory.fs.unlink(directory.path(name))
-    assert after_crash(directory, log) == {0: "0", 5: "5", 6: "6"}
+    damage = directory.open(recovery_point=log.log_end_offset).segments.first.damage
+    assert [each[2:4] for each in damage] == [(1, 4)] * (not has_other_gaps)
+
+
+def test_a_power_loss_leaves_no_hole_in_a_compacted_log(tmp_path):
+    directory = PartitionDir(str(tmp_path / "orders-0"), cleanup_policy=("compact",))
+    log = directory.open()
+    append(log, "0")
+    log.flush()
+    size = log.size
+    append(log, "1")
+    log.roll()
+    append(log, "2")
+    os.truncate(log.segments.first.path, size)
+    assert after_crash(directory, log) == {0: "0"}
+
+
+@pytest.mark.parametrize("is_leader", [False, True])
+def test_the_batch_after_a_truncation_into_a_gap_keeps_its_offset(tmp_path, is_leader):
+    directory = PartitionDir(str(tmp_path / "orders-0"))
+    log = directory.open()
+    for offset in (0, 5):
+        log.append_as_follower(batch(str(offset), base_offset=offset)[1])
+    truncate(log, 2 if is_leader else 3)
+    log.flush()
+    offset = 2 if is_leader else 4
+    log.append_as_follower(batch("new", base_offset=offset)[1])
+    assert after_crash(directory, log) == {0: "0", offset: "new"}
 
 
 def test_a_loss_after_a_gap_is_still_found(directory, log):

@@ -20,15 +20,14 @@ class SegmentRecovery:
         self._epochs = epochs
         self.recovered: set[int] = set()  # base offsets
         self.bytes = 0  # in batches past the recovery point
-        self.is_dense = True  # no offset gaps have been seen so far
 
     def recover(
         self, segment: Segment, recovery_point: int, start: Checkpoint | None = None
-    ) -> None:
+    ) -> bool:
         """Rebuild a segment's indexes, mark its damage, and trim its preallocated zeros.
 
-        Before the call, the producer state must match ``start``, or else the start of the segment.
-        This method advances the state to the end of the segment.
+        Returns whether there were such zeros. The producer state must match ``start``, or else the
+        start of the segment, and is advanced to the end of the segment.
         """
         reader, end, expected = segment.reader(), segment.size, segment.base_offset
         if start is None:
@@ -44,13 +43,9 @@ class SegmentRecovery:
                 self._skip(segment, batch._replace(size=size))
                 expected = batch.last_offset + 1
                 continue
-            position, size, base_offset, last_offset, timestamp, header = batch
+            position, size, base_offset, last_offset, timestamp, _ = batch
             if last_offset >= recovery_point:
                 self.bytes += size
-            if base_offset > expected or (
-                header is not None and header.records_count <= header.last_offset_delta
-            ):
-                self.is_dense = False
             expected = last_offset + 1
             try:
                 completed = replay_batch(self._producers, segment, batch)
@@ -67,6 +62,7 @@ class SegmentRecovery:
         self.recovered.add(segment.base_offset)
         if segment.size < end:
             segment.cut_file()
+        return segment.size < end
 
     def _skip(self, segment: Segment, found: Damage) -> None:
         if found.size:

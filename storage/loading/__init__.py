@@ -1,0 +1,1 @@
+"""Loading of one partition's log from its directory, and log recovery."""

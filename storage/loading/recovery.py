@@ -1,0 +1,227 @@
+"""Log recovery: the steps that verify a log's segments and rebuild what is derived from them.
+
+They mark damage, but remove no record. :mod:`kavka.storage.loading.loader` runs them in order.
+"""
+
+from kavka.protocol.errors import KafkaError
+from kavka.protocol.topics import TopicPartition
+from kavka.runtime.clock import Clock
+from kavka.runtime.loggers import get_logger
+from kavka.storage.loading.partition_files import MAX_OFFSET, PartitionFiles
+from kavka.storage.loading.segment_recovery import SegmentRecovery
+from kavka.storage.loading.witnesses import Witnesses
+from kavka.storage.log.checkpoint import Checkpoint, Checkpoints
+from kavka.storage.log.epochs import LeaderEpochCache
+from kavka.storage.log.index import CorruptIndex
+from kavka.storage.log.replay import rebuild_producers, skip_in_replay
+from kavka.storage.log.segment import Segment
+from kavka.storage.log.segments import Segments
+from kavka.storage.log.survey import Damage
+from kavka.storage.names import (
+    INDEX_SUFFIX,
+    SWAP_SUFFIX,
+    TIME_INDEX_SUFFIX,
+    TXN_CHECKSUM_SUFFIX,
+    TXN_INDEX_SUFFIX,
+    segment_file,
+)
+from kavka.storage.producers.manager import ProducerStateManager
+
+log = get_logger("kavka.storage.log.recovery")
+
+
+class LogRecovery:
+    """The recovery of one log. Methods raise OSError."""
+
+    def __init__(
+        self,
+        partition: TopicPartition,
+        files: PartitionFiles,
+        witnesses: Witnesses,
+        producers: ProducerStateManager,
+        epochs: LeaderEpochCache,
+        clock: Clock,
+    ) -> None:
+        self._partition = partition
+        self._files = files
+        self._clock = clock
+        self.witnesses = witnesses
+        self.producers = producers
+        self.epochs = epochs
+        self.replayer = SegmentRecovery(producers, epochs)
+        self.checkpoints = Checkpoints(files.fs, files.directory)
+        self._loaded = self.checkpoints.load(files.names)
+
+    @property
+    def recovery_point(self) -> int:
+        """The offset below which the log is known to be flushed."""
+        return self.witnesses.evidence.recovery_point
+
+    def check_flushed(self, segments: Segments, below: int) -> None:
+        """Check the end and the indexes of each segment that starts before ``below``.
+
+        Only a segment whose indexes must be rebuilt is read in full.
+        """
+        for segment in segments:
+            if segment.base_offset >= below:
+                break
+            self.witnesses.vouch_for_end(segment)
+            was_longer = self.witnesses.was_longer(segment)
+            try:
+                end = self._check_flushed(segment)
+            except (CorruptIndex, KafkaError) as error:
+                log.warning(
+                    "Found a missing or corrupt index, rebuilding it: %s partition=%s segment=%d",
+                    error,
+                    self._partition,
+                    segment.base_offset,
+                )
+                self.replay_to(segments, segment.base_offset)
+                self._files.drop_indexes([segment.base_offset])
+                was_longer |= self.replayer.recover(segment, MAX_OFFSET)
+                self._settle_end(segments, segment, segment.read_end(), was_longer)
+                self._files.save_indexes(segment)
+            else:
+                self._settle_end(segments, segment, end, was_longer)
+            segment.release()
+        segments.recount()
+
+    def _check_flushed(self, segment: Segment) -> int:
+        """Return a segment's end offset. Raises CorruptIndex and KafkaError."""
+        base = segment.base_offset
+        if {
+            segment_file(base, TXN_INDEX_SUFFIX),
+            segment_file(base, TXN_CHECKSUM_SUFFIX),
+        } & self._files.names:
+            segment.txn_index.check_file()
+        if not segment.size:
+            segment.reset_indexes()
+            if segment.next_base is None:
+                segment.txn_index.reset()
+            return base
+        if segment_file(base, INDEX_SUFFIX) not in self._files.names:
+            raise CorruptIndex("the offset index is missing")
+        indexed = segment.offset_index.sanity_check()
+        if segment_file(base, TIME_INDEX_SUFFIX) not in self._files.names:
+            raise CorruptIndex("the time index is missing")
+        indexed = max(indexed, segment.time_index.sanity_check())
+        if (end := segment.read_end()) != (segment.next_base or segment.known_end):
+            segment.verify(segment.offset_limit)
+            end = segment.read_end()
+        for offset, unreplayed_from in self.witnesses.known.items():
+            if base <= offset < segment.offset_limit:
+                segment.verify(offset)
+                found = [each for each in segment.damage if each.base_offset == offset]
+                if found:
+                    segment.mark(found[0]._replace(unreplayed_from=unreplayed_from))
+                elif unreplayed_from >= 0 and offset < end:
+                    raise CorruptIndex("it was built while the segment was damaged")
+        if segment.next_base is None and (
+            indexed >= end
+            or any(each.position + each.size == segment.size for each in segment.damage)
+        ):
+            raise CorruptIndex("it does not end with the last batch")
+        return end
+
+    def complete_swaps(self, segments: Segments, swaps: list[int]) -> Segments:
+        """Finish interrupted compactions by replacing old segments with their ``.swap`` segment."""
+        kept = [*segments]
+        for base in swaps:
+            swap = self._files.segment(base, SWAP_SUFFIX)
+            self.replay_to(Segments(kept) if kept else None, base)
+            self.replayer.recover(swap, 0)
+            next_offset = swap.read_end()
+            replaced = [
+                segment
+                for segment in kept
+                if segment.base_offset == base  # the swap segment may be empty
+                or (
+                    segment.base_offset < next_offset
+                    and (segment.base_offset > base or segment.read_end() > base)
+                )
+            ]
+            # The first source segment is the first to go, so with it all of them still exist.
+            if swap.damage and any(segment.base_offset == base for segment in replaced):
+                self._files.discard(swap)
+                continue
+            for segment in replaced:
+                self._files.discard(segment)
+                kept.remove(segment)
+            self._files.adopt_swap(swap)
+            kept.append(swap)
+            log.info(
+                "Completed an interrupted segment swap partition=%s segment=%d",
+                self._partition,
+                base,
+            )
+        return Segments(kept)
+
+    def find_checkpoint(self, segments: Segments) -> Checkpoint | None:
+        """Return the checkpoint to start from, if any, and delete the newer ones."""
+        found = self.checkpoints.find(segments, MAX_OFFSET, self._loaded)
+        if found is not None and found.offset > self.recovery_point:
+            self.witnesses.evidence = self.witnesses.evidence._replace(recovery_point=found.offset)
+        if self.witnesses.known or not self.epochs:  # only the batches can confirm or replace those
+            self.checkpoints.truncate_to(0)
+            return None
+        if (
+            found is not None
+            and (segment := segments.floor(found.offset - 1)).size == found.mark.size
+        ):
+            segment.last_batch = next(segment.batches(found.last_batch, skip_damage=True), None)
+        return found
+
+    def recover_from(self, segments: Segments, first: Segment, start: Checkpoint | None) -> None:
+        """Recover the log's segments from ``first``, or from ``start`` if that lies within it."""
+        if start is not None and start.offset <= first.base_offset:
+            start = None
+        offset = first.base_offset if start is None else start.offset
+        self.replay_to(segments, offset, start)
+        # The checkpoint file may predate a truncation. Recovery rebuilds the valid entries.
+        self.epochs.truncate_from_end(offset)
+        for segment in segments.reaching(first.base_offset):
+            self.witnesses.vouch_for_end(segment)
+            was_longer = self.witnesses.was_longer(segment)
+            resume = start if segment is first else None
+            was_longer |= self.replayer.recover(segment, self.recovery_point, resume)
+            end = max(self.producers.end_offset, segment.base_offset)
+            self._settle_end(segments, segment, end, was_longer)
+            if start is None or segment is not segments.last:
+                segment.write_indexes()
+                self.producers.take_snapshot()
+            segment.shrink_indexes()
+        segments.recount()
+
+    def _settle_end(self, segments: Segments, segment: Segment, end: int, was_longer: bool) -> None:
+        """Apply the verdict on what lies between a segment's last batch and the next segment."""
+        if (following := segment.next_base) is None:
+            return
+        reason = "the end of the segment, or the next segment, is missing"
+        rest = Damage(segment.size, 0, end, following - 1, reason)
+        if segment.damage and (last := segment.damage[-1]).position + last.size == segment.size:
+            rest = last
+        outcome = self.witnesses.judge(segments, segment, rest, was_longer=was_longer)
+        is_loss = outcome.is_loss and rest.base_offset < following
+        if rest.size and not is_loss:  # preallocated space, or what is left of a failed write
+            segment.damage, segment.size = segment.damage[:-1], rest.position
+            segment.cut_file()
+        elif is_loss and not rest.size:
+            aborts = self._files.lost_aborts
+            begun = (each.first_offset for each in aborts if end <= each.last_offset < following)
+            known = self.witnesses.known.get(end, -1)
+            rest = rest._replace(unreplayed_from=min(begun, default=known))
+            segment.mark(rest)
+            if segment.base_offset in self.replayer.recovered:
+                skip_in_replay(self.producers, segment, rest)
+
+    def replay_to(
+        self, segments: Segments | None, offset: int, checkpoint: Checkpoint | None = None
+    ) -> None:
+        """Rebuild the producer state as of ``offset``, where recovery starts."""
+        if segments is None:
+            self.producers.end_offset = offset
+        elif self.producers.end_offset != offset or not offset:
+            start = segments.first.base_offset
+            rebuild_producers(
+                self.producers, segments, min(start, offset), offset, self._clock, checkpoint
+            )

@@ -1,0 +1,134 @@
+"""The evidence in a partition's directory, collected for the verdict. It changes no file."""
+
+from collections.abc import Collection
+from contextlib import suppress
+from itertools import islice
+from typing import Final
+
+from kavka.protocol.errors import KafkaError
+from kavka.storage.fs import FileSystem
+from kavka.storage.integrity.verdict import Evidence, Place, Suspect, Verdict, verdict
+from kavka.storage.log.damage import DAMAGE_FILE, read_damage
+from kavka.storage.log.segment import MAX_RELATIVE_OFFSET, Segment
+from kavka.storage.log.segment_file import MAPPED_APPEND_LIMIT
+from kavka.storage.log.segments import Segments
+from kavka.storage.log.survey import Damage
+from kavka.storage.names import (
+    ABSENT_SUFFIX,
+    DELETED_SUFFIX,
+    GAP_SUFFIX,
+    INDEX_SUFFIXES,
+    LOG_SUFFIX,
+    SWAP_SUFFIX,
+    parse_segment_file,
+    segment_file,
+)
+
+_BATCHES_SAMPLED: Final = 64  # of each segment that does not border the gap
+
+
+class Witnesses:
+    """The files of one log, named ``names``, as evidence. Methods raise OSError."""
+
+    def __init__(
+        self, fs: FileSystem, directory: str, names: Collection[str], evidence: Evidence
+    ) -> None:
+        self._fs = fs
+        self._directory = directory
+        self._names = names
+        self.evidence = evidence
+        self.known = read_damage(fs, directory) if DAMAGE_FILE in names else {}
+        """The damage that the last run knew of; see :func:`read_damage`."""
+        files = filter(None, map(parse_segment_file, names))
+        self.orphans = {
+            base
+            for base in {base for base, suffix in files if suffix in INDEX_SUFFIXES}
+            if not any(
+                segment_file(base, LOG_SUFFIX + suffix) in names
+                for suffix in ("", DELETED_SUFFIX, SWAP_SUFFIX)
+            )
+        }
+        """The base offsets of the indexes whose ``.log`` file has vanished."""
+
+    def marker(self, base_offset: int, suffix: str) -> int | None:
+        """Return the offset in a ``.gap`` or ``.absent`` file."""
+        if (name := segment_file(base_offset, suffix)) in self._names:
+            with suppress(ValueError):
+                return int(self._fs.read_bytes(f"{self._directory}/{name}"))
+        return None
+
+    def vouch_for_end(self, segment: Segment) -> None:
+        """Tell a segment where the log ends, so that it can verify the last batch's offset."""
+        segment.known_end = self.evidence.known_end
+        if self.evidence.is_clean and segment.next_base is None:
+            segment.exact_end = segment.known_end
+
+    def was_longer(self, segment: Segment) -> bool:
+        """Return whether a rolled segment's indexes list batches beyond its file."""
+        if segment.next_base is None:
+            return False
+        if not segment.size and segment.time_index.last_entry.timestamp >= 0:
+            return True
+        entry = segment.offset_index.lookup(segment.base_offset + MAX_RELATIVE_OFFSET)
+        return 0 < entry.position >= segment.size and entry.offset < segment.next_base
+
+    def lost_head(self, segments: Segments, start_offset: int) -> range:
+        """Return the offsets from ``start_offset`` that are missing before the first segment."""
+        # An empty log may have been restarted at a later offset just before a crash.
+        first = segments.first.base_offset if segments.size else 0
+        found = Damage(0, 0, start_offset, first - 1, "")
+        is_excused = self.marker(first, ABSENT_SUFFIX) is not None
+        is_loss = verdict(Suspect(found, Place.HEAD, is_excused), self.evidence).is_loss
+        return range(start_offset, first if is_loss else 0)
+
+    def judge(
+        self, segments: Segments, segment: Segment, found: Damage, *, was_longer: bool = False
+    ) -> Verdict:
+        """Return the verdict on a range that the survey found, or on the end of a segment."""
+        place, following = Place.INSIDE, segment.next_base
+        if found.position + found.size >= segment.size:
+            place = Place.LOG_END if following is None else Place.SEGMENT_END
+            if found.size and self._data_size(segment, found) == 0:
+                # Compaction leaves no zeros, so they stand for any offsets that are absent.
+                found, was_longer = found._replace(size=0), True
+        elif following is None and self._data_size(segment, found) <= MAPPED_APPEND_LIMIT:
+            place = Place.LAST_APPEND
+        suspect = Suspect(found, place)
+        if place is not Place.SEGMENT_END or found.size or found.last_offset < found.base_offset:
+            return verdict(suspect, self.evidence)
+        first, end = found.base_offset, found.last_offset + 1
+        suspect = suspect._replace(
+            is_excused=self.marker(end, GAP_SUFFIX) == first and first not in self.known,
+            is_witnessed=was_longer
+            or any(first <= each < end for each in (*self.orphans, *self.known)),
+        )
+        strict = verdict(suspect, self.evidence)
+        lenient = verdict(suspect._replace(has_other_gaps=True), self.evidence)
+        # Gaps in older segments do not explain one among those that a power loss may have hit.
+        since = self.evidence.recovery_point if strict is Verdict.TORN_TAIL else 0
+        return lenient if lenient is not strict and _has_gaps(segments, since, segment) else strict
+
+    def _data_size(self, segment: Segment, found: Damage) -> int:
+        """Return the number of bytes from a range's start to the segment's last non-zero byte."""
+        if not segment.has_file:
+            return found.size
+        return segment.reader().data_end(found.position, found.base_offset) - found.position
+
+
+def _has_gaps(segments: Segments, since: int, before_gap: Segment) -> bool:
+    """Return whether the segments from the offset ``since`` show traces of compaction."""
+    for segment in segments.reaching(since):
+        is_near = segment in (before_gap, segments.after(before_gap))
+        expected, was_open = segment.base_offset, segment.is_open
+        with suppress(KafkaError):
+            surveyed = segment.reader().survey(0, expected)
+            for each in islice(surveyed, None if is_near else _BATCHES_SAMPLED):
+                if not isinstance(each, Damage) and (header := each.header):
+                    # A placeholder is one control record that spans many offsets.
+                    is_thinned = header.records_count <= header.last_offset_delta
+                    if each.base_offset > expected or (is_thinned and not header.is_control):
+                        return True
+                expected = each.last_offset + 1
+        if not was_open:
+            segment.release()
+    return False
