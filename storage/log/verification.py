@@ -57,9 +57,10 @@ def screen(data: bytes, offset: int, available: int) -> Screened:
                 after > at + MAGIC_OFFSET and crc32(view[at + MAGIC_OFFSET : after]) == epoch
             )
             epoch, delta = -1, 0
-        if not is_intact or after > end or (base if at else base + delta) < offset:
+        if not is_intact or after > end or base < offset:
             suspects += (previous, offset)
-            break
+            if at or not is_intact or after > end or base + delta < offset:
+                break  # otherwise the read may just begin inside its first batch
         if epoch != epochs[1]:
             if epoch == epochs[0]:
                 suspects.append(previous)

@@ -258,7 +258,7 @@ class Cell(logging.Handler):
 
     async def judge(self):
         """Let all three judge a copy of the log directory, and return the offsets they agree on."""
-        with tempfile.TemporaryDirectory() as root:
+        with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as root:
             copy, said = Cell(root, 0), len(self.said)
             copy.policy, copy.boot, home = self.policy, boot_id(self.fs), copy.paths[0]
             shutil.copytree(self.paths[0], home)
@@ -274,6 +274,7 @@ class Cell(logging.Handler):
                 return None
             await copy.verify()
             found, end = by_broker(copy.log), copy.log.log_end_offset
+            await flushed(copy.manager)
             await crash(copy.manager)
             del self.said[said:]
         cut_at = checked.cut_at

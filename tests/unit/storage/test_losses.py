@@ -281,7 +281,7 @@ async def test_all_name_the_same_offsets_for_a_flipped_header_bit(cell, index):
     found = [*segment.batches()][index[1]]
     header = segment.pread(61, found.position)
     await cell.manager.stop()
-    for bit in (4 * 8, *cell.rng.sample(range(61 * 8), scaled(61 * 8, default=8))):
+    for bit in (4 * 8, 7 * 8, *cell.rng.sample(range(61 * 8), scaled(61 * 8, default=8))):
         at = bit // 8
         overwrite(segment.path, found.position + at, bytes([header[at] ^ 1 << bit % 8]))
         lost = await cell.judge()
