@@ -48,9 +48,9 @@ from kavka.replication.purgatory import Purgatory
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.storage.directories.capacity import Capacity
+from kavka.storage.loading.losses import skip_lost_tail
 from kavka.storage.log.append import AppendFields, AppendInfo, AppendOrigin
 from kavka.storage.log.log import Log
-from kavka.storage.log.losses import skip_lost_tail
 from kavka.storage.maintenance.truncated import TruncatedRecords
 from kavka.storage.manager import LogManager
 

@@ -40,11 +40,11 @@ from kavka.storage.directories.moves import LogDirMover
 from kavka.storage.fs import FileSystem, storage_error
 from kavka.storage.integrity.verdict import Evidence
 from kavka.storage.loading.loader import LoadedLog, RecoveryStats, load_log
+from kavka.storage.loading.losses import accept_lost_head
 from kavka.storage.log.deletion import forget_missing_head
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.flush import Flusher
 from kavka.storage.log.log import Log
-from kavka.storage.log.losses import accept_lost_head
 from kavka.storage.log.topic_id import ZERO_TOPIC_ID
 from kavka.storage.maintenance.removal import FileRemover
 from kavka.storage.maintenance.scheduler import LogMaintenance
@@ -531,9 +531,9 @@ class LogManager:
         self.directories.checkpoint(home, files)
         self.abort_cleaning(truncated)
 
-    def checkpoint_thread(self, path: str) -> InThread:
-        """Return the thread for the segment checkpoints of a log directory."""
-        return self.directories.disk_of(path).segment_checkpoints.run
+    def savepoint_thread(self, path: str) -> InThread:
+        """Return the thread for the savepoints of a log directory."""
+        return self.directories.disk_of(path).savepoints.run
 
     async def flush(self, of: Log) -> None:
         """Flush a log in a thread. If the flush fails, the log may be offline afterwards."""

@@ -12,7 +12,7 @@ from kavka.storage.directories import meta
 from kavka.storage.directories.key_use import keys_in_use
 from kavka.storage.encryption.keys import Key, Keyring
 from kavka.storage.fs import FileSystem
-from kavka.storage.log.batch_scan import BatchPosition
+from kavka.storage.integrity.batch_scan import BatchPosition
 from kavka.storage.log.segment import MAX_RELATIVE_OFFSET, Segment
 from kavka.storage.names import CLEANED_SUFFIX
 from kavka.storage.open_files import OpenFiles

@@ -15,10 +15,10 @@ from kavka.storage.directories import meta
 from kavka.storage.directories.key_use import keys_in_use, segment_paths
 from kavka.storage.encryption.keys import Key, Keyring, id_of
 from kavka.storage.fs import FileSystem
+from kavka.storage.integrity.batch_scan import BatchPosition
+from kavka.storage.integrity.survey import Damage
 from kavka.storage.loading.stored_log import open_segment
-from kavka.storage.log.batch_scan import BatchPosition
 from kavka.storage.log.segment import Segment
-from kavka.storage.log.survey import Damage
 from kavka.storage.names import parse_segment_file
 
 ReencryptionError = offline.RewriteError

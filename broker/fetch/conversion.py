@@ -18,10 +18,11 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import iter_batches, read_header
 from kavka.protocol.records.convert import down_convert
 from kavka.runtime.loggers import get_logger
+from kavka.storage.integrity.screen import Screened
 from kavka.storage.log.damage import damage_in
 from kavka.storage.log.fetch_slice import EncryptedSlice, FetchSlice
 from kavka.storage.log.log import Log
-from kavka.storage.log.verification import Screened, confirm, screen_slice
+from kavka.storage.log.verification import confirm, screen_slice
 from kavka.storage.manager import LogManager
 
 log = get_logger("kavka.fetch")

@@ -25,11 +25,11 @@ from kavka.replication.fetching.absence import admit
 from kavka.replication.partition import Partition
 from kavka.replication.repair.peer_reader import CHUNK, Batches, NoIntactCopy, PeerReader
 from kavka.storage.encryption.batches import OVERHEAD
+from kavka.storage.integrity.survey import Damage, read_around_errors
 from kavka.storage.log.compaction_bounds import Bounds
 from kavka.storage.log.damage import damage_in, save_damage
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment import Segment
-from kavka.storage.log.survey import Damage, read_around_errors
 from kavka.storage.log.truncated_files import FileRange, ranges_from
 from kavka.storage.log.truncation import truncate_fully
 from kavka.storage.log.verification import confirm, screen_slice

@@ -103,13 +103,13 @@ class Disk:
         self.ordered = WatchedPool(workers("kavka-disk", 1))  # checkpoints and file deletions
         self.flushes = WatchedPool(workers("kavka-sync", _THREADS))
         self.reads = WatchedPool(workers("kavka-read", _THREADS))
-        self.segment_checkpoints = WatchedPool(workers("kavka-checkpoint", 1))
+        self.savepoints = WatchedPool(workers("kavka-savepoint", 1))
         self._small_syncs = WatchedPool(workers("kavka-probe", 1))
         self._pools = (
             self.ordered,
             self.flushes,
             self.reads,
-            self.segment_checkpoints,
+            self.savepoints,
             self._small_syncs,
         )
         self.is_stalled = False

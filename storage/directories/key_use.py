@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from kavka.storage.encryption.batches import FRONT_SIZE, key_id_of
 from kavka.storage.fs import File, FileSystem
-from kavka.storage.log.survey import BatchReader, Damage
+from kavka.storage.integrity.survey import BatchReader, Damage
 from kavka.storage.log.truncated_files import files_of, parse_tail
 from kavka.storage.names import (
     LOG_SUFFIX,

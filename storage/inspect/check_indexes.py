@@ -9,7 +9,7 @@ from kavka.protocol.records.batch import NO_TIMESTAMP
 from kavka.storage.fs import FileSystem
 from kavka.storage.inspect.check_producers import EndedTxn
 from kavka.storage.inspect.findings import CheckReport
-from kavka.storage.log.batch_scan import BatchPosition
+from kavka.storage.integrity.batch_scan import BatchPosition
 from kavka.storage.log.index import (
     CorruptIndex,
     OffsetIndex,

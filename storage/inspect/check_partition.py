@@ -12,12 +12,12 @@ from kavka.storage.inspect.batches import LogReader
 from kavka.storage.inspect.check_indexes import SegmentIndexes
 from kavka.storage.inspect.check_producers import ProducerTracker
 from kavka.storage.inspect.findings import CheckReport
+from kavka.storage.integrity.batch_scan import BatchPosition
+from kavka.storage.integrity.survey import BAD_CHECKSUM
 from kavka.storage.integrity.verdict import Verdict
 from kavka.storage.loading.stored_log import Judged, StoredLog
-from kavka.storage.log.batch_scan import BatchPosition
 from kavka.storage.log.epochs import LeaderEpochCache
 from kavka.storage.log.segment import Segment
-from kavka.storage.log.survey import BAD_CHECKSUM
 from kavka.storage.names import (
     INDEX_SUFFIXES,
     LOG_SUFFIX,

@@ -7,7 +7,7 @@ no I/O: ``loading/witnesses.py`` collects its input.
 from enum import Enum, auto
 from typing import NamedTuple
 
-from kavka.storage.log.survey import Damage
+from kavka.storage.integrity.survey import Damage
 
 
 class Verdict(Enum):

@@ -1,7 +1,7 @@
 """Log loading, and log recovery after an unclean shutdown. Kafka's ``LogLoader``.
 
 After a clean shutdown, only the batches after each segment's last index entry are scanned. After a
-crash, everything past the newest checkpoint (``checkpoint.py``) is verified. Without one, recovery
+crash, everything past the newest savepoint (``savepoint.py``) is verified. Without one, recovery
 starts with the segment that contains the recovery point.
 
 Recovery first marks what is unreadable, and ``losses.py`` then ends the log at a torn tail.
@@ -23,11 +23,16 @@ from kavka.storage.encryption.keys import NO_KEYS, Keyring
 from kavka.storage.fs import FileSystem, is_transient
 from kavka.storage.integrity.verdict import Evidence
 from kavka.storage.loading.leader_epochs import complete_epochs, load_epochs
+from kavka.storage.loading.losses import (
+    accept_lost_head,
+    apply_start_offset,
+    cut_tear,
+    note_lost_tail,
+)
 from kavka.storage.loading.partition_files import MAX_OFFSET, PartitionFiles
 from kavka.storage.loading.recovery import LogRecovery
 from kavka.storage.loading.witnesses import Witnesses
 from kavka.storage.log.bulk_flush import flush_all
-from kavka.storage.log.checkpoint import Checkpoint
 from kavka.storage.log.damage import (
     DAMAGE_FILE,
     damage_in,
@@ -36,13 +41,8 @@ from kavka.storage.log.damage import (
     write_damage,
 )
 from kavka.storage.log.log import Log
-from kavka.storage.log.losses import (
-    accept_lost_head,
-    apply_start_offset,
-    cut_tear,
-    note_lost_tail,
-)
 from kavka.storage.log.replay import rebuild_producers
+from kavka.storage.log.savepoint import Savepoint
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments
 from kavka.storage.log.topic_id import (
@@ -102,9 +102,9 @@ def load_log(
     )
     load = _Load(topic_partition, files, producers, clock, evidence, log_start_offset)
     load.restore_head(config)
-    checkpoint = load.recover_segments()
+    savepoint = load.recover_segments()
     start_offset, end_offset = load.find_offsets()
-    load.rebuild_state(start_offset, end_offset, checkpoint)
+    load.rebuild_state(start_offset, end_offset, savepoint)
     flushed = end_offset if evidence.is_clean else max(load.recovery.recovery_point, start_offset)
     result = Log(
         topic_partition,
@@ -117,7 +117,7 @@ def load_log(
         segments=load.segments,
         leader_epochs=load.recovery.epochs,
         producers=producers,
-        checkpoints=load.recovery.checkpoints,
+        savepoints=load.recovery.savepoints,
         log_start_offset=start_offset,
         log_end_offset=end_offset,
         recovery_point=min(flushed, end_offset),
@@ -154,7 +154,7 @@ class _Load:
         self._checkpointed_start = checkpointed_start
         self._confirmed_start = epochs.earliest.start_offset if epochs.earliest else MAX_OFFSET
         self.recovery = LogRecovery(partition, files, self._witnesses, producers, epochs, clock)
-        self._newest_checkpoint = self.recovery.checkpoints.newest
+        self._newest_savepoint = self.recovery.savepoints.newest
         self._is_restarted = False
         self.segments = files.load_segments()
         producers.snapshots.listed = files.snapshots
@@ -187,12 +187,12 @@ class _Load:
             files.names.add(DAMAGE_FILE)
             self.segments = Segments([files.segment(lost.start), *self.segments])
 
-    def recover_segments(self) -> Checkpoint | None:
-        """Check the flushed segments, recover the others, and return the checkpoint in use."""
+    def recover_segments(self) -> Savepoint | None:
+        """Check the flushed segments, recover the others, and return the savepoint in use."""
         recovery = self.recovery
         if self._swaps:
             self.segments = recovery.complete_swaps(self.segments, self._swaps)
-        checkpoint = recovery.find_checkpoint(self.segments)
+        savepoint = recovery.find_savepoint(self.segments)
         if self._is_clean or not self.segments:
             recovery.check_flushed(self.segments, MAX_OFFSET)
         else:
@@ -200,8 +200,8 @@ class _Load:
             # Its records are durable, but the trimming of its file and its indexes may not be.
             first = self.segments.floor(recovery.recovery_point - 1)
             recovery.check_flushed(self.segments, first.base_offset)
-            recovery.recover_from(self.segments, first, checkpoint)
-        return checkpoint
+            recovery.recover_from(self.segments, first, savepoint)
+        return savepoint
 
     def find_offsets(self) -> tuple[int, int]:
         """Return the log's start and end offsets, and give a log without segments its first."""
@@ -214,18 +214,18 @@ class _Load:
                 self._is_restarted = True
         return max(min(start, self._confirmed_start, end), segments.first.base_offset), end
 
-    def rebuild_state(self, start: int, end: int, checkpoint: Checkpoint | None) -> None:
-        """Fit the leader epochs, the checkpoints and the producer state to the log."""
+    def rebuild_state(self, start: int, end: int, savepoint: Savepoint | None) -> None:
+        """Fit the leader epochs, the savepoints and the producer state to the log."""
         recovery, segments = self.recovery, self.segments
         offsets = range(min(start, self._confirmed_start), end)
         complete_epochs(recovery.epochs, segments, offsets, is_corrupt=self._has_corrupt_epochs)
         for segment in segments:
             segment.last_batch = None
-        recovery.checkpoints.truncate_to(end)
-        self._load_producers(start, end, checkpoint)
+        recovery.savepoints.truncate_to(end)
+        self._load_producers(start, end, savepoint)
         recovery.producers.snapshots.listed = None
 
-    def _load_producers(self, start: int, end: int, checkpoint: Checkpoint | None) -> None:
+    def _load_producers(self, start: int, end: int, savepoint: Savepoint | None) -> None:
         producers = self.recovery.producers
         if not self.recovery.replayer.recovered and not producers.snapshots.offsets():
             if start == end or not self.segments.size:
@@ -236,7 +236,7 @@ class _Load:
                 # that has leader epochs had snapshots too and lost them in a power loss, so it is
                 # replayed.
                 producers.write_empty_snapshot(end)
-        if rebuild_producers(producers, self.segments, start, end, self._clock, checkpoint):
+        if rebuild_producers(producers, self.segments, start, end, self._clock, savepoint):
             producers.take_snapshot()
         elif self._is_clean:
             producers.remove_expired(expiry_time_ms(self._clock))
@@ -289,8 +289,8 @@ class _Load:
     def finish(self, log: Log, *, flush: bool) -> None:
         """Flush what loading has changed, or leave that to the caller, and close the files."""
         recovered = self.recovery.replayer.recovered
-        log.checkpoints.estimate_backlog(log.segments.last, log.log_end_offset)
-        is_changed = self._is_restarted or log.checkpoints.newest != self._newest_checkpoint
+        log.savepoints.estimate_backlog(log.segments.last, log.log_end_offset)
+        is_changed = self._is_restarted or log.savepoints.newest != self._newest_savepoint
         if not self._is_clean or recovered or is_changed:
             # The recovered data may exist only in the page cache, so flush it before advancing the
             # recovery point. Flush an empty log too: a truncation just before the crash may have

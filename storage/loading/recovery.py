@@ -7,16 +7,16 @@ from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
+from kavka.storage.integrity.survey import Damage
 from kavka.storage.loading.partition_files import MAX_OFFSET, PartitionFiles
 from kavka.storage.loading.segment_recovery import SegmentRecovery
 from kavka.storage.loading.witnesses import Witnesses
-from kavka.storage.log.checkpoint import Checkpoint, Checkpoints
 from kavka.storage.log.epochs import LeaderEpochCache
 from kavka.storage.log.index import CorruptIndex
 from kavka.storage.log.replay import rebuild_producers, skip_in_replay
+from kavka.storage.log.savepoint import Savepoint, Savepoints
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments
-from kavka.storage.log.survey import Damage
 from kavka.storage.names import (
     INDEX_SUFFIX,
     SWAP_SUFFIX,
@@ -49,8 +49,8 @@ class LogRecovery:
         self.producers = producers
         self.epochs = epochs
         self.replayer = SegmentRecovery(producers, epochs)
-        self.checkpoints = Checkpoints(files.fs, files.directory)
-        self._loaded = self.checkpoints.load(files.names)
+        self.savepoints = Savepoints(files.fs, files.directory)
+        self._loaded = self.savepoints.load(files.names)
 
     @property
     def recovery_point(self) -> int:
@@ -156,28 +156,28 @@ class LogRecovery:
             )
         return Segments(kept)
 
-    def find_checkpoint(self, segments: Segments) -> Checkpoint | None:
-        """Return the checkpoint to start from, if any, and delete the newer ones."""
-        found = self.checkpoints.find(segments, MAX_OFFSET, self._loaded)
+    def find_savepoint(self, segments: Segments) -> Savepoint | None:
+        """Return the savepoint to start from, if any, and delete the newer ones."""
+        found = self.savepoints.find(segments, MAX_OFFSET, self._loaded)
         if found is not None and found.offset > self.recovery_point:
             self.witnesses.evidence = self.witnesses.evidence._replace(recovery_point=found.offset)
         if self.witnesses.known or not self.epochs:  # only the batches can confirm or replace those
-            self.checkpoints.truncate_to(0)
+            self.savepoints.truncate_to(0)
             return None
         if (
             found is not None
-            and (segment := segments.floor(found.offset - 1)).size == found.mark.size
+            and (segment := segments.floor(found.offset - 1)).size == found.state.size
         ):
             segment.last_batch = next(segment.batches(found.last_batch, skip_damage=True), None)
         return found
 
-    def recover_from(self, segments: Segments, first: Segment, start: Checkpoint | None) -> None:
+    def recover_from(self, segments: Segments, first: Segment, start: Savepoint | None) -> None:
         """Recover the log's segments from ``first``, or from ``start`` if that lies within it."""
         if start is not None and start.offset <= first.base_offset:
             start = None
         offset = first.base_offset if start is None else start.offset
         self.replay_to(segments, offset, start)
-        # The checkpoint file may predate a truncation. Recovery rebuilds the valid entries.
+        # The epochs' file may predate a truncation. Recovery rebuilds the valid entries.
         self.epochs.truncate_from_end(offset)
         for segment in segments.reaching(first.base_offset):
             self.witnesses.vouch_for_end(segment)
@@ -215,7 +215,7 @@ class LogRecovery:
                 skip_in_replay(self.producers, segment, rest)
 
     def replay_to(
-        self, segments: Segments | None, offset: int, checkpoint: Checkpoint | None = None
+        self, segments: Segments | None, offset: int, savepoint: Savepoint | None = None
     ) -> None:
         """Rebuild the producer state as of ``offset``, where recovery starts."""
         if segments is None:
@@ -223,5 +223,5 @@ class LogRecovery:
         elif self.producers.end_offset != offset or not offset:
             start = segments.first.base_offset
             rebuild_producers(
-                self.producers, segments, min(start, offset), offset, self._clock, checkpoint
+                self.producers, segments, min(start, offset), offset, self._clock, savepoint
             )

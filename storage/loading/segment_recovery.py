@@ -1,11 +1,11 @@
 """Log recovery of one segment: verify its batches, and rebuild all that is derived from them."""
 
 from kavka.protocol.errors import KafkaError
-from kavka.storage.log.checkpoint import Checkpoint
+from kavka.storage.integrity.survey import Damage
 from kavka.storage.log.epochs import LeaderEpochCache
 from kavka.storage.log.replay import replay_batch, skip_in_replay
+from kavka.storage.log.savepoint import Savepoint
 from kavka.storage.log.segment import Segment
-from kavka.storage.log.survey import Damage
 from kavka.storage.producers.manager import ProducerStateManager
 
 
@@ -22,7 +22,7 @@ class SegmentRecovery:
         self.bytes = 0  # in batches past the recovery point
 
     def recover(
-        self, segment: Segment, recovery_point: int, start: Checkpoint | None = None
+        self, segment: Segment, recovery_point: int, start: Savepoint | None = None
     ) -> bool:
         """Rebuild a segment's indexes, mark its damage, and trim its preallocated zeros.
 
@@ -34,7 +34,7 @@ class SegmentRecovery:
             segment.reset_indexes()
             segment.txn_index.reset()
         else:
-            segment.rewind(start.mark)
+            segment.rewind(start.state)
             expected = start.offset
         segment.damage = ()
         for batch in reader.survey(segment.size, expected):

@@ -7,13 +7,13 @@ from typing import NamedTuple
 from kavka.storage.checkpoints import LEADER_EPOCHS, CorruptCheckpoint, read_epochs
 from kavka.storage.encryption.keys import Keyring
 from kavka.storage.fs import FileSystem
+from kavka.storage.integrity.batch_scan import BatchPosition
+from kavka.storage.integrity.survey import Damage
 from kavka.storage.integrity.verdict import Evidence, Verdict
 from kavka.storage.loading.witnesses import Witnesses
-from kavka.storage.log.batch_scan import BatchPosition
-from kavka.storage.log.checkpoint import Checkpoints
+from kavka.storage.log.savepoint import Savepoints
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments
-from kavka.storage.log.survey import Damage
 from kavka.storage.names import LOG_SUFFIX, parse_segment_file
 from kavka.storage.open_files import OpenFiles
 
@@ -43,7 +43,7 @@ class StoredLog:
         self.files = sorted(filter(None, map(parse_segment_file, self.names)))
         bases = (base for base, suffix in self.files if suffix == LOG_SUFFIX)
         self.segments = Segments(open_segment(fs, directory, base, keys) for base in bases)
-        flushed = Checkpoints(fs, directory).flushed_to(self.segments)
+        flushed = Savepoints(fs, directory).flushed_to(self.segments)
         self.evidence = evidence._replace(recovery_point=max(evidence.recovery_point, flushed))
         self.witnesses = Witnesses(fs, directory, self.names, self.evidence)
         for segment in self.segments:

@@ -7,12 +7,12 @@ from typing import Final
 
 from kavka.protocol.errors import KafkaError
 from kavka.storage.fs import FileSystem
+from kavka.storage.integrity.survey import Damage
 from kavka.storage.integrity.verdict import Evidence, Place, Suspect, Verdict, verdict
 from kavka.storage.log.damage import DAMAGE_FILE, read_damage
 from kavka.storage.log.segment import MAX_RELATIVE_OFFSET, Segment
 from kavka.storage.log.segment_file import MAPPED_APPEND_LIMIT
 from kavka.storage.log.segments import Segments
-from kavka.storage.log.survey import Damage
 from kavka.storage.names import (
     ABSENT_SUFFIX,
     DELETED_SUFFIX,

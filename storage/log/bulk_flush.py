@@ -65,7 +65,7 @@ def _is_due(log: Log) -> bool:
         log.unsynced.needs_flush_before_append
         or log.log_end_offset > log.recovery_point
         or log.leader_epochs.dirty
-        or log.checkpoints.is_requested
+        or log.savepoints.is_requested
     )
 
 

@@ -14,9 +14,9 @@ from kavka.protocol.records.record import Record
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.loggers import get_logger
 from kavka.storage.fs import FileSystem
+from kavka.storage.integrity.survey import Damage
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments
-from kavka.storage.log.survey import Damage
 
 log = get_logger("kavka.storage.log.damage")
 

@@ -14,7 +14,7 @@ from typing import Final, Protocol
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.thread_pool import Workers
 from kavka.storage.fs import TEMPORARY_SUFFIX, File, FileSystem, is_transient
-from kavka.storage.log.checkpoint import PendingCheckpoint
+from kavka.storage.log.savepoint import PendingSavepoint
 from kavka.storage.log.segment import Segment
 
 _FLUSHES_PER_ITERATION: Final = 5  # flushes per event loop iteration; 1 ms if files must be opened
@@ -41,11 +41,11 @@ class FlushJob:
         "_lock",
         "_names",
         "_wait",
-        "checkpoint",
         "error",
         "is_transient",
         "offset",
         "rolls",
+        "savepoint",
         "truncations",
     )
 
@@ -53,7 +53,7 @@ class FlushJob:
         self.offset = offset
         self.truncations = truncations  # the log's truncation count when the job was created
         self.rolls = rolls  # the log's roll count at that time
-        self.checkpoint: PendingCheckpoint | None = None  # written once all else is durable
+        self.savepoint: PendingSavepoint | None = None  # written once all else is durable
         self.error: OSError | None = None  # set by run()
         self.is_transient = False  # the error is transient (a full disk, say) and no data was lost
         self._fs = fs
@@ -92,8 +92,8 @@ class FlushJob:
         """
         with self._names:
             self._detached = True
-        if self.checkpoint is not None:
-            self.checkpoint.cancel()
+        if self.savepoint is not None:
+            self.savepoint.cancel()
 
     def add_wait(self, wait: Callable[[], None]) -> None:
         """Make the job call ``wait`` before it syncs anything.
@@ -144,7 +144,7 @@ class FlushJob:
         :func:`sync_together`, ``is_volume_synced`` replaces its syncs by checks for lost writes.
         """
         work = (self._files, self._indexed, self._full, self._directories, self._wait)
-        if any(work) or self.checkpoint:  # closing a flushed log runs an empty job
+        if any(work) or self.savepoint:  # closing a flushed log runs an empty job
             self._step(lambda: self._run(is_volume_synced))
 
     def write_unsynced(self) -> None:
@@ -171,7 +171,7 @@ class FlushJob:
                     self.error = error
 
     def _prepare(self) -> None:
-        """Wait for earlier writes, complete the rolled segments and encode the checkpoint, once."""
+        """Wait for earlier writes, complete the rolled segments and encode the savepoint, once."""
         if self._is_prepared:
             return
         with self._retriable():
@@ -180,8 +180,8 @@ class FlushJob:
             with self._names:
                 for segment in () if self._detached else self._full:
                     segment.complete(self._files.get(segment))
-        if self.checkpoint is not None:
-            self.checkpoint.encode()
+        if self.savepoint is not None:
+            self.savepoint.encode()
         self._is_prepared = True
 
     def _write_unsynced(self) -> None:
@@ -214,10 +214,10 @@ class FlushJob:
         for path in self._directories:
             if not (self._detached or is_synced):
                 self._fs.sync_dir(path)
-        if self.checkpoint is not None:
+        if self.savepoint is not None:
             if is_synced:  # until the next volume sync, a power loss may leave only the older one
-                self.checkpoint.syncs_file = self.checkpoint.syncs_names = False
-            self.checkpoint.write()
+                self.savepoint.syncs_file = self.savepoint.syncs_names = False
+            self.savepoint.write()
         self._done = True
 
     def _write_epochs(self, path: str, data: bytes) -> None:

@@ -29,6 +29,7 @@ from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.storage.encryption.keys import NO_KEYS, Keyring
 from kavka.storage.fs import FileSystem, is_transient
+from kavka.storage.integrity.survey import Damage
 from kavka.storage.log.append import (
     ANY_EPOCH,
     NO_TIMESTAMP,
@@ -37,7 +38,6 @@ from kavka.storage.log.append import (
     AppendOrigin,
     read_leader_batches,
 )
-from kavka.storage.log.checkpoint import BATCH_COST, Checkpoints
 from kavka.storage.log.compaction_bounds import StoredBounds
 from kavka.storage.log.damage import LostTail, report_damage, save_damage
 from kavka.storage.log.epochs import EpochEndOffset, LeaderEpochCache
@@ -46,9 +46,9 @@ from kavka.storage.log.files import LogFiles, SegmentDeletion
 from kavka.storage.log.flush import FlushJob
 from kavka.storage.log.health import LogHealth
 from kavka.storage.log.replay import check_producers, read_marker
+from kavka.storage.log.savepoint import BATCH_COST, Savepoints
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments
-from kavka.storage.log.survey import Damage
 from kavka.storage.log.topic_id import ZERO_TOPIC_ID, write_topic_id
 from kavka.storage.log.unsynced import UnsyncedState
 from kavka.storage.open_files import OpenFiles
@@ -88,7 +88,6 @@ class Log:
         "__weakref__",
         "aging_before",
         "bounds",
-        "checkpoints",
         "clock",
         "config",
         "deleted_before",
@@ -111,6 +110,7 @@ class Log:
         "on_truncated",
         "producers",
         "recovery_point",
+        "savepoints",
         "segments",
         "swap",
         "tail_cached_in",
@@ -132,7 +132,7 @@ class Log:
         segments: Segments,
         leader_epochs: LeaderEpochCache,
         producers: ProducerStateManager,
-        checkpoints: Checkpoints,
+        savepoints: Savepoints,
         log_start_offset: int,
         log_end_offset: int,
         recovery_point: int,
@@ -152,7 +152,7 @@ class Log:
         self.segments = segments
         self.leader_epochs = leader_epochs
         self.producers = producers
-        self.checkpoints = checkpoints
+        self.savepoints = savepoints
         self.bounds = StoredBounds(fs, directory)  # the log manager loads them
         self.log_start_offset = log_start_offset
         self.deleted_before = log_start_offset
@@ -302,7 +302,7 @@ class Log:
             raise self.health.handle_error(error, "append to") from error
         self.log_end_offset = producers.end_offset = offset
         self.segments.size += written
-        self.checkpoints.backlog += size + BATCH_COST * len(batches)
+        self.savepoints.backlog += size + BATCH_COST * len(batches)
         if leader_epoch != self.leader_epochs.latest_epoch and leader_epoch >= 0:
             self.leader_epochs.assign(leader_epoch, first)
         if has_producers:
@@ -351,7 +351,7 @@ class Log:
             except OSError as error:
                 raise self.health.handle_error(error, "append to") from error
         self.log_end_offset = self.producers.end_offset = last + 1
-        self.checkpoints.backlog += size + BATCH_COST
+        self.savepoints.backlog += size + BATCH_COST
         if producer is not None:
             producer.extend(sequence, delta, last, timestamp)
         if not flags & TIMESTAMP_TYPE_MASK:
@@ -383,7 +383,7 @@ class Log:
         producers = self.producers
         self.log_end_offset = producers.end_offset = end_offset
         self.segments.size += written
-        self.checkpoints.backlog += size + BATCH_COST * len(headers)
+        self.savepoints.backlog += size + BATCH_COST * len(headers)
         end = 0
         for fields in headers:
             offset, length, led_in, _, _, flags, delta, _, time, source, epoch, sequence, _ = fields
@@ -621,7 +621,7 @@ class Log:
         """
         self.health.require_online()
         with self.health.during("flush"):
-            is_due = self.checkpoints.is_requested
+            is_due = self.savepoints.is_requested
             job = self.unsynced.begin(
                 self.segments,
                 self.leader_epochs,
@@ -630,7 +630,7 @@ class Log:
                 with_indexes=is_due,
             )
             if is_due:
-                job.checkpoint = self.checkpoints.begin(
+                job.savepoint = self.savepoints.begin(
                     self.segments, self.producers, self.high_watermark
                 )
             return job
@@ -639,10 +639,10 @@ class Log:
         """Apply the result of a flush job, advancing the recovery point.
 
         Raises KafkaError if the job failed. The log is then offline, unless the error was transient
-        and affected only indexes, leader epochs or checkpoints.
+        and affected only indexes, leader epochs or savepoints.
         """
         is_current = self.unsynced.end(job, self.leader_epochs)
-        self.checkpoints.end(job.checkpoint)
+        self.savepoints.end(job.savepoint)
         if job.error is not None:
             # After a failed fsync, data may be lost even if a later fsync succeeds.
             raise self.health.handle_error(job.error, "flush", fatal=not job.is_transient)
@@ -676,8 +676,8 @@ class Log:
         with self.health.during("close"):
             if self.files.active.finish():
                 self.unsynced.mark_changed(self.log_end_offset)
-        if self.files.active.size and self.checkpoints.newest != self.log_end_offset:
-            self.checkpoints.request(sync=False)  # a clean start does not depend on it
+        if self.files.active.size and self.savepoints.newest != self.log_end_offset:
+            self.savepoints.request(sync=False)  # a clean start does not depend on it
 
     def close(self) -> None:
         """Flush and close the log for a clean shutdown. *Blocks.* Raises KAFKA_STORAGE_ERROR."""

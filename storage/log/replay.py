@@ -8,11 +8,11 @@ from kavka.protocol.records.batch import CONTROL_MASK, BatchHeader, read_header
 from kavka.runtime.clock import Clock
 from kavka.runtime.clock_jumps import expiry_time_ms
 from kavka.runtime.loggers import get_logger
-from kavka.storage.log.batch_scan import BatchPosition
-from kavka.storage.log.checkpoint import Checkpoint
+from kavka.storage.integrity.batch_scan import BatchPosition
+from kavka.storage.integrity.survey import BatchReader, Damage
+from kavka.storage.log.savepoint import Savepoint
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments
-from kavka.storage.log.survey import BatchReader, Damage
 from kavka.storage.producers.entry import AppendOrigin, CompletedTxn, Duplicate
 from kavka.storage.producers.manager import ProducerStateManager
 from kavka.storage.producers.state import ProducerState
@@ -118,11 +118,11 @@ def rebuild_producers(
     log_start_offset: int,
     end_offset: int,
     clock: Clock,
-    checkpoint: Checkpoint | None = None,
+    savepoint: Savepoint | None = None,
 ) -> bool:
     """Rebuild the producer state as of ``end_offset``, from a snapshot and the log.
 
-    Loads ``checkpoint`` or a newer snapshot, and replays the batches after it. Returns whether any
+    Loads ``savepoint`` or a newer snapshot, and replays the batches after it. Returns whether any
     part of the log had to be replayed. Does not change transaction indexes. Raises OSError.
     """
 
@@ -131,7 +131,7 @@ def rebuild_producers(
             if first <= each.last_offset and each.base_offset < end:
                 skip_in_replay(producers, segment, each)
 
-    saved = None if checkpoint is None else (checkpoint.offset, checkpoint.producers)
+    saved = None if savepoint is None else (savepoint.offset, savepoint.producers)
     start = expected = producers.reload(log_start_offset, end_offset, expiry_time_ms(clock), saved)
     if start < end_offset:
         for segment in segments.reaching(start):

@@ -10,10 +10,10 @@ from typing import Final, NamedTuple
 from kavka.protocol.records.batch import NO_TIMESTAMP
 from kavka.storage.encryption.keys import NO_KEYS, Keyring
 from kavka.storage.fs import Buffer, File, FileSystem
+from kavka.storage.integrity.survey import Damage
 from kavka.storage.log.index import OffsetIndex, TimeIndex
 from kavka.storage.log.segment_file import MAPPED_APPEND_LIMIT
 from kavka.storage.log.segment_reader import MAX_RELATIVE_OFFSET, SegmentReader
-from kavka.storage.log.survey import Damage
 from kavka.storage.log.txn_index import TransactionIndex
 from kavka.storage.names import (
     DELETED_SUFFIX,
@@ -24,14 +24,14 @@ from kavka.storage.names import (
 )
 from kavka.storage.open_files import OpenFiles
 
-__all__ = ["MAX_RELATIVE_OFFSET", "RECENT_READ_BYTES_MAX", "Segment", "SegmentMark"]
+__all__ = ["MAX_RELATIVE_OFFSET", "RECENT_READ_BYTES_MAX", "Segment", "SegmentState"]
 
 _UNKNOWN_SIZE: Final = 2**31
 _POSITIONS_CACHED: Final = 128  # batch positions from the active segment's appends and reads
 RECENT_READ_BYTES_MAX: Final = 16 << 10  # up to this size, copying is cheaper than sendfile
 
 
-class SegmentMark(NamedTuple):
+class SegmentState(NamedTuple):
     """The state of a segment at a batch boundary, from which recovery can resume."""
 
     size: int
@@ -502,27 +502,27 @@ class Segment(SegmentReader):
         self.time_index.shrink()
         self.txn_index.write_out()
 
-    def mark_end(self) -> SegmentMark:
+    def state(self) -> SegmentState:
         """Return the segment's present state."""
         newest = self.max_timestamp, self.max_timestamp_offset
         offsets, times, aborted = self.offset_index, self.time_index, self.txn_index.encoded()
         checksum = crc32(offsets.last_bytes() + times.last_bytes() + aborted)
-        return SegmentMark(self.size, *newest, len(offsets), len(times), len(aborted), checksum)
+        return SegmentState(self.size, *newest, len(offsets), len(times), len(aborted), checksum)
 
-    def has(self, mark: SegmentMark) -> bool:
-        """Return whether the files reach ``mark``, and the indexes match it."""
-        return mark.size <= self.size and mark.checksum == crc32(
-            self.offset_index.stored_bytes(mark.offset_entries)
-            + self.time_index.stored_bytes(mark.time_entries)
-            + self.txn_index.stored_bytes(mark.txn_bytes)
+    def has(self, state: SegmentState) -> bool:
+        """Return whether the files reach ``state``, and the indexes match it."""
+        return state.size <= self.size and state.checksum == crc32(
+            self.offset_index.stored_bytes(state.offset_entries)
+            + self.time_index.stored_bytes(state.time_entries)
+            + self.txn_index.stored_bytes(state.txn_bytes)
         )
 
-    def rewind(self, mark: SegmentMark) -> None:
-        """Return to the state at ``mark``, so that recovery can rebuild the rest."""
-        self.offset_index.load(mark.offset_entries)
-        self.time_index.load(mark.time_entries)
-        self.txn_index.load(mark.txn_bytes)
-        self.restore(mark.size, mark.max_timestamp, mark.max_timestamp_offset, None)
+    def rewind(self, state: SegmentState) -> None:
+        """Return to the state at ``state``, so that recovery can rebuild the rest."""
+        self.offset_index.load(state.offset_entries)
+        self.time_index.load(state.time_entries)
+        self.txn_index.load(state.txn_bytes)
+        self.restore(state.size, state.max_timestamp, state.max_timestamp_offset, None)
 
     def rebuild_indexes(self) -> None:
         """Rebuild the offset index and time index beside the old ones, which a failure keeps."""

@@ -52,7 +52,7 @@ FILL_STEP: Final = 1 << 16  # bytes; pwrite pads the file with zeros to a multip
 LARGE_FILL_STEP: Final = 1 << 18  # the same, for appends that would fill most of a FILL_STEP
 WINDOW_SIZES: Final = (1 << 16, 1 << 18)  # bytes
 _SMALL_WINDOWS: Final = 32
-"""The number of small windows after the file was opened or checkpointed; later ones are large.
+"""The number of small windows after the file was opened or got a savepoint; later ones are large.
 
 Every sync and write-back also writes the rest of the window, which adds up for a slow partition.
 """

@@ -12,10 +12,10 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.loggers import get_logger
 from kavka.storage.encryption.batches import ENCRYPTED, decrypt
 from kavka.storage.fs import File
-from kavka.storage.log.batch_scan import BatchPosition, approach, scan, span_at
+from kavka.storage.integrity.batch_scan import BatchPosition, approach, scan, span_at
+from kavka.storage.integrity.survey import BatchReader, Damage
 from kavka.storage.log.index import OffsetIndex, OffsetPosition
 from kavka.storage.log.segment_file import SegmentFile
-from kavka.storage.log.survey import BatchReader, Damage
 
 log = get_logger("kavka.storage.log.log")
 

@@ -4,8 +4,8 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import overload
 
+from kavka.storage.integrity.survey import Damage
 from kavka.storage.log.segment import Segment
-from kavka.storage.log.survey import Damage
 
 
 class Segments(Sequence[Segment]):

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 from kavka.protocol.records.batch import MAGIC_OFFSET, iter_records, read_header
 from kavka.protocol.records.record import Record
-from kavka.storage.log.batch_scan import BatchPosition
+from kavka.storage.integrity.batch_scan import BatchPosition
 from kavka.storage.log.fetch_slice import FetchSlice
 from kavka.storage.log.log import Log
 from kavka.storage.log.walk import walk

@@ -16,9 +16,9 @@ from contextlib import closing, suppress
 from typing import Final, NamedTuple
 
 from kavka.storage.fs import File, FileSystem
+from kavka.storage.integrity.survey import read_around_errors
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment_file import KEPT_FREE
-from kavka.storage.log.survey import read_around_errors
 from kavka.storage.names import LOG_SUFFIX, parse_segment_file, segment_file
 
 _NAME: Final = re.compile(r"truncated-([0-9]+)-(committed|uncommitted)-([0-9]+)-([0-9]+)")

@@ -25,7 +25,7 @@ _BYTES_PER_STEP: Final = 1 << 19
 def prepare_truncation(log: Log, offset: int) -> SlicedWork[None]:
     """Build the producer state at ``offset`` in short steps, so that :func:`truncate` is quick.
 
-    The truncation would otherwise replay and verify every batch since the previous checkpoint at
+    The truncation would otherwise replay and verify every batch since the previous savepoint at
     once. If this stops early, the truncation replays the rest.
     """
     if log.log_start_offset < offset < log.log_end_offset:
@@ -38,11 +38,11 @@ def _prepare_producers(log: Log, offset: int) -> SlicedWork[None]:
     producers = log.producers
     with log.health.during("read a snapshot of"):
         start, entries = _snapshot_before(log, offset)
-        checkpoint = log.checkpoints.find(log.segments, offset)
+        savepoint = log.savepoints.find(log.segments, offset)
     state = ProducerState(producers.name, expiration_ms=producers.expiration_ms)
-    if checkpoint is not None and checkpoint.offset >= start:
-        start = checkpoint.offset
-        state.restore_saved(start, checkpoint.producers)
+    if savepoint is not None and savepoint.offset >= start:
+        start = savepoint.offset
+        state.restore_saved(start, savepoint.producers)
     else:
         state.restore(entries, start)
         state.remove_expired(expiry_time_ms(log.clock))
@@ -94,15 +94,15 @@ def truncate(log: Log, offset: int) -> bool:
         deletions = log.files.set_aside_from(offset + 1)
     # A failure from here on leaves the log inconsistent, so any error takes it offline.
     with log.health.during("truncate", fatal=True):
-        log.checkpoints.truncate_to(offset)
+        log.savepoints.truncate_to(offset)
         offset = log.files.truncate_to(offset, now_ms)
         log.end_at(offset)
-        log.checkpoints.truncate_to(offset)  # which damage may have lowered
-        start = log.checkpoints.find(log.segments, offset)
+        log.savepoints.truncate_to(offset)  # which damage may have lowered
+        start = log.savepoints.find(log.segments, offset)
         rebuild_producers(
             log.producers, log.segments, log.log_start_offset, offset, log.clock, start
         )
-        log.checkpoints.estimate_backlog(log.segments.last, offset)
+        log.savepoints.estimate_backlog(log.segments.last, offset)
         _notify_owner(log, deletions)
     return True
 
@@ -119,7 +119,7 @@ def truncate_fully(log: Log, offset: int) -> None:
         deletions = log.files.set_aside_from(0)
     with log.health.during("truncate", fatal=True):
         log.files.truncate_fully(offset)
-        log.checkpoints.truncate_to(0)
+        log.savepoints.truncate_to(0)
         log.producers.reset(offset)
         log.leader_epochs.clear()
         log.log_start_offset = log.deleted_before = log.recovery_point = offset
@@ -130,7 +130,7 @@ def truncate_fully(log: Log, offset: int) -> None:
 def _notify_owner(log: Log, deletions: list[SegmentDeletion]) -> None:
     """Tell the log manager about a truncation.
 
-    The log manager runs ``deletions`` in a thread and checkpoints the new log end offset. If the
+    The log manager runs ``deletions`` in a thread and savepoints the new log end offset. If the
     log has no manager, the files are deleted right here.
     """
     save_damage(log.fs, log.directory, log.segments)

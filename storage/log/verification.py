@@ -1,84 +1,26 @@
-"""Verification of many batches at once, for reads and for scrubbing.
+"""Verification of a running log's batches, for reads and for scrubbing.
 
-:func:`screen` is quick, runs in any thread, and only names suspects. :func:`confirm` then lets the
-segment verify those on the event loop, so a truncation in between cannot be taken for damage.
+:func:`screen_slice` only names suspects. :func:`confirm` then lets the segment survey those on the
+event loop, so a truncation in between cannot be taken for damage.
 """
 
 from contextlib import suppress
-from struct import Struct
-from typing import Final, NamedTuple
-from zlib import crc32
+from typing import Final
 
 from kavka.protocol.errors import KafkaError
-from kavka.protocol.records.batch import CRC_START, HEADER_SIZE, LOG_OVERHEAD, MAGIC_OFFSET
-from kavka.protocol.records.crc import crc32c
-from kavka.storage.encryption.batches import CRC_OF_FORMAT, ENCRYPTED
+from kavka.protocol.records.batch import LOG_OVERHEAD
+from kavka.storage.integrity.screen import HEAD, SCREENED_BATCH_MAX, Screened, screen
+from kavka.storage.integrity.survey import read_around_errors
 from kavka.storage.log.fetch_slice import FetchSlice
 from kavka.storage.log.log import Log
-from kavka.storage.log.survey import read_around_errors
 
-_HEAD: Final = Struct(">qiIbI2xi")  # offset, length, leader epoch, magic, CRC, last offset delta
-_BATCH_COST: Final = 2048  # a batch takes about as much CPU as this many bytes
 _CHUNK: Final = 1 << 19  # bounds the memory of each thread, unless a batch is larger
-SCREENED_BATCH_MAX: Final = 100 << 20  # a larger length is probably damaged, and only a suspect
-
-
-class Screened(NamedTuple):
-    """The outcome of :func:`screen`."""
-
-    size: int  # of the leading batches that passed
-    next_offset: int  # follows those batches
-    suspects: list[int]  # offsets to confirm
-    cost: int  # in bytes, with a surcharge for each batch
-
-
-def screen(data: bytes, offset: int, available: int) -> Screened:
-    """Check the batches in ``data``, of which the first should be the next from ``offset``.
-
-    ``available`` is the number of bytes from the start of ``data`` to a known batch boundary.
-    """
-    view, end = memoryview(data), len(data)
-    at = count = 0
-    epochs, previous, has_gap = (-1, -1), offset, False
-    suspects: list[int] = []
-    while end - at >= _HEAD.size:
-        base, length, epoch, magic, crc, delta = _HEAD.unpack_from(data, at)
-        after = at + length + LOG_OVERHEAD
-        if at and end < after <= available:
-            has_gap &= base < offset
-            break  # the next read starts with it
-        if magic == 2 or magic == ENCRYPTED:
-            seed = 0 if magic == 2 else CRC_OF_FORMAT
-            is_intact = (
-                after >= at + HEADER_SIZE and crc32c(view[at + CRC_START : after], seed) == crc
-            )
-        else:  # formats v0 and v1 have their CRC in place of the leader epoch
-            is_intact = (
-                after > at + MAGIC_OFFSET and crc32(view[at + MAGIC_OFFSET : after]) == epoch
-            )
-            epoch, delta = -1, 0
-        if not is_intact or after > end or base < offset:
-            suspects += (previous, offset)
-            if at or not is_intact or after > end or base + delta < offset:
-                break  # otherwise the read may just begin inside its first batch
-        if epoch != epochs[1]:
-            if epoch == epochs[0]:
-                suspects.append(previous)
-            epochs = epochs[1], epoch
-        previous, has_gap = offset, base != offset
-        at, offset, count = after, base + delta + 1, count + 1
-    else:
-        if not at or at < end == available:
-            suspects.append(offset)
-    if has_gap:  # no later batch has confirmed the last one's offset
-        suspects.append(previous)
-    return Screened(at, offset, suspects, end + count * _BATCH_COST)
 
 
 def screen_slice(log: Log, part: FetchSlice) -> Screened:
     """Read and screen a slice. Thread-safe. *May block long.* Raises OSError."""
     done, cost, offset, suspects = 0, 0, part.first_offset_hint, []
-    while (left := part.size - done) >= _HEAD.size or not done:
+    while (left := part.size - done) >= HEAD.size or not done:
         position, size = part.position + done, min(left, _CHUNK)
         data = read_around_errors(log.fs, part.file, size, position)
         first = int.from_bytes(data[8:LOG_OVERHEAD], "big") + LOG_OVERHEAD

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Final
 
-from kavka.storage.log.batch_scan import BatchPosition
+from kavka.storage.integrity.batch_scan import BatchPosition
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment import Segment
 

@@ -15,8 +15,8 @@ from kavka.runtime.time_slicing import iterate_timed
 from kavka.storage.checkpoints import HIGH_WATERMARKS, LOG_START_OFFSETS, RECOVERY_POINTS
 from kavka.storage.log.flush import Flusher
 from kavka.storage.log.log import Log
-from kavka.storage.maintenance.checkpointer import Checkpointer
 from kavka.storage.maintenance.retention import RetentionLogManager, expire
+from kavka.storage.maintenance.savepoints import SavepointScheduler
 from kavka.storage.maintenance.scrubber import InThread
 from kavka.storage.open_files import OpenFiles
 
@@ -35,7 +35,7 @@ class MaintenanceLogManager(RetentionLogManager, Protocol):
     @property
     def open_files(self) -> OpenFiles: ...
 
-    def checkpoint_thread(self, path: str) -> InThread: ...
+    def savepoint_thread(self, path: str) -> InThread: ...
 
     def __iter__(self) -> Iterator[Log]: ...
 
@@ -52,7 +52,7 @@ class LogMaintenance:
         "_tasks",
         "_timed",
         "_wake",
-        "checkpointer",
+        "savepoints",
     )
 
     def __init__(
@@ -71,7 +71,7 @@ class LogMaintenance:
         self._checkpoint = checkpoint
         self._config = config
         self._clock = clock
-        self.checkpointer: Checkpointer | None = None  # set by begin()
+        self.savepoints: SavepointScheduler | None = None  # set by begin()
         self._tasks: list[asyncio.Task[None]] = []
         self._timed: set[Log] = set()  # logs that have flush.ms set
         self._purged: dict[Log, None] = {}  # logs whose start offset has been raised, in order
@@ -108,18 +108,18 @@ class LogMaintenance:
         )
         every(FLUSH_CHECK * 1000, FLUSH_CHECK, self.check_flush)
         every(FLUSH_CHECK * 1000, FLUSH_CHECK, self.flush_closed)
-        self.checkpointer = Checkpointer(
-            self._logs, self._logs.flusher, self._logs.checkpoint_thread, self._clock
+        self.savepoints = SavepointScheduler(
+            self._logs, self._logs.flusher, self._logs.savepoint_thread, self._clock
         )
-        every(FLUSH_CHECK * 1000, FLUSH_CHECK, self.checkpointer.check)
+        every(FLUSH_CHECK * 1000, FLUSH_CHECK, self.savepoints.check)
         expiry_ms = number("producer.id.expiration.check.interval.ms")
         every(expiry_ms, expiry_ms / 1000, self.expire_producers)
         self._tasks.append(start_restarting(self._free_purged, loop))
 
     async def end(self) -> None:
         """Stop the tasks."""
-        if self.checkpointer is not None:
-            self._tasks += self.checkpointer.rounds.values()
+        if self.savepoints is not None:
+            self._tasks += self.savepoints.rounds.values()
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)

@@ -63,7 +63,7 @@ class ProducerStateManager(ProducerState):
         ``log_end_offset``, no snapshot is loaded and only the log start offset is updated.
         Otherwise the newest valid snapshot is loaded, and expired producers are removed. If there
         is no snapshot, the log must be replayed from the log start offset. ``saved`` is a
-        checkpoint's offset and state, which is used unless a snapshot is newer. Raises OSError.
+        savepoint's offset and state, which is used unless a snapshot is newer. Raises OSError.
         """
         snapshots = self.snapshots
         kept: list[int] = []

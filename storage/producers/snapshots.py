@@ -2,7 +2,7 @@
 
 The format is big-endian: ``version:int16 = 1, crc:uint32, count:int32``, then entries of 46 bytes.
 The CRC-32C covers everything after it. Only each producer's last batch is stored, whereas a
-segment checkpoint has the last five.
+savepoint has the last five.
 
 An entry's timestamp is that of the last batch or marker. (Kafka 2.3 stores the batch's, so a
 producer known only from a marker expires immediately there.)

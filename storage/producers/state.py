@@ -484,7 +484,7 @@ class ProducerState:
         self._find_first_unstable()
 
     def save(self) -> Iterator[bytes]:
-        """Return the present state for a checkpoint, in parts that any thread may consume later."""
+        """Return the present state for a savepoint, in parts that any thread may consume later."""
         ended = [*self._unreplicated]
         entries = save_entries(self._entries.values())
         return chain([_COUNT.pack(len(ended))], starmap(_UNREPLICATED.pack, ended), entries)

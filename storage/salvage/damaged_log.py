@@ -9,11 +9,11 @@ from typing import Final, NamedTuple
 from kavka.storage.encryption.batches import ENCRYPTED, OVERHEAD
 from kavka.storage.encryption.keys import Keyring
 from kavka.storage.fs import FileSystem
+from kavka.storage.integrity.batch_scan import BatchPosition
+from kavka.storage.integrity.survey import Damage
 from kavka.storage.integrity.verdict import Evidence
 from kavka.storage.loading.stored_log import StoredLog
-from kavka.storage.log.batch_scan import BatchPosition
 from kavka.storage.log.segment import Segment
-from kavka.storage.log.survey import Damage
 from kavka.storage.names import (
     LOG_SUFFIX,
     SNAPSHOT_SUFFIX,

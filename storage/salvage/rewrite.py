@@ -17,13 +17,13 @@ from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
 from kavka.storage.checkpoints import LEADER_EPOCHS, CorruptCheckpoint
 from kavka.storage.encryption.batches import FRONT_SIZE, key_id_of
+from kavka.storage.integrity.batch_scan import BatchPosition, parse_batch
+from kavka.storage.integrity.survey import Damage
 from kavka.storage.loading.loader import load_log
-from kavka.storage.log.batch_scan import BatchPosition, parse_batch
-from kavka.storage.log.checkpoint import CHECKPOINT_FILES
 from kavka.storage.log.damage import placeholder
 from kavka.storage.log.epochs import LeaderEpochCache
+from kavka.storage.log.savepoint import SAVEPOINT_FILES
 from kavka.storage.log.segment import Segment
-from kavka.storage.log.survey import Damage
 from kavka.storage.log.truncated_files import FileRange, Tail, write_tail
 from kavka.storage.offline import replace_log, write_copy
 from kavka.storage.open_files import OpenFiles
@@ -54,7 +54,7 @@ class Salvage:
         for offset in snapshots.offsets():
             if offset <= changed[0].base_offset:
                 snapshots.delete(offset)
-        for name in CHECKPOINT_FILES:  # they hold producer state too
+        for name in SAVEPOINT_FILES:  # they hold producer state too
             fs.unlink(os.path.join(log.directory, name), missing_ok=True)
         for old in changed:
             first = next(intact_batches(old), None)

@@ -10,11 +10,11 @@ from heapq import merge
 from typing import NamedTuple
 
 from kavka.protocol.records.control import ControlType
-from kavka.storage.log.batch_scan import BatchPosition
+from kavka.storage.integrity.batch_scan import BatchPosition
+from kavka.storage.integrity.survey import Damage
 from kavka.storage.log.index import CorruptIndex
 from kavka.storage.log.replay import marker_of
 from kavka.storage.log.segment import Segment
-from kavka.storage.log.survey import Damage
 from kavka.storage.log.txn_index import AbortedTxn, TransactionIndex
 from kavka.storage.salvage.damaged_log import DamagedLog, Loss, intact_batches
 

@@ -9,7 +9,7 @@ from unittest import mock
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.repair.repairer import Repairer
 from kavka.storage.checkpoints import HIGH_WATERMARKS
-from kavka.storage.log.batch_scan import BatchPosition, parse_batch
+from kavka.storage.integrity.batch_scan import BatchPosition, parse_batch
 from kavka.storage.log.log import Log
 from tests.simulator.node import Node
 from tests.support.power_loss_fs import Inode

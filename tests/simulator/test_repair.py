@@ -3,7 +3,7 @@
 import pytest
 
 from kavka.protocol.errors import ErrorCode
-from kavka.storage.log.survey import Damage
+from kavka.storage.integrity.survey import Damage
 from tests.simulator.clients import values_of
 from tests.simulator.cluster import Cluster
 from tests.simulator.steps import kill, pass_time, start, state

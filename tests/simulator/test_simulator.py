@@ -11,10 +11,10 @@ from unittest import mock
 
 import pytest
 
-from kavka.storage.log.checkpoint import BATCH_COST
+from kavka.storage.log.savepoint import BATCH_COST
 from kavka.storage.log.segment import Segment
 from kavka.storage.maintenance import scheduler
-from kavka.storage.maintenance.checkpointer import Checkpointer
+from kavka.storage.maintenance.savepoints import SavepointScheduler
 from tests.simulator.mutants import SCRIPTED
 from tests.simulator.scenario import SCHEDULES, Plan, simulate
 from tests.support.scale import scaled
@@ -35,8 +35,8 @@ def test_invariants_hold_under_random_faults(seed: int) -> None:
 @pytest.mark.parametrize("together", [False, True])
 def test_crashes_with_a_checkpoint_every_few_batches(seed: int, together, monkeypatch) -> None:
     if together:
-        monkeypatch.setattr(Checkpointer, "broker_limit", 0)
-    monkeypatch.setattr(Checkpointer, "log_limit", 3 * BATCH_COST)
+        monkeypatch.setattr(SavepointScheduler, "broker_limit", 0)
+    monkeypatch.setattr(SavepointScheduler, "log_limit", 3 * BATCH_COST)
     monkeypatch.setattr(scheduler, "FLUSH_CHECK", 0.1)
     plan = Plan.of(seed)._replace(
         min_isr=2, faults=("power", "last"), schedules=scaled(6, default=3)

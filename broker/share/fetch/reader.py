@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from kavka.broker.share.fetch.in_flight import AcquiredRange
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.storage.log.batch_scan import BatchPosition
+from kavka.storage.integrity.batch_scan import BatchPosition
 from kavka.storage.log.fetch_slice import FetchSlice
 from kavka.storage.log.log import Log
 from kavka.storage.log.queries import aborted_transactions

@@ -96,7 +96,8 @@ def _salvage_all(directory: str, names: tuple[str, ...], keys: "Keyring", execut
     for name in dict.fromkeys(names) or partitions:
         partition = partitions[name]
         try:
-            evidence = Evidence(*(each.get(partition, 0) for each in (ends, committed, cleaned)))
+            end, high_watermark = ends.get(partition, 0), committed.get(partition, 0)
+            evidence = Evidence(end, high_watermark, cleaned.get(partition, 0))
             log = DamagedLog(fs, os.path.join(directory, name), keys, evidence)
             if head := log.lost_head(starts.get(partition, 0)):
                 click.echo(

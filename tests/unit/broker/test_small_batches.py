@@ -296,7 +296,7 @@ class Leader:
         traffic = [getattr(partition.traffic, name) for name in partition.traffic.__slots__]
         sums = (
             self.manager.capacity.credit,
-            log.checkpoints.backlog,
+            log.savepoints.backlog,
             log.files.active.largest_append,
         )
         return result, traffic, sums, self.calls, self.replica.state()

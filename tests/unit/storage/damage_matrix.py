@@ -1,7 +1,7 @@
 """One cell of the damage matrix: damage one file, and then read, move, rewrite and expire the log.
 
 ``python -m tests.unit.storage.damage_matrix FIRST LAST`` runs all cells with those seeds. Odd seeds
-take a segment checkpoint every few batches. In every cell, the broker, ``kavka check`` and
+take a savepoint every few batches. In every cell, the broker, ``kavka check`` and
 ``kavka salvage`` must name the same offsets.
 
 Kafka's format cannot reveal the following, so no log line is required for them:
@@ -41,9 +41,9 @@ from kavka.storage.directories.meta import (
 )
 from kavka.storage.encryption.keys import Key, Keyring
 from kavka.storage.fs import FileSystem
-from kavka.storage.log.checkpoint import CHECKPOINT_FILES
-from kavka.storage.log.losses import skip_lost_tail
+from kavka.storage.loading.losses import skip_lost_tail
 from kavka.storage.log.queries import aborted_transactions
+from kavka.storage.log.savepoint import SAVEPOINT_FILES
 from kavka.storage.reencryption import ReencryptionError, reencrypt
 from tests.support.logs import DAY_MS, TP, new_manager, offset_for_timestamp, records, topic_config
 from tests.unit.storage.cleaner_support import end_transaction, put
@@ -56,7 +56,7 @@ FILES = (
     *(".index", ".timeindex", ".txnindex", ".txncrc", ".snapshot"),
     *("leader-epoch-checkpoint", "partition.metadata", *CHECKPOINTS),
     *("meta.properties", ".kavka_boot", ".kavka_generation", ".kafka_cleanshutdown"),
-    *CHECKPOINT_FILES,
+    *SAVEPOINT_FILES,
 )
 KINDS = ("flipped", "zeroed", "cut", "emptied", "missing")
 MOMENTS = ("running", "stop", "kill", "power-loss")
@@ -96,7 +96,7 @@ class Cell(logging.Handler):
             }
         )
         self.policy = "delete"
-        self.takes_checkpoints = False
+        self.takes_savepoints = False
         self.aborted, self.latest, self.spans = set(), {}, []
 
     def emit(self, record):
@@ -160,8 +160,8 @@ class Cell(logging.Handler):
                 transactional=True,
             )
             self.write()
-            if self.takes_checkpoints and self.rng.random() < 0.7:
-                self.log.checkpoints.request()
+            if self.takes_savepoints and self.rng.random() < 0.7:
+                self.log.savepoints.request()
                 await self.manager.flush(self.log)
             end_transaction(
                 self.log, 7, commit=not aborts, timestamp=self.clock.wall_ms() - 30 * DAY_MS
@@ -361,7 +361,7 @@ class Cell(logging.Handler):
 def run_cell(name, kind, moment, seed):
     with tempfile.TemporaryDirectory() as root:
         cell = Cell(root, f"{name} {kind} {moment} {seed}")
-        cell.takes_checkpoints = seed % 2 == 1 or name in CHECKPOINT_FILES
+        cell.takes_savepoints = seed % 2 == 1 or name in SAVEPOINT_FILES
         logging.getLogger("kavka").addHandler(cell)
         try:
             asyncio.run(cell.play(name, kind, moment))

@@ -75,7 +75,7 @@ class World:
     """The simulation of one schedule."""
 
     def __init__(self, seed: int, *, checkpoints: bool = False) -> None:
-        self.checkpoints = checkpoints  # whether to take one every few batches
+        self.savepoints = checkpoints  # whether to take one every few batches
         self.rng = rng = random.Random(seed)
         self.clock = ManualClock()
         self.loop = asyncio.SelectorEventLoop()
@@ -364,8 +364,8 @@ class World:
             raise
         assert log.log_end_offset == added[-1].next
         history.end = history.kept = added[-1].next
-        if self.checkpoints and self.rng.random() < 0.3:
-            log.checkpoints.request()
+        if self.savepoints and self.rng.random() < 0.3:
+            log.savepoints.request()
             self.flush(tp)
             self.work(tp)
         if log.config.flush_messages >= 1 << 40:

@@ -13,7 +13,7 @@ import pytest
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.records.batch import iter_batches, read_header
 from kavka.storage.fs import FileSystem
-from kavka.storage.log.losses import skip_lost_tail
+from kavka.storage.loading.losses import skip_lost_tail
 from kavka.storage.log.queries import aborted_transactions
 from kavka.storage.log.replay import read_marker
 from kavka.storage.log.truncated_files import Tail, ranges_from, write_tail
@@ -252,7 +252,7 @@ def test_no_checkpoint_keeps_the_old_producer_state(tmp_path):
         write(log, 1)
         log.roll()
         write(log, 0)
-        log.checkpoints.request()
+        log.savepoints.request()
 
     with_log(tmp_path, work)
     flip(min(tmp_path.glob("*/*.log")), -3)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kavka.storage.log import survey
+from kavka.storage.integrity import survey
 from kavka.storage.log.verification import confirm, screen_slice
 from tests.support.logs import PartitionDir, batch
 from tests.unit.storage.recovery_support import change

@@ -164,7 +164,7 @@ def test_damage_in_the_middle_ends_the_log_there(
 def test_only_data_past_the_recovery_point_is_read(new_partition_dir: Make) -> None:
     partition_dir = new_partition_dir(segment_bytes=1 << 20)
     values = fill(log := partition_dir.open(), 150, 20_000)
-    log.checkpoints.request()
+    log.savepoints.request()
     log.flush()
     values |= fill(log, 5, 20_000)
     point = log.recovery_point

@@ -1,4 +1,4 @@
-"""The choice of logs to checkpoint, and the volume sync that they share."""
+"""The choice of logs that get a savepoint, and the volume sync that they share."""
 
 import asyncio
 import errno
@@ -10,8 +10,8 @@ import pytest
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime import platform
-from kavka.storage.log.checkpoint import BATCH_COST
 from kavka.storage.log.flush import sync_together
+from kavka.storage.log.savepoint import BATCH_COST
 from tests.support.logs import PartitionDir, check_indexes, read_values
 from tests.support.power_loss_fs import PowerLossFileSystem
 from tests.unit.storage.manager_support import Disks, flushed
@@ -32,13 +32,13 @@ def test_limits(tmp_path, broker_limit, log_limit, expected, synced_logs):
         for log, count in zip(logs, (300, 500, 10), strict=True):
             fill(log, count)
         disks.fs.fdatasync = sync = Mock()
-        checkpointer = manager.maintenance.checkpointer
-        checkpointer.broker_limit = broker_limit * BATCH_COST
-        checkpointer.log_limit = log_limit * BATCH_COST
-        checkpointer.check()
-        await asyncio.gather(*checkpointer.rounds.values())
+        scheduler = manager.maintenance.savepoints
+        scheduler.broker_limit = broker_limit * BATCH_COST
+        scheduler.log_limit = log_limit * BATCH_COST
+        scheduler.check()
+        await asyncio.gather(*scheduler.rounds.values())
         await flushed(manager)
-        assert [each.checkpoints.newest for each in logs] == expected
+        assert [each.savepoints.newest for each in logs] == expected
         assert disks.fs.sync_volume.called == (broker_limit < 800)
         assert sum(call.args[0].path.endswith(".log") for call in sync.mock_calls) == synced_logs
 
@@ -49,7 +49,7 @@ def test_limits(tmp_path, broker_limit, log_limit, expected, synced_logs):
 def log():
     log = PartitionDir("/orders-0", PowerLossFileSystem()).open()
     fill(log, 20, 1_000)
-    log.checkpoints.request()
+    log.savepoints.request()
     return log
 
 
@@ -97,7 +97,7 @@ def test_a_lost_write_that_the_volume_did_not_report_fails_the_log(log):
     log.fs.confirm_synced = Mock(side_effect=OSError(errno.ENOSPC, "a thin volume"))
     with pytest.raises(KafkaError):
         finish_together(log, log.begin_flush())
-    assert log.offline and (log.recovery_point, log.checkpoints.newest) == (0, -1)
+    assert log.offline and (log.recovery_point, log.savepoints.newest) == (0, -1)
 
 
 def test_epochs_with_a_lost_write_are_not_renamed(log):
@@ -107,12 +107,12 @@ def test_epochs_with_a_lost_write_are_not_renamed(log):
     assert not log.fs.exists(log.leader_epochs.path)
 
 
-def test_a_truncation_cancels_an_unwritten_checkpoint_without_a_sync(log):
+def test_a_truncation_cancels_an_unwritten_savepoint_without_a_sync(log):
     job, log.fs.trace = log.begin_flush(), []
-    log.checkpoints.truncate_to(19)
+    log.savepoints.truncate_to(19)
     assert not log.fs.trace
     finish_together(log, job)
-    assert not job.checkpoint.is_written
+    assert not job.savepoint.is_written
 
 
 def test_a_change_during_a_flush_needs_another(log):

@@ -1,7 +1,7 @@
-"""The scheduling of segment checkpoints, which bounds the work of recovery for the whole broker.
+"""The scheduling of savepoints, which bounds the work of recovery for the whole broker.
 
-A checkpoint takes several syncs. On ext4 each commits the journal, and all appends wait for that.
-The checkpoints of many logs therefore share one sync of their volume.
+A savepoint takes several syncs. On ext4 each commits the journal, and all appends wait for that.
+The savepoints of many logs therefore share one sync of their volume.
 """
 
 import asyncio
@@ -14,18 +14,18 @@ from typing import Final
 from kavka.runtime.clock import Clock
 from kavka.runtime.supervision import start_logged
 from kavka.runtime.time_slicing import iterate_timed
-from kavka.storage.log.checkpoint import BATCH_COST
 from kavka.storage.log.flush import Flusher, FlushJob, sync_together
 from kavka.storage.log.log import Log
+from kavka.storage.log.savepoint import BATCH_COST
 from kavka.storage.maintenance.scrubber import InThread
 from kavka.storage.open_files import descriptor_budget
 
-_BATCHES_MIN: Final = 256  # fewer are recovered as quickly as they are checkpointed
+_BATCHES_MIN: Final = 256  # fewer are recovered as quickly as they get a savepoint
 _RETRY_SECONDS: Final = 30.0
 
 
-class Checkpointer:
-    """The scheduler of segment checkpoints. Its limits apply to ``Checkpoints.backlog``."""
+class SavepointScheduler:
+    """The scheduler of savepoints. Its limits apply to ``Savepoints.backlog``."""
 
     broker_limit = 1 << 30  # about two seconds of CPU
     log_limit = 1 << 26  # a truncation replays this in a tenth of a second
@@ -44,11 +44,11 @@ class Checkpointer:
         self.rounds: dict[str, asyncio.Task[None]] = {}  # the latest of each log directory
 
     def check(self) -> None:
-        """Start the checkpoints that bring the backlogs within the limits."""
+        """Start the savepoints that bring the backlogs within the limits."""
         least = min(_BATCHES_MIN * BATCH_COST, self.log_limit)
         behind: dict[str, list[Log]] = {}  # by log directory
-        for each in [each for each in self._logs if each.checkpoints.backlog >= least]:
-            # A checkpoint holds every producer, so it must save more work than that.
+        for each in [each for each in self._logs if each.savepoints.backlog >= least]:
+            # A savepoint holds every producer, so it must save more work than that.
             if _backlog(each) >= len(each.producers) * BATCH_COST and not each.offline:
                 behind.setdefault(os.path.dirname(each.directory), []).append(each)
         for home, logs in behind.items():
@@ -74,7 +74,7 @@ class Checkpointer:
         await in_thread(partial(_cache_index_tails, logs))
         try:
             async for each in iterate_timed(logs, self._clock.monotonic):
-                each.checkpoints.request()
+                each.savepoints.request()
                 if each.unsynced.needs_flush_before_append:  # it must wait for the recovery point
                     self._flusher.request(each)
                 elif (job := self._flusher.defer(each)) is not None:
@@ -85,7 +85,7 @@ class Checkpointer:
                 self._flusher.resume(each)
             raise
         await done
-        written = (job.checkpoint and job.checkpoint.is_written for job in jobs.values())
+        written = (job.savepoint and job.savepoint.is_written for job in jobs.values())
         if together and jobs and not any(written):
             await asyncio.sleep(_RETRY_SECONDS)  # a full disk would be synced at every check
 
@@ -101,4 +101,4 @@ def _cache_index_tails(logs: list[Log]) -> None:
 
 
 def _backlog(log: Log) -> int:
-    return log.checkpoints.backlog
+    return log.savepoints.backlog

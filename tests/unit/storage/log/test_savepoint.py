@@ -1,4 +1,4 @@
-"""Segment checkpoints: what they save, when they are taken, and when they must not be trusted."""
+"""Savepoints: what they save, when they are taken, and when they must not be trusted."""
 
 import asyncio
 import logging
@@ -13,8 +13,8 @@ import pytest
 
 from kavka.storage.directories import loading
 from kavka.storage.fs import FileSystem
-from kavka.storage.log.checkpoint import CHECKPOINT_FILES
 from kavka.storage.log.index import OffsetIndex, TimeIndex
+from kavka.storage.log.savepoint import SAVEPOINT_FILES
 from kavka.storage.log.truncation import prepare_truncation, truncate
 from kavka.storage.producers.entry import ProducerEntry
 from tests.support.logs import FaultyFileSystem, PartitionDir, append, check_indexes, read_values
@@ -29,8 +29,8 @@ def home(tmp_path):
     return PartitionDir(str(tmp_path / "orders-0"), CountingFileSystem())
 
 
-def checkpoint(log):
-    log.checkpoints.request()
+def savepoint(log):
+    log.savepoints.request()
     log.flush()
 
 
@@ -43,10 +43,10 @@ def send(log, sequence, **fields):
     return append(log, "v", producer_id=7, producer_epoch=0, base_sequence=sequence, **fields)
 
 
-def test_recovery_starts_at_the_checkpoint_after_a_power_loss():
+def test_recovery_starts_at_the_savepoint_after_a_power_loss():
     home = PartitionDir("/orders-0", PowerLossFileSystem(), segment_bytes=60_000)
     values = fill(log := home.open(), 100, 1_000)
-    checkpoint(log)
+    savepoint(log)
     fill(log, 3, 1_000)
     for seed in range(10):
         after = PartitionDir("/orders-0", home.fs.crash(random.Random(seed), ordered=False))
@@ -59,7 +59,7 @@ def test_recovery_starts_at_the_checkpoint_after_a_power_loss():
 def test_a_truncation_that_a_power_loss_tears_leaves_no_damage():
     home = PartitionDir("/orders-0", PowerLossFileSystem())
     fill(log := home.open(), 20, 1_000)
-    checkpoint(log)
+    savepoint(log)
     truncate(log, 5)
     for seed in range(60):
         log = PartitionDir("/orders-0", home.fs.crash(random.Random(seed))).open(clean=False)
@@ -80,7 +80,7 @@ def test_the_last_five_batches_stay_duplicates(home, event):
     log = home.open()
     for sequence in range(8):
         send(log, sequence, timestamp=home.clock.wall_ms())
-    checkpoint(log)
+    savepoint(log)
     if event == "truncation":
         send(log, 8)
         truncate(log, 8)
@@ -113,19 +113,19 @@ def test_a_transaction_stays_unstable_until_its_marker_is_replicated(home, monke
     with monkeypatch.context() as patch:
         patch.setattr(type(log), "advance_high_watermark", lambda *_: None)
         end_transaction(log, 7, commit=False)
-    checkpoint(log)
+    savepoint(log)
     log = killed(home, log)
     log.restore_high_watermark(1)
     assert log.last_stable_offset == 0
 
 
-def test_truncation_starts_at_the_checkpoint_below_the_high_watermark(home):
+def test_truncation_starts_at_the_savepoint_below_the_high_watermark(home):
     fill(log := home.open(), 3_000)
-    checkpoint(log)
+    savepoint(log)
     log.advance_high_watermark(3_000)
     for _ in range(3):
         fill(log, 10)
-        checkpoint(log)
+        savepoint(log)
     home.fs.read.clear()
     list(prepare_truncation(log, 3_005))
     truncate(log, 3_005)
@@ -160,24 +160,24 @@ def test_a_truncation_may_differ_from_the_prepared_one(home, offset):
 @pytest.mark.parametrize("is_written", [True, False])
 def test_batches_that_are_appended_again_do_not_pass_for_durable(home, is_written):
     fill(log := home.open(), 10)
-    log.checkpoints.request()
+    log.savepoints.request()
     job = log.begin_flush()
     if is_written:
         job.run()
         log.finish_flush(job)
     else:
-        job.checkpoint.encode()
-        job.checkpoint.encode = lambda: None
+        job.savepoint.encode()
+        job.savepoint.encode = lambda: None
     truncate(log, 5)
     fill(log, 5)
     change(log.segments.last.path, log.size * 7 // 10 - 5, b"torn")
     assert killed(home, log, recovery_point=5).log_end_offset == 6
 
 
-def test_a_checkpoint_is_ignored_once_another_release_has_rewritten_the_log(home):
+def test_a_savepoint_is_ignored_once_another_release_has_rewritten_the_log(home):
     send(log := home.open(), 0)
-    checkpoint(log)
-    path = Path(home.path(CHECKPOINT_FILES[0]))
+    savepoint(log)
+    path = Path(home.path(SAVEPOINT_FILES[0]))
     stale = path.read_bytes()
     truncate(log, 0)
     append(log, "v", producer_id=8, producer_epoch=0, base_sequence=0)
@@ -187,36 +187,36 @@ def test_a_checkpoint_is_ignored_once_another_release_has_rewritten_the_log(home
     assert not path.exists()
 
 
-def test_known_damage_below_the_checkpoint_is_found_again(home):
+def test_known_damage_below_the_savepoint_is_found_again(home):
     fill(log := home.open(), 100)
-    checkpoint(log)
+    savepoint(log)
     change(log.segments.last.path, 300, b"!")
     log.segments.last.verify(1)
     log = killed(home, log)
     assert log.is_damaged and log.log_end_offset == 100
 
 
-def test_a_lost_tail_below_the_checkpoint_is_reported(home):
+def test_a_lost_tail_below_the_savepoint_is_reported(home):
     fill(log := home.open(), 100)
-    checkpoint(log)
+    savepoint(log)
     log.abandon()
     os.truncate(log.segments.last.path, log.size // 2)
     assert home.open(clean=False, recovery_point=100).lost_tail.end_offset == 100
 
 
-def test_a_full_disk_postpones_the_checkpoint_but_not_the_flush(home):
+def test_a_full_disk_postpones_the_savepoint_but_not_the_flush(home):
     home.fs = FaultyFileSystem()
     fill(log := home.open(), 1)
-    checkpoint(log)
-    for count in (1, 100):  # the checkpoint file finds no room, and then the index
+    savepoint(log)
+    for count in (1, 100):  # the savepoint file finds no room, and then the index
         home.fs.full = False
         fill(log, count)
         home.fs.full = True
-        checkpoint(log)
-        assert not log.unflushed and log.checkpoints.backlog and log.checkpoints.newest == 1
+        savepoint(log)
+        assert not log.unflushed and log.savepoints.backlog and log.savepoints.newest == 1
     home.fs.full = False
-    checkpoint(log)
-    assert log.checkpoints.newest == 102
+    savepoint(log)
+    assert log.savepoints.newest == 102
 
 
 def test_indexes_with_only_their_tail_in_memory_answer_like_whole_ones(tmp_path):
@@ -256,7 +256,7 @@ def test_an_append_to_a_large_index_does_not_load_it(tmp_path):
 
 def test_an_index_that_is_deleted_under_the_broker_gets_no_hole(home):
     fill(log := home.open(), 50, 5_000)
-    checkpoint(log)
+    savepoint(log)
     Path(log.segments.last.offset_index.path).unlink()
     fill(log, 5, 5_000)
     log.close()

@@ -14,7 +14,7 @@ from kavka.protocol.records.batch import CRC_START, HEADER_SIZE, LOG_OVERHEAD, M
 from kavka.protocol.records.crc import crc32c
 from kavka.storage.encryption.batches import CRC_OF_FORMAT, ENCRYPTED
 from kavka.storage.fs import PAGE_SIZE, File, FileSystem
-from kavka.storage.log.batch_scan import BatchPosition, parse_batch
+from kavka.storage.integrity.batch_scan import BatchPosition, parse_batch
 
 BAD_CHECKSUM: Final = "the checksum of a batch does not match"
 _FIRST_READ: Final = 1 << 13  # bytes; doubles with each read, because most surveys are short

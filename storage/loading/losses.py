@@ -7,13 +7,13 @@ from contextlib import suppress
 from kavka.runtime.loggers import get_logger
 from kavka.storage.checkpoints import LOG_START_OFFSETS
 from kavka.storage.fs import is_transient
+from kavka.storage.integrity.survey import Damage
 from kavka.storage.integrity.verdict import Evidence, Verdict
 from kavka.storage.loading.witnesses import Witnesses
 from kavka.storage.log.damage import DAMAGE_FILE, LostTail, damage_in, placeholder
 from kavka.storage.log.log import Log
 from kavka.storage.log.replay import skip_in_replay
 from kavka.storage.log.segment import MAX_RELATIVE_OFFSET
-from kavka.storage.log.survey import Damage
 from kavka.storage.log.truncated_files import Tail, ranges_from, write_tail
 from kavka.storage.log.truncation import truncate, truncate_fully
 from kavka.storage.names import ABSENT_SUFFIX, parse_segment_file, segment_file
