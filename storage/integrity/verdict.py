@@ -26,7 +26,7 @@ class Verdict(Enum):
 
 
 class Evidence(NamedTuple):
-    """The facts about a log's last run that are stored outside its directory."""
+    """The facts about a log as a whole, and about its last run."""
 
     recovery_point: int = 0
     high_watermark: int = 0
@@ -35,6 +35,7 @@ class Evidence(NamedTuple):
     lost_writes: bool = False  # a power loss or the like may have taken unsynced writes
     is_compacted: bool = False  # by the topic's settings, which only the broker has
     syncs_writes: bool = False  # likewise
+    was_compacted: bool = False  # at some time, as the log's compaction bounds show
 
     @property
     def known_end(self) -> int:
@@ -95,9 +96,10 @@ def verdict(suspect: Suspect, evidence: Evidence) -> Verdict:
         return lost
     if found.last_offset < evidence.cleaned_to or suspect.has_other_gaps:
         return Verdict.VALID_GAP
+    may_be_cleaned = evidence.is_compacted or evidence.was_compacted
     if lost is Verdict.TORN_TAIL:
         # The cleaner takes only flushed segments, but the recovery point's file may be gone.
-        may_be_cleaned = evidence.is_compacted and not evidence.recovery_point
+        may_be_cleaned &= not evidence.recovery_point
     else:  # its own checkpoint can lag or be gone too, and it leaves empty segments
-        may_be_cleaned = evidence.is_compacted or evidence.cleaned_to > 0 or not found.position
+        may_be_cleaned |= evidence.cleaned_to > 0 or not found.position
     return Verdict.VALID_GAP if may_be_cleaned else lost

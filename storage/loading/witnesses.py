@@ -9,6 +9,7 @@ from kavka.protocol.errors import KafkaError
 from kavka.storage.fs import FileSystem
 from kavka.storage.integrity.survey import Damage
 from kavka.storage.integrity.verdict import Evidence, Place, Suspect, Verdict, verdict
+from kavka.storage.log.compaction_bounds import BOUNDS_FILE
 from kavka.storage.log.damage import DAMAGE_FILE, read_damage
 from kavka.storage.log.segment import MAX_RELATIVE_OFFSET, Segment
 from kavka.storage.log.segment_file import MAPPED_APPEND_LIMIT
@@ -36,7 +37,7 @@ class Witnesses:
         self._fs = fs
         self._directory = directory
         self._names = names
-        self.evidence = evidence
+        self.evidence = evidence._replace(was_compacted=BOUNDS_FILE in names)
         self.known = read_damage(fs, directory) if DAMAGE_FILE in names else {}
         """The damage that the last run knew of; see :func:`read_damage`."""
         files = filter(None, map(parse_segment_file, names))

@@ -387,3 +387,22 @@ async def test_old_segments_that_went_before_compaction_began_are_no_damage(cell
     cell.policy = "compact"
     await cell.start()
     assert (cell.log.log_start_offset, is_damaged(cell.log)) == (start, False)
+
+
+@filled
+async def test_the_gaps_of_a_compacted_log_need_no_checkpoint(cell):
+    cell.log.roll()
+    cell.log.increment_log_start_offset(cell.log.log_end_offset)
+    await cell.manager.maintenance.check_retention()
+    for key in (b"kept", b"key", None, b"key", None):
+        put(
+            cell.log, (key, b"v" * 7_000), timestamp=cell.clock.wall_ms()
+        ) if key else cell.log.roll()
+    cell.compact()
+    await cell.manager.stop()
+    for path in files(cell, "*-offset-checkpoint"):
+        path.unlink()
+    cell.policy = "delete"
+    assert await cell.judge() == set()
+    await cell.start()
+    assert cell.log.segments[0].read_end() < cell.log.segments[1].base_offset
