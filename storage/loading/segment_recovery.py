@@ -39,8 +39,10 @@ class SegmentRecovery:
         segment.damage = ()
         for batch in reader.survey(segment.size, expected):
             if isinstance(batch, Damage):
-                size = min(batch.size, reader.data_end(batch.position, expected) - batch.position)
-                self._skip(segment, batch._replace(size=size))
+                size = reader.data_end(batch.position, expected) - batch.position
+                if segment.next_base is not None and (whole := reader.batch_at(batch.position)):
+                    size = max(size, whole.size)  # it may end in zeros, and a patch needs its size
+                self._skip(segment, batch._replace(size=min(size, batch.size)))
                 expected = batch.last_offset + 1
                 continue
             position, size, base_offset, last_offset, timestamp, _ = batch
