@@ -10,8 +10,20 @@ from tests.support.scale import scaled
 
 pytestmark = pytest.mark.simulator
 
+# Each of these fails on 0.6.0 in another way.
+FINDINGS = {
+    1: "a replica that was trimmed by hand is elected",
+    4: "a frozen follower revives deleted keys",
+    5: "a compacted replica lacks its oldest segment",
+    7: "a returning follower empties the last intact copy",
+    15: "a slow copy revives deleted keys",
+    24: "a file that awaits deletion hides a missing segment",
+    29: "a log that was once compacted cannot be repaired",
+    35: "old timestamps make a short absence look long",
+}
 
-@pytest.mark.parametrize("seed", range(scaled(500, default=8)))
+
+@pytest.mark.parametrize("seed", sorted({*FINDINGS, *range(scaled(500, default=0))}))
 def test_replicas_in_the_isr_yield_the_model(seed):
     result = simulate_compacted(seed)
     assert result.problem is None, result.problem
