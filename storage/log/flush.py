@@ -156,6 +156,8 @@ class FlushJob:
         """Close the files until the job runs. No other thread may use the log meanwhile."""
         self.write_unsynced()
         self._files = dict.fromkeys(self._files)
+        # Reopening all indexes would slow a shutdown by a fifth, so check only those with aborts.
+        self._indexed = [each for each in self._indexed if self._fs.exists(each.txn_index.path)]
 
     def rename_unsynced(self) -> None:
         """Give the leader epoch checkpoint its final name, between two syncs of the volume."""

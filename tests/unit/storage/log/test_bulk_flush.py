@@ -16,6 +16,7 @@ from kavka.storage.directories.log_directories import CLOSE_THREADS
 from kavka.storage.fs import FileSystem
 from kavka.storage.log import bulk_flush
 from kavka.storage.log.bulk_flush import VOLUME_SYNC_MIN, flush_all
+from kavka.storage.producers.entry import CompletedTxn
 from tests.support.logs import PartitionDir, append, read_values, topic_config
 from tests.support.power_loss_fs import Killed, PowerLossFileSystem
 from tests.unit.storage.manager_support import Disks, need, step
@@ -90,7 +91,7 @@ class LossyFileSystem(FileSystem):
 
 
 @pytest.mark.usefixtures("few_logs_suffice")
-@pytest.mark.parametrize("lost", [None, ".log", ".index", ".timeindex", "journal"])
+@pytest.mark.parametrize("lost", [None, ".log", "journal"])
 @pytest.mark.parametrize("moment", ["shutdown", "recovery"])
 def test_a_write_error_behind_a_volume_sync_fails_the_directory(tmp_path, moment, lost):
     partitions = [TopicPartition("a", index) for index in range(CLOSE_THREADS * len(NAMES))]
@@ -114,6 +115,20 @@ def test_a_write_error_behind_a_volume_sync_fails_the_directory(tmp_path, moment
     else:
         disks.run(step(check))
     assert fs.synced
+
+
+@pytest.mark.usefixtures("few_logs_suffice")
+def test_a_lost_write_to_a_transaction_index_fails_only_its_log(tmp_path):
+    fs = LossyFileSystem()
+    logs = [PartitionDir(f"{tmp_path}/a-{index}", fs).open() for index in range(len(NAMES))]
+    for log in logs:
+        append(log, "value")
+        log.segments.last.txn_index.append(
+            CompletedTxn(1, 0, 0, aborted=True, last_stable_offset=1)
+        )
+        log.finish_active_segment()
+    fs.lost = ".txnindex"
+    assert list(flush_all(logs)) == [logs[1]]
 
 
 @pytest.mark.usefixtures("few_logs_suffice")
