@@ -16,7 +16,7 @@ TXN_INDEX_SUFFIX: Final = ".txnindex"
 TXN_CHECKSUM_SUFFIX: Final = ".txncrc"  # shows that the transaction index exists and is whole
 SNAPSHOT_SUFFIX: Final = ".snapshot"
 GAP_SUFFIX: Final = ".gap"  # holds the first offset of a valid gap before this segment
-ABSENT_SUFFIX: Final = ".absent"  # holds the first undeleted offset, if this first segment lacks it
+ABSENT_SUFFIX: Final = ".absent"  # earlier segments were lost; holds a bound for deleted_before
 INDEX_SUFFIXES: Final = (INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX)
 
 DELETED_SUFFIX: Final = ".deleted"  # deleted after file.delete.delay.ms

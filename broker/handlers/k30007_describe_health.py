@@ -162,13 +162,12 @@ def _damage_of(broker: "Broker", log: "Log") -> str:
 
 
 def _missing_heads(broker: "Broker", request: "Request") -> list[ReplicaRange]:
-    """Return the oldest offsets that replicas lack. In a compacted topic, that is damage."""
+    """Return the oldest offsets that replicas lack, where that does not count as damage."""
     return [
         _range(each.log, each.log.deleted_before, each.log.segments.first.base_offset - 1)
         for each in broker.replicas
         if len(each.replicas) > 1
         and each.log.deleted_before < each.log.segments.first.base_offset
-        and "compact" not in each.log.config.cleanup_policy
         and _may_see(broker, request, each.topic)
     ]
 

@@ -48,7 +48,6 @@ class Evidence(NamedTuple):
 class Place(Enum):
     """The position of a range in its log."""
 
-    HEAD = auto()  # before the first segment
     INSIDE = auto()  # before an intact batch of the same segment
     LAST_APPEND = auto()  # likewise, but so near the log's end that one append may have written it
     SEGMENT_END = auto()  # before the next segment
@@ -60,7 +59,8 @@ class Suspect(NamedTuple):
 
     found: Damage  # its size is 0 if it has only zeros
     place: Place
-    is_excused: bool = False  # a ``.gap`` or ``.absent`` file names it
+    is_known: bool = False  # it was marked as damage before the last shutdown or crash
+    is_excused: bool = False  # a ``.gap`` file names it
     is_witnessed: bool = False  # an index or the damage file shows that it had records
     has_other_gaps: bool = False  # intact batches show that the log was compacted
 
@@ -69,8 +69,6 @@ def verdict(suspect: Suspect, evidence: Evidence) -> Verdict:
     """Return what a range means. The first case that applies decides."""
     found, place = suspect.found, suspect.place
     lost = Verdict.DAMAGED if found.size else Verdict.MISSING
-    if place is Place.HEAD:
-        return Verdict.VALID_GAP if suspect.is_excused else lost
     if place is Place.LOG_END:
         if found.base_offset < evidence.known_end:
             return lost
@@ -79,6 +77,8 @@ def verdict(suspect: Suspect, evidence: Evidence) -> Verdict:
         return lost if evidence.is_clean else Verdict.TORN_TAIL
     if place is Place.SEGMENT_END and found.last_offset < found.base_offset:
         return lost if found.size else Verdict.INTACT
+    if suspect.is_known:
+        return lost
     if (found.base_offset if found.size else found.last_offset) >= evidence.recovery_point:
         # A kill can interrupt the copy into a memory mapping, which writes its bytes in any order.
         is_interrupted = (
@@ -100,6 +100,6 @@ def verdict(suspect: Suspect, evidence: Evidence) -> Verdict:
     if lost is Verdict.TORN_TAIL:
         # The cleaner takes only flushed segments, but the recovery point's file may be gone.
         may_be_cleaned &= not evidence.recovery_point
-    else:  # its own checkpoint can lag or be gone too, and it leaves empty segments
-        may_be_cleaned |= evidence.cleaned_to > 0 or not found.position
+    else:  # its own checkpoint can lag or be gone too
+        may_be_cleaned |= evidence.cleaned_to > 0
     return Verdict.VALID_GAP if may_be_cleaned else lost

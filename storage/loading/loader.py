@@ -89,11 +89,13 @@ def load_log(
     keys: Keyring = NO_KEYS,
     flush: bool = True,
     is_only_copy: bool = False,
+    knows_config: bool = True,
 ) -> LoadedLog:
     """Load the log in ``directory``, creating the directory and an empty log if necessary.
 
     ``log_start_offset`` comes from its checkpoint file. ``topic_id`` is assigned to a log that has
     none. If ``flush`` is false, the caller must pass the log to ``flush_all`` before using it.
+    Unless the caller ``knows_config``, a loss of the oldest segments is left for the next load.
     *Blocks.* Raises OSError.
     """
     files = PartitionFiles(fs, directory, config, open_files, keys, clock.wall_ms())
@@ -128,6 +130,8 @@ def load_log(
     )
     cut_bytes = load.settle_losses(result, is_only_copy=is_only_copy)
     load.store_damage(result)
+    if knows_config:
+        load.settle_head(result)
     load.finish(result, flush=flush)
     replayer = load.recovery.replayer
     return LoadedLog(result, RecoveryStats(len(replayer.recovered), replayer.bytes, cut_bytes))
@@ -168,11 +172,11 @@ class _Load:
         files, witnesses = self._files, self._witnesses
         if not witnesses.evidence.is_compacted or not (lost := self._lost_head()):
             return
-        # Up to 0.6.0, the leader epochs could miss a deletion by retention.
-        may_have_expired = "delete" in config.cleanup_policy
-        if any(each < lost.stop for each in self._swaps) or (
-            may_have_expired and not any(each < lost.stop for each in witnesses.orphans)
-        ):
+        # The leader epochs alone do not prove it, if they may have missed a deletion by retention.
+        # Releases before the compaction bounds could leave them so for good.
+        is_proven = witnesses.evidence.was_compacted and "delete" not in config.cleanup_policy
+        is_proven |= any(each < lost.stop for each in (*witnesses.orphans, *witnesses.known))
+        if not is_proven or any(each < lost.stop for each in self._swaps):
             return
         witnesses.known.setdefault(lost.start, -1)
         head = files.new_segment(lost.start)
@@ -180,6 +184,7 @@ class _Load:
             write_damage(files.fs, files.directory, witnesses.known, sync=True)
             head.create()
             head.release()
+            files.fs.set_mtime(head.path, self.segments.first.mtime_ms)  # for retention
         except OSError as error:
             if not is_transient(error):
                 raise
@@ -253,7 +258,7 @@ class _Load:
         return assigned
 
     def settle_losses(self, log: Log, *, is_only_copy: bool) -> int:
-        """Cut a torn tail, note what either end of the log has lost, and return the bytes cut."""
+        """Cut a torn tail, note what the log's end has lost, and return the bytes cut."""
         witnesses, confirmed = self._witnesses, self._confirmed_start
         log.deleted_before = min(log.log_start_offset, max(confirmed, 0))
         try:
@@ -266,13 +271,6 @@ class _Load:
             raise (
                 cause if isinstance(cause, OSError) else OSError(errno.EIO, str(error))
             ) from None
-        if self._lost_head():
-            # After a crash, the leader epochs may not know of retention yet.
-            accept_lost_head(log, is_certain=self._is_clean or bool(witnesses.orphans))
-        elif (
-            absent := witnesses.marker(log.segments.first.base_offset, ABSENT_SUFFIX)
-        ) is not None:
-            log.deleted_before = min(absent, log.deleted_before)
         note_lost_tail(log, witnesses.evidence, self._files.names)
         return cut_bytes
 
@@ -283,8 +281,20 @@ class _Load:
         for segment, found in damage_in(segments, log.log_end_offset):
             report_damage(log.topic_partition, segment.path, found, log.log_end_offset)
         has_file = log.is_damaged or DAMAGE_FILE in files.names
-        if not has_file or save_damage(files.fs, files.directory, segments, sync=True):
-            files.remove_orphans(segments)
+        if has_file and not save_damage(files.fs, files.directory, segments, sync=True):
+            files.orphans.clear()  # they stay, as its only witnesses
+        files.remove_orphans(segments, segments.first.base_offset)
+
+    def settle_head(self, log: Log) -> None:
+        """Accept a loss of the oldest segments that is no damage, and remove what is left of it."""
+        witnesses, first = self._witnesses, log.segments.first.base_offset
+        if self._lost_head():
+            # After a crash, the leader epochs may not know of retention yet.
+            accept_lost_head(log, is_certain=self._is_clean or bool(witnesses.orphans))
+        elif log.deleted_before == first:
+            absent = witnesses.marker(first, ABSENT_SUFFIX)
+            log.deleted_before = first if absent is None else min(absent, first)
+        self._files.remove_orphans(self.segments, 0)
 
     def finish(self, log: Log, *, flush: bool) -> None:
         """Flush what loading has changed, or leave that to the caller, and close the files."""

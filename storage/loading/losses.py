@@ -122,9 +122,10 @@ def accept_lost_head(log: Log, *, is_certain: bool = True) -> None:
 
     The marker keeps their absence from counting as damage if the topic is compacted later.
     """
-    name = segment_file(log.segments.first.base_offset, ABSENT_SUFFIX)
+    first = log.segments.first.base_offset
+    path = os.path.join(log.directory, segment_file(first, ABSENT_SUFFIX))
     with suppress(OSError):  # the disk may be full, and the next start tries again
-        log.fs.atomic_write(os.path.join(log.directory, name), b"%d" % log.deleted_before)
+        log.fs.atomic_write(path, b"%d" % first)  # the leader epochs hold ``deleted_before``
     if is_certain:
         logger.warning(
             "The segments before this file are missing; other replicas keep theirs partition=%s "

@@ -187,10 +187,10 @@ class PartitionFiles:
                     self.remove(name)
         return Segments(map(self.segment, sorted(bases)))
 
-    def remove_orphans(self, segments: Segments) -> None:
-        """Remove the files of vanished segments. Store the damage that they show first."""
+    def remove_orphans(self, segments: Segments, start: int) -> None:
+        """Remove the files of vanished segments from the offset ``start`` on."""
         for base, suffix in self.orphans:
-            if segments.floor(base).base_offset != base:
+            if base >= start and segments.floor(base).base_offset != base:
                 self.remove(segment_file(base, suffix))
 
     def adopt_swap(self, swap: Segment) -> None:

@@ -44,8 +44,9 @@ class StoredLog:
         bases = (base for base, suffix in self.files if suffix == LOG_SUFFIX)
         self.segments = Segments(open_segment(fs, directory, base, keys) for base in bases)
         flushed = Savepoints(fs, directory).flushed_to(self.segments)
-        self.evidence = evidence._replace(recovery_point=max(evidence.recovery_point, flushed))
-        self.witnesses = Witnesses(fs, directory, self.names, self.evidence)
+        evidence = evidence._replace(recovery_point=max(evidence.recovery_point, flushed))
+        self.witnesses = Witnesses(fs, directory, self.names, evidence)
+        self.evidence = self.witnesses.evidence
         for segment in self.segments:
             self.witnesses.vouch_for_end(segment)
 

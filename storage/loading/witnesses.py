@@ -20,6 +20,7 @@ from kavka.storage.names import (
     GAP_SUFFIX,
     INDEX_SUFFIXES,
     LOG_SUFFIX,
+    SNAPSHOT_SUFFIX,
     SWAP_SUFFIX,
     parse_segment_file,
     segment_file,
@@ -37,10 +38,13 @@ class Witnesses:
         self._fs = fs
         self._directory = directory
         self._names = names
+        files = [*filter(None, map(parse_segment_file, names))]
         self.evidence = evidence._replace(was_compacted=BOUNDS_FILE in names)
+        if evidence.is_clean and not evidence.known_end:  # a shutdown also takes a snapshot
+            snapshots = (offset for offset, suffix in files if suffix == SNAPSHOT_SUFFIX)
+            self.evidence = self.evidence._replace(recovery_point=max(snapshots, default=0))
         self.known = read_damage(fs, directory) if DAMAGE_FILE in names else {}
         """The damage that the last run knew of; see :func:`read_damage`."""
-        files = filter(None, map(parse_segment_file, names))
         self.orphans = {
             base
             for base in {base for base, suffix in files if suffix in INDEX_SUFFIXES}
@@ -74,13 +78,13 @@ class Witnesses:
         return 0 < entry.position >= segment.size and entry.offset < segment.next_base
 
     def lost_head(self, segments: Segments, start_offset: int) -> range:
-        """Return the offsets from ``start_offset`` that are missing before the first segment."""
+        """Return the offsets from ``start_offset`` that are missing before the first segment.
+
+        A loss that an earlier start has accepted does not count.
+        """
         # An empty log may have been restarted at a later offset just before a crash.
         first = segments.first.base_offset if segments.size else 0
-        found = Damage(0, 0, start_offset, first - 1, "")
-        is_excused = self.marker(first, ABSENT_SUFFIX) is not None
-        is_loss = verdict(Suspect(found, Place.HEAD, is_excused), self.evidence).is_loss
-        return range(start_offset, first if is_loss else 0)
+        return range(start_offset, first if self.marker(first, ABSENT_SUFFIX) is None else 0)
 
     def judge(
         self, segments: Segments, segment: Segment, found: Damage, *, was_longer: bool = False
@@ -94,12 +98,12 @@ class Witnesses:
                 found, was_longer = found._replace(size=0), True
         elif following is None and self._data_size(segment, found) <= MAPPED_APPEND_LIMIT:
             place = Place.LAST_APPEND
-        suspect = Suspect(found, place)
+        suspect = Suspect(found, place, is_known=found.base_offset in self.known)
         if place is not Place.SEGMENT_END or found.size or found.last_offset < found.base_offset:
             return verdict(suspect, self.evidence)
         first, end = found.base_offset, found.last_offset + 1
         suspect = suspect._replace(
-            is_excused=self.marker(end, GAP_SUFFIX) == first and first not in self.known,
+            is_excused=self.marker(end, GAP_SUFFIX) == first,
             is_witnessed=was_longer
             or any(first <= each < end for each in (*self.orphans, *self.known)),
         )

@@ -130,7 +130,7 @@ def truncate_fully(log: Log, offset: int) -> None:
 def _notify_owner(log: Log, deletions: list[SegmentDeletion]) -> None:
     """Tell the log manager about a truncation.
 
-    The log manager runs ``deletions`` in a thread and savepoints the new log end offset. If the
+    The log manager runs ``deletions`` in a thread and checkpoints the new log end offset. If the
     log has no manager, the files are deleted right here.
     """
     save_damage(log.fs, log.directory, log.segments)

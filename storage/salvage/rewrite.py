@@ -129,6 +129,7 @@ class Salvage:
             open_files=OpenFiles(4),
             producer_expiration_ms=2**62,
             evidence=stored.evidence,
+            knows_config=False,
             keys=stored.keys,
         )
         # A producer whose last batch is lost can continue its sequence only if it is unknown.

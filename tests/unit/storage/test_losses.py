@@ -12,10 +12,10 @@ from kavka.storage.directories.log_directories import DataLoss
 from kavka.storage.fs import DiskSpace
 from kavka.storage.inspect.check import check_directory
 from kavka.storage.log import verification
-from kavka.storage.log.deletion import delete_oldest
+from kavka.storage.log.deletion import delete_oldest, old_segments
 from kavka.storage.log.log import Log
 from tests.support.cli import run
-from tests.support.logs import TP, batch, new_manager
+from tests.support.logs import DAY_MS, TP, batch, new_manager
 from tests.support.scale import scaled
 from tests.unit.storage.cleaner_support import end_transaction, put
 from tests.unit.storage.damage_matrix import START, Cell
@@ -308,12 +308,13 @@ async def test_a_checkpoint_or_the_log_end_contradicts_a_wrong_last_offset(cell,
     assert any(f"first_offset={last.base_offset} last_offset={end - 1}" in x for x in cell.said)
 
 
+@pytest.mark.parametrize("is_emptied", [False, True])
 @filled
-async def test_a_segment_that_vanished_with_all_its_files_is_damage(cell):
+async def test_a_segment_that_vanished_with_all_its_files_is_damage(cell, is_emptied):
     lost = range(cell.log.segments[1].base_offset, cell.log.segments[2].base_offset)
     await cell.manager.stop()
     for path in files(cell, f"{lost.start:020}.*"):
-        path.unlink()
+        path.write_bytes(b"") if is_emptied else path.unlink()
     assert await cell.judge() == {*lost}
     await cell.start()
     assert is_damaged(cell.log)
@@ -345,7 +346,9 @@ async def test_a_kill_tears_nothing_below_the_high_watermark(cell):
     [
         *(("compact", pattern, moment) for pattern in ("log", "*") for moment in ("stop", "kill")),
         ("compact", "log", "running"),
+        ("compact", "log", "power-loss"),
         ("compact,delete", "log", "stop"),
+        ("compact,delete", "*", "running"),
     ],
 )
 @filled
@@ -353,7 +356,9 @@ async def test_the_oldest_segment_of_a_compacted_log_is_damage(cell, policy, pat
     cell.policy, after = policy, cell.log.segments[1].base_offset
     cell.log.update_config(cell.topic())
     if moment != "running":
-        await (crash(cell.manager) if moment == "kill" else cell.manager.stop())
+        await (cell.manager.stop() if moment == "stop" else crash(cell.manager))
+    if moment == "power-loss":
+        cell.boot = b"rebooted"
     for path in files(cell, f"{0:020}.{pattern}"):
         path.unlink()
     await (cell.verify() if moment == "running" else cell.start())
@@ -371,7 +376,7 @@ async def test_the_oldest_segment_of_a_compacted_log_is_damage(cell, policy, pat
     assert not is_damaged(cell.log)
 
 
-@pytest.mark.parametrize("cause", ["retention", "hand"])
+@pytest.mark.parametrize("cause", ["retention", "hand", "an old release"])
 @filled
 async def test_old_segments_that_went_before_compaction_began_are_no_damage(cell, cause):
     start = cell.log.segments[1].base_offset
@@ -379,10 +384,16 @@ async def test_old_segments_that_went_before_compaction_began_are_no_damage(cell
         cell.manager.remove_segments(delete_oldest(cell.log, 1, "test"))
         await asyncio.sleep(0)
         await flushed(cell.manager)
+    elif cause == "an old release":  # whose leader epochs could miss a deletion
+        for path in files(cell, f"{0:020}.*"):
+            path.unlink()
     else:
         await cell.manager.stop()
         files(cell, "*.log")[0].unlink()
         await cell.start()
+    if cause != "an old release":
+        cell.policy = "compact"
+        cell.log.update_config(cell.topic())
     await crash(cell.manager)
     cell.policy = "compact"
     await cell.start()
@@ -406,3 +417,49 @@ async def test_the_gaps_of_a_compacted_log_need_no_checkpoint(cell):
     assert await cell.judge() == set()
     await cell.start()
     assert cell.log.segments[0].read_end() < cell.log.segments[1].base_offset
+
+
+@filled
+async def test_a_deletion_of_records_outlasts_the_loss_of_the_oldest_segment(cell):
+    await cell.manager.stop()
+    files(cell, "*.log")[0].unlink()
+    await cell.start()
+    cell.log.increment_log_start_offset(start := cell.log.log_start_offset)
+    await cell.manager.stop()
+    await cell.start()
+    assert cell.log.deleted_before == start > 0
+
+
+@filled
+async def test_salvage_leaves_a_lost_oldest_segment_to_the_broker(cell):
+    cell.policy = "compact,delete"
+    await cell.manager.stop()
+    files(cell, "*.log")[0].unlink()
+    overwrite(files(cell, "*.log")[1], 100, b"!")
+    assert "lacks offsets 0 to" in run("salvage", cell.paths[0], "--execute").stdout
+    await cell.start()
+    assert cell.log.segments.first.damage[0].base_offset == 0
+
+
+@filled
+async def test_a_lost_oldest_segment_does_not_stop_retention(cell):
+    cell.policy = "compact,delete"
+    await cell.manager.stop()
+    cell.clock.advance(100 * DAY_MS / 1000)
+    for path in files(cell, "*.log"):
+        os.utime(path, (1, 1))
+    files(cell, "*.log")[0].unlink()
+    await cell.start()
+    assert len(old_segments(cell.log, cell.clock.wall_ms())) == len(cell.log.segments)
+
+
+@filled
+async def test_the_last_snapshot_stands_in_for_deleted_checkpoints(cell):
+    segment = cell.log.segments.last
+    last = [*segment.batches()][-1]
+    await cell.manager.stop()
+    for path in (*files(cell, "*-offset-checkpoint"), *files(cell, "segment-checkpoint-*")):
+        path.unlink()
+    overwrite(segment.path, last.position + 65, b"!")
+    assert await cell.judge() == {*range(last.base_offset, last.last_offset + 1)}
+    await cell.start()

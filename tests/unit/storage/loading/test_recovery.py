@@ -187,6 +187,8 @@ def test_corruption_below_the_recovery_point_truncates_nothing(new_partition_dir
     log.abandon()
     change(log.segments.last.path, 200, b"!")
     assert partition_dir.load(clean=False, recovery_point=10).log.log_end_offset == 12
+    assert partition_dir.load(clean=False, recovery_point=0).log.log_end_offset == 12  # it is known
+    Path(partition_dir.path("damaged-offsets")).unlink()
     assert partition_dir.load(clean=False, recovery_point=0).log.log_end_offset == 1
 
 
