@@ -45,6 +45,8 @@ SETTINGS = {
     "log.cleaner.backoff.ms": "500",
     "log.cleaner.min.cleanable.ratio": "0.01",
     "log.cleaner.dedupe.buffer.size": "2000000",
+    "producer.id.expiration.ms": "500",  # compaction keeps an active producer's last marker
+    "producer.id.expiration.check.interval.ms": "500",
     "replica.fetch.max.bytes": "700",  # a copy takes many requests, as that of a real log does
     "replica.high.watermark.checkpoint.interval.ms": "500",
     "replication.quota.window.num": "2",

@@ -16,6 +16,7 @@ FINDINGS = {
     4: "a frozen follower revives deleted keys",
     5: "a compacted replica lacks its oldest segment",
     7: "a returning follower empties the last intact copy",
+    10: "a follower that missed a marker keeps a transaction open",
     15: "a slow copy revives deleted keys",
     24: "a file that awaits deletion hides a missing segment",
     29: "a log that was once compacted cannot be repaired",
