@@ -8,6 +8,7 @@ from typing import Final
 from kavka.config.topic import TopicConfig
 from kavka.storage.encryption.keys import Keyring
 from kavka.storage.fs import TEMPORARY_SUFFIX, FileSystem
+from kavka.storage.loading.witnesses import is_half_deleted
 from kavka.storage.log.index import CorruptIndex
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments
@@ -76,11 +77,13 @@ class PartitionFiles:
             return []
         cleaned: list[int] = []
         swaps: list[tuple[int, str]] = []
+        listed = frozenset(self.names)
         for name in leftovers:
             stem, suffix = split_suffix(name)
             found = parse_segment_file(stem)
             if suffix in (DELETED_SUFFIX, TEMPORARY_SUFFIX):
-                if found and found[1] == LOG_SUFFIX and stem not in self.names:
+                is_gone = found and found[1] == LOG_SUFFIX and stem not in listed
+                if found and is_gone and is_half_deleted(found[0], listed):
                     self.drop_indexes([found[0]])  # or they would suggest a vanished segment
                 self.remove(name)
             elif found is None:

@@ -18,6 +18,7 @@ from kavka.storage.names import (
     ABSENT_SUFFIX,
     DELETED_SUFFIX,
     GAP_SUFFIX,
+    INDEX_SUFFIX,
     INDEX_SUFFIXES,
     LOG_SUFFIX,
     SNAPSHOT_SUFFIX,
@@ -27,6 +28,16 @@ from kavka.storage.names import (
 )
 
 _BATCHES_SAMPLED: Final = 64  # of each segment that does not border the gap
+
+
+def is_half_deleted(base_offset: int, names: Collection[str]) -> bool:
+    """Return whether a crash came between renaming a segment's file and renaming its indexes."""
+    index = segment_file(base_offset, INDEX_SUFFIX)
+    # Compaction leaves the deleted files of a segment beside those of its successor.
+    has_successor = index in names and index + DELETED_SUFFIX in names
+    return segment_file(base_offset, LOG_SUFFIX + DELETED_SUFFIX) in names and (
+        not has_successor or any(each.endswith(SWAP_SUFFIX) for each in names)
+    )
 
 
 class Witnesses:
@@ -48,10 +59,8 @@ class Witnesses:
         self.orphans = {
             base
             for base in {base for base, suffix in files if suffix in INDEX_SUFFIXES}
-            if not any(
-                segment_file(base, LOG_SUFFIX + suffix) in names
-                for suffix in ("", DELETED_SUFFIX, SWAP_SUFFIX)
-            )
+            if not any(segment_file(base, LOG_SUFFIX + each) in names for each in ("", SWAP_SUFFIX))
+            and not is_half_deleted(base, names)
         }
         """The base offsets of the indexes whose ``.log`` file has vanished."""
 

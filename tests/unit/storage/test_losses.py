@@ -4,6 +4,7 @@ import asyncio
 import functools
 import logging
 import os
+import shutil
 
 import pytest
 
@@ -463,3 +464,18 @@ async def test_the_last_snapshot_stands_in_for_deleted_checkpoints(cell):
     overwrite(segment.path, last.position + 65, b"!")
     assert await cell.judge() == {*range(last.base_offset, last.last_offset + 1)}
     await cell.start()
+
+
+@pytest.mark.parametrize("is_compacted_lately", [False, True])
+@filled
+async def test_deleted_files_explain_only_their_own_indexes(cell, is_compacted_lately):
+    cell.policy = "compact,delete"
+    lost = range(cell.log.segments[1].base_offset)
+    await cell.manager.stop()
+    for path in files(cell, f"{0:020}.*index") if is_compacted_lately else ():
+        shutil.copy(path, f"{path}.deleted")
+    (path := files(cell, "*.log")[0]).rename(f"{path}.deleted")
+    await cell.start()
+    assert [each[2:4] for each in cell.log.segments.first.damage] == [
+        (0, lost[-1])
+    ] * is_compacted_lately
