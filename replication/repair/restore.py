@@ -272,6 +272,10 @@ class Restore:
     async def _copy_local(self, copy: Log, offset: int, end: int) -> None:
         log = self._log
         while (offset := max(offset, log.log_start_offset)) < end:
+            segment = log.segments.floor(offset)
+            if segment.next_base is not None and segment.find_position(offset) >= segment.size:
+                offset = segment.next_base  # a read would go on to damage at its start
+                continue
             part = log.read(offset, CHUNK, end)
             if part.empty:
                 return

@@ -353,6 +353,21 @@ def test_a_rebuild_does_not_mix_two_states_of_compaction(lost, policy):
     assert stored(cluster, 2).count(b"gone") == (2 if lost == "value" else 0)
 
 
+def test_a_rebuild_passes_a_gap_that_ends_at_a_damaged_segment():
+    cluster = compacted()
+    append(cluster, (b"filler", bytes(10)))
+    for key in (b"<after the gap>", b"large"):  # neither fits into the previous segment
+        append(cluster, (key, bytes(3000)))
+    delete_key(cluster)
+    kill(cluster, 2)
+    spoil(cluster, 2, b"<after the gap>")
+    for name in cluster.nodes[2].fs.listdir(HOME):
+        if name.endswith((".index", ".snapshot")):  # a patch cannot restore the producer state
+            cluster.nodes[2].fs.unlink(f"{HOME}/{name}")
+    start(cluster, 2)
+    cluster.wait(lambda: b"<after the gap>" in stored(cluster, 2))
+
+
 @pytest.mark.parametrize("has_new_follower", [False, True])
 def test_a_leader_without_its_oldest_segment_is_rebuilt(has_new_follower):
     cluster = compacted()
