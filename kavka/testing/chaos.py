@@ -39,6 +39,7 @@ _GUEST_SECONDS: Final = 1.5  # longer than a stall
 _REPORT_SECONDS: Final = 3.0
 _BATCH_BYTES_MAX: Final = 16 << 20
 _FIRST_FETCH_WITH_BATCHES: Final = 4
+_EARLY: Final = '; records(at_least=) brought this event forward, and exclude=["expel"] avoids it'
 
 _REQUEST_FAULTS: Final = {
     Event.LOST_ACK: Plan(LOSE_RESPONSE, "Produce"),
@@ -63,15 +64,19 @@ class _Group:
         self.has_records = False
         self.had: set[Event] = set()
         self.event: Event | None = None
+        self.is_expelled_early = False
         self.guest: guest.Guest | None = None
         self.paused_until = 0.0
         self.busy_until = 0.0  # by then, the effects of its latest event should show
 
-    def schedule(self, event: Event) -> None:
-        if self.event is None and event not in self.had:
-            self.had.add(event)
-            self.event = event
-            self.paused_until = self.busy_until = real_monotonic() + _REJOIN_SECONDS
+    def schedule(self, event: Event) -> bool:
+        """Schedule an event, unless the group has had it or awaits one. Return whether it was."""
+        if self.event is not None or event in self.had:
+            return False
+        self.had.add(event)
+        self.event = event
+        self.paused_until = self.busy_until = real_monotonic() + _REJOIN_SECONDS
+        return True
 
     def reads(self, client_id: str, topic: str | None) -> bool:
         """Return whether a fetch is the group's. At first, it may restore state from any topic."""
@@ -95,6 +100,7 @@ class ChaosRun:
         self._withheld_until: dict[Target, float] = {}
         self._late_partitions = 0
         self._events: dict[str, Event] = {}
+        self._early: set[str] = set()  # of those, the ones that were brought forward
         self._first_reported = 0
         self._lock = threading.RLock()
 
@@ -114,8 +120,9 @@ class ChaosRun:
         with self._lock:
             fired = dict(islice(self._events.items(), self._first_reported, None))
             names = ", ".join(map(str, dict.fromkeys(fired.values())))
+            lines = [each + _EARLY if each in self._early else each for each in fired]
             return {
-                "chaos": ChaosState(self._seed, list(fired)).lines(),
+                "chaos": ChaosState(self._seed, lines).lines(),
                 "event_names": [names] if names else [],
                 "consequences": duplicates + self._consequences.findings(),
             }
@@ -139,7 +146,7 @@ class ChaosRun:
         with self._lock:
             for group in self._groups.values():
                 if group.has_records and Event.EXPEL in self._plan.turns:
-                    group.schedule(Event.EXPEL)
+                    group.is_expelled_early |= group.schedule(Event.EXPEL)
             return all(each.busy_until < real_monotonic() for each in self._groups.values())
 
     # -- requests -------------------------------------------------------------------------------
@@ -333,8 +340,10 @@ class ChaosRun:
         if group is not None and event is not Event.COMMIT_ERROR:
             group.busy_until = real_monotonic() + _REJOIN_SECONDS
         if len(self._events) < _EVENTS_KEPT:
-            text = event.value[1].format(*details)
-            self._events[f"{text} (client {request.client_id!r})"] = event
+            text = f"{event.value[1].format(*details)} (client {request.client_id!r})"
+            self._events[text] = event
+            if event is Event.EXPEL and group is not None and group.is_expelled_early:
+                self._early.add(text)
 
 
 def _first_records(data: memoryview, offset: int, count: int) -> bytes | None:
