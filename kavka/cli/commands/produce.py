@@ -67,6 +67,8 @@ def _header(text: str) -> tuple[str, bytes]:
     name, colon, value = text.partition(":")
     if not colon:
         raise click.UsageError(f"--header {text!r} must have the form NAME:VALUE")
+    if "=" in name:  # kcat's form
+        click.echo(f"Warning: --header takes NAME:VALUE, so this one is named {name!r}", err=True)
     return name, os.fsencode(value)
 
 
