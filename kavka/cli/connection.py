@@ -7,12 +7,14 @@ Kafka errors and connection failures become a one-line message on standard error
 import functools
 import os
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 import click
 
-from kavka.cli.output import ignore_broken_pipe
+from kavka.cli.output import ignore_broken_pipe, sanitize
 from kavka.cli.script_mode import is_script
+from kavka.config.option import ConfigError
 
 if TYPE_CHECKING:
     from kavka.client.connection import ClusterClient
@@ -24,6 +26,7 @@ BOOTSTRAP_SERVER_ENV: Final = "KAVKA_BOOTSTRAP_SERVER"
 """Environment variable that names the cluster if neither an option nor a client property does."""
 COMMAND_CONFIG_ENV: Final = "KAVKA_COMMAND_CONFIG"
 """Environment variable that provides the default for ``--command-config``."""
+_PROBE_SECONDS: Final = 3.0
 BOOTSTRAP_SERVER: Final = click.option(
     "--bootstrap-server",
     "servers",
@@ -77,6 +80,8 @@ class ConnectionOptions(NamedTuple):
         from kavka.wire_client import BrokerUnavailable
 
         settings = self.settings()
+        if not (self.servers or is_script()) and _overrides_variable(settings):
+            warn_of_ignored(BOOTSTRAP_SERVER_ENV, settings.values["bootstrap.servers"])
 
         async def run() -> T:
             async with open_cluster(settings, timeout=timeout or DEFAULT_TIMEOUT) as cluster:
@@ -93,6 +98,57 @@ class ConnectionOptions(NamedTuple):
             raise click.ClickException(_unreachable_message(settings, error)) from error
         except MalformedFrame as error:
             raise click.ClickException(f"Cannot read the broker's response: {error}") from error
+
+
+def _overrides_variable(settings: "ClientSettings") -> bool:
+    """Return whether client properties name none of the brokers in $KAVKA_BOOTSTRAP_SERVER.
+
+    Addresses decide, because the properties' credentials must not reach another cluster.
+    """
+    from kavka.client.connection import format_address
+
+    named = with_default_port(os.environ.get(BOOTSTRAP_SERVER_ENV, ""))
+    used = ",".join(format_address(*each) for each in settings.servers)
+    one, other = (
+        set(s.lower().replace("localhost", "127.0.0.1").split(",")) for s in (named, used)
+    )
+    return bool(named and settings.values.get("bootstrap.servers")) and one.isdisjoint(other)
+
+
+def has_cluster_variable() -> bool:
+    """Return whether the environment may name a cluster."""
+    return bool(os.environ.get(BOOTSTRAP_SERVER_ENV) or os.environ.get(COMMAND_CONFIG_ENV))
+
+
+async def other_clusters(cluster_id: str | None) -> dict[str, str | None]:
+    """Return the variables that name another cluster than this one, each with its id if known."""
+    from kavka.client.admin.topics import metadata
+    from kavka.client.settings import open_cluster
+    from kavka.protocol.errors import KafkaError, MalformedFrame
+    from kavka.wire_client import BrokerUnavailable
+
+    named: dict[str, str | None] = {}
+    if os.environ.get(BOOTSTRAP_SERVER_ENV):
+        named[BOOTSTRAP_SERVER_ENV] = None
+    with suppress(ConfigError, BrokerUnavailable, KafkaError, MalformedFrame, OSError):
+        settings = ConnectionOptions(None, None, {}).settings()
+        if settings.values.get("bootstrap.servers"):
+            named[COMMAND_CONFIG_ENV] = None
+        if named:
+            async with open_cluster(settings, timeout=_PROBE_SECONDS) as cluster:
+                found = (await metadata(cluster, [])).cluster_id
+            reached = [COMMAND_CONFIG_ENV] if _overrides_variable(settings) else named
+            named |= dict.fromkeys(reached, found)
+    return {name: each for name, each in named.items() if each is None or each != cluster_id}
+
+
+def warn_of_ignored(variable: str, target: str) -> None:
+    """Name the target of a command that does not use the cluster in a variable."""
+    text = sanitize(f"Warning: this command ignores {variable} and acts on {target}")
+    context = click.get_current_context(silent=True)
+    if context is not None and text not in context.meta:  # a command may connect several times
+        context.meta[text] = True
+        click.echo(text, err=True)
 
 
 def with_default_port(servers: str) -> str:

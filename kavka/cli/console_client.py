@@ -8,14 +8,19 @@ import functools
 import json
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 from urllib.parse import urlencode, urlsplit
 
 import click
 
-from kavka.cli.connection import unknown_topic_error
+from kavka.cli.connection import (
+    has_cluster_variable,
+    other_clusters,
+    unknown_topic_error,
+    warn_of_ignored,
+)
 from kavka.cli.output import ProgressLine, ignore_broken_pipe, sanitize
 from kavka.config.text_files import TextError, read_text
 
@@ -71,6 +76,7 @@ class ConsoleClient:
         self._token_file = token_file
         self._ca_file = ca_file or os.environ.get(CA_FILE_ENV) or None
         self._http: HttpClient | None = None
+        self._checks_cluster = not self.is_explicit and has_cluster_variable()
 
     def get(self, path: str, kind: type[T], query: Query | None = None) -> T:
         """Send a GET request and decode the response as ``kind``."""
@@ -113,9 +119,21 @@ class ConsoleClient:
         if self._http is not None:
             self._http.close()
 
+    def _warn_of_other_clusters(self) -> None:
+        import asyncio
+
+        cluster_id = None
+        with suppress(click.ClickException):  # the token may not allow it
+            cluster_id = self.get("/cluster", dict).get("cluster_id")
+        for variable in asyncio.run(other_clusters(cluster_id)):
+            warn_of_ignored(variable, f"the cluster of the console at {self._url}")
+
     def _request(
         self, method: str, path: str, query: Query | None, content: tuple[str, bytes] | None = None
     ) -> "HTTPResponse":
+        if self._checks_cluster:
+            self._checks_cluster = False
+            self._warn_of_other_clusters()
         given = {name: value for name, value in (query or {}).items() if value is not None}
         target = _parse_url(self._url).prefix + _BASE + path
         if given:

@@ -4,7 +4,12 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
-from kavka.cli.connection import ConnectionOptions
+from kavka.cli.connection import (
+    COMMAND_CONFIG_ENV,
+    ConnectionOptions,
+    other_clusters,
+    warn_of_ignored,
+)
 from kavka.client.admin.topics import metadata
 from kavka.client.connection import ClusterClient
 from kavka.client.settings import ClientSettings, connector, parse_settings
@@ -21,14 +26,29 @@ T = TypeVar("T")
 _TIMEOUT_SECONDS: Final = 10.0
 
 
-def run(config: BrokerConfig, work: Callable[[ClusterClient], Awaitable[T]]) -> T:
-    """Run ``work`` as a client of the broker that has these settings. Raises ConfigError."""
+def run(
+    config: BrokerConfig, work: Callable[[ClusterClient], Awaitable[T]], *, is_chosen: bool
+) -> T:
+    """Run ``work`` as a client of the broker that has these settings. Raises ConfigError.
+
+    ``is_chosen`` says that the command line names this broker.
+    """
     directory = main_directory(config.log_dirs)
 
     async def ask() -> T:
         meta = read_meta(FileSystem(), directory)
         if meta is None or meta.cluster_id is None:
             raise BrokerUnavailable("it cannot be told from another broker before it has started")
+        others = await other_clusters(meta.cluster_id)
+        if others.get(COMMAND_CONFIG_ENV) and not is_chosen:
+            raise ConfigError(
+                "",
+                f"{COMMAND_CONFIG_ENV} names another cluster than the broker that is using "
+                f"{directory}. Pass --bootstrap-server for that cluster, or --config or --set for "
+                "the local broker",
+            )
+        for variable in others:
+            warn_of_ignored(variable, f"the local broker in {directory}")
         settings = _client_settings(config)
         connect, (host, port) = connector(settings), settings.servers[0]
         # In a container, the advertised address may lead elsewhere.

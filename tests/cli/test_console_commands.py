@@ -18,7 +18,7 @@ from kavka.client.producer import ProducerRecord
 from kavka.protocol.topics import TopicPartition
 from tests.support import secured
 from tests.support.admin import produce_numbers, run_admin
-from tests.support.broker_process import free_port, wait_for
+from tests.support.broker_process import free_port, running_broker, wait_for
 from tests.support.browser import Browser
 from tests.support.cli import kavka, run
 from tests.support.tls_broker import TlsBroker, tls_broker, values
@@ -270,3 +270,20 @@ def test_certificates_are_replaced_with_ones_from_another_ca(
         output_of(f"certs download {which} --overwrite --output", tmp_path / "zip")
         with zipfile.ZipFile(tmp_path / "zip") as archive:
             assert archive.read("ca.crt") == authority
+
+
+def test_the_console_is_named_if_a_variable_names_another_cluster(
+    console_broker: TlsBroker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def warnings(servers: str, *options: str) -> str:
+        monkeypatch.setenv("KAVKA_BOOTSTRAP_SERVER", servers)
+        done = run_command("export --topic named --overwrite --output", tmp_path / "out", *options)
+        assert done.returncode == 0, done
+        return done.stderr
+
+    own, url = console_broker.process.bootstrap, console_broker.process.console
+    assert kavka(console_broker.process, "topics --create --topic named").returncode == 0
+    assert "Warning" not in warnings(own)
+    with running_broker(tmp_path / "other") as other:
+        assert warnings(other.bootstrap).count(f"acts on the cluster of the console at {url}") == 1
+        assert "Warning" not in warnings(other.bootstrap, "--console", url)

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from click.shell_completion import ShellComplete
 
-from kavka.cli import completion
+from kavka.cli import completion, connection
 from kavka.cli.commands.produce import produce
 from kavka.cli.image.arguments import parse
 from kavka.cli.main import cli
@@ -114,6 +114,55 @@ def test_users_of_a_running_standalone_broker(
         monkeypatch.setenv("KAVKA_COMMAND_CONFIG", "login")
         listed = output(f"users list {secured}")
     assert "eve" in listed and listed == output(f"users list {secured}")
+
+
+def test_users_while_the_environment_names_another_cluster(
+    broker: BrokerProcess, closed_address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def warnings(line: str, servers: str) -> str:
+        Path("client").write_text(f"bootstrap.servers={servers}")
+        done = run(*line.split())
+        assert done.returncode == 0, done.stderr
+        return done.stderr
+
+    data, listener = tmp_path / "data", f"PLAINTEXT://127.0.0.1:{free_port()}"
+    named = f"ignores KAVKA_COMMAND_CONFIG and acts on the local broker in {data}"
+    monkeypatch.setattr(connection, "_PROBE_SECONDS", 1.0, raising=False)
+    monkeypatch.delenv("KAVKA_BOOTSTRAP_SERVER")
+    monkeypatch.setenv("KAVKA_COMMAND_CONFIG", "client")
+    with running_broker(data, {"listeners": listener}) as local:
+        monkeypatch.setenv("KAVKA_CFG_LOG_DIRS", str(data))
+        monkeypatch.setenv("KAVKA_CFG_LISTENERS", listener)
+        assert named in warnings("users set eve --password-file password", closed_address)
+        monkeypatch.setattr(connection, "_PROBE_SECONDS", 60.0)
+        assert not warnings("users list", local.bootstrap)
+        assert named in warnings(f"users list --set log.dirs={data}", broker.bootstrap)
+        message = output("users delete eve", 1)
+        assert all(each in message for each in ("--bootstrap-server", "--config", "--set"))
+        assert "eve" in output(f"users list -b {local.bootstrap}")
+        monkeypatch.setenv("KAVKA_BOOTSTRAP_SERVER", broker.bootstrap)
+        assert "ignores KAVKA_BOOTSTRAP_SERVER" in warnings("users list", local.bootstrap)
+        assert "ignores KAVKA_BOOTSTRAP_SERVER" in warnings("users list", "")
+    assert f"metadata in {data}" in warnings("users delete eve", broker.bootstrap)
+
+
+def test_variables_that_disagree(
+    broker: BrokerProcess, closed_address: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    Path("client").write_text(f"bootstrap.servers=localhost:{broker.port}")
+    monkeypatch.setenv("KAVKA_COMMAND_CONFIG", "client")
+    assert not run("topics", "list").stderr
+    monkeypatch.setenv("KAVKA_BOOTSTRAP_SERVER", closed_address)
+    done = run("topics", "list")
+    assert done.returncode == 0 and f"and acts on localhost:{broker.port}" in done.stderr
+    assert not run("topics", "list", "-b", broker.bootstrap).stderr
+
+
+def test_a_header_in_the_form_of_kcat() -> None:
+    output("topic create linked -p 1")
+    assert "named 'url=http'" in run("produce", "linked", "-H", "url=http://x", "--value=v").stderr
+    assert not run("produce", "linked", "-H", "url:http://x?a=b", "--value=v").stderr
+    assert output("consume linked -n 1 --from-beginning --print-headers") == "url=http://x\tv\n"
 
 
 def test_a_message_with_headers_to_one_partition() -> None:

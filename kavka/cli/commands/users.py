@@ -15,7 +15,13 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 import click
 
-from kavka.cli.connection import BOOTSTRAP_SERVER_ENV, COMMAND_CONFIG, ConnectionOptions
+from kavka.cli.connection import (
+    COMMAND_CONFIG,
+    ConnectionOptions,
+    has_cluster_variable,
+    other_clusters,
+    warn_of_ignored,
+)
 from kavka.cli.options import grouped_options, read_password, reject_options
 from kavka.cli.output import sanitize as printable
 from kavka.config import load
@@ -78,19 +84,15 @@ class _Target(NamedTuple):
             return ConnectionOptions(self.servers, self.file, {}).run(on_broker)
         if self.file is not None:
             raise click.UsageError("--command-config requires --bootstrap-server")
-        if os.environ.get(BOOTSTRAP_SERVER_ENV) and not (self.path or self.assignments):
-            click.echo(
-                f"Warning: kavka users ignores {BOOTSTRAP_SERVER_ENV} and acts on the local "
-                "broker. For that cluster, use --bootstrap-server",
-                err=True,
-            )
         try:
             return run_on_store(self.path, self.assignments, on_store)
         except _StoreLockedError:
             from kavka.cli import local_broker
 
             config = load.read(self.path, os.environ, self.assignments).config
-            return local_broker.run(config, on_broker)
+            return local_broker.run(
+                config, on_broker, is_chosen=bool(self.path or self.assignments)
+            )
 
 
 def _target_options(command: Callable[..., int]) -> Callable[..., int]:
@@ -340,9 +342,23 @@ def run_on_store(
 
     async def run() -> T:
         async with opened_store(config) as store:
+            if has_cluster_variable():
+                await _warn_of_other_clusters(config, store)
             return await work(OverrideStore(store, SystemClock()))
 
     return asyncio.run(run())
+
+
+async def _warn_of_other_clusters(config: "BrokerConfig", store: "MetadataStore") -> None:
+    from kavka.replication import znodes
+    from kavka.replication.store.base import NoNode
+
+    cluster_id = None
+    with suppress(NoNode):
+        cluster_id = znodes.decode_cluster_id((await store.get(znodes.CLUSTER_ID))[0])
+    place = ",".join(config.log_dirs) if config.embedded else config.get_str("zookeeper.connect")
+    for variable in await other_clusters(cluster_id):
+        warn_of_ignored(variable, f"the local broker's metadata in {place}")
 
 
 @asynccontextmanager
