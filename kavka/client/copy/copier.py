@@ -387,7 +387,7 @@ class Copier:
         if (
             ours.start > theirs.start
             and (last is None or self._source.is_backup)  # a killed broker may forget its start
-            and not await pair.target.has_records_below(ours.start)
+            and not await pair.target.has_records(theirs.start, ours.start)
         ):
             self._new_starts.add(tp)
         if theirs.start > ours.start:
@@ -468,11 +468,14 @@ class Copier:
         for chunk in convert((), start, stop, pair.topic.origin, gaps):
             await self._target.append(pair.target.tp, chunk.start, chunk.data)
 
-    async def _write(self, tp: TopicPartition, chunk: Chunk) -> None:
+    async def _throttle(self, size: int) -> None:
         if rate := self._options.bytes_per_second:
             now = time.monotonic()
-            self._next_write = max(self._next_write + len(chunk.data) / rate, now)
+            self._next_write = max(self._next_write + size / rate, now)
             await asyncio.sleep(self._next_write - now)
+
+    async def _write(self, tp: TopicPartition, chunk: Chunk) -> None:
+        await self._throttle(len(chunk.data))
         await self._target.append(tp, chunk.start, chunk.data)
         progress = self.report.topics[tp.topic]
         progress.records += chunk.records

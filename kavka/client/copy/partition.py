@@ -52,9 +52,9 @@ class Replica:
             return None
         return read_header(batches[0].data, batches[0].pos)
 
-    async def has_records_below(self, offset: int) -> bool:
-        """Return whether the partition holds records below an offset."""
-        reader = _Reader(self, self.extent.start, min(offset, self.extent.stable))
+    async def has_records(self, start: int, stop: int) -> bool:
+        """Return whether the partition holds records in a range of offsets."""
+        reader = _Reader(self, start, min(stop, self.extent.stable))
         await reader.advance()
         return reader.batch is not None
 
@@ -113,8 +113,7 @@ class Pair:
                 "source was truncated or recreated, or is an earlier state"
             )
         if last is not None:
-            start = max(last.base_offset, ours.start, theirs.start)
-            if difference := await self._difference(start, theirs.end, is_whole=False):
+            if difference := await self._divergence(last.base_offset):
                 raise Diverged(f"the source was truncated or recreated: {difference}")
         elif theirs.start > ours.start:
             # No record shows who wrote to the target. Only retention is a harmless explanation.
@@ -124,6 +123,21 @@ class Pair:
             if is_restore or not configs.has_expired(self.topic, timestamp, now_ms):
                 raise Diverged(f"the target has deleted its offsets below {theirs.start}")
         return last
+
+    async def _divergence(self, start: int) -> str | None:
+        """Describe how the source contradicts its copy, whose last batch is at ``start``.
+
+        Records that the source lacks prove nothing: its policy may have been ``compact`` for a
+        while, or it was truncated and has transaction markers there now. So its last record
+        below the copy's end decides.
+        """
+        floor, end = max(self.source.extent.start, self.target.extent.start), self.target.extent.end
+        start = max(start, floor)
+        if not await self._difference(start, end, is_whole=False):
+            return None
+        while start > floor and not await self.source.has_records(start, end):
+            start = max(floor, end - 2 * (end - start))
+        return await self._difference(start, end, is_whole=False, allows_extra=True)
 
     async def _last_copied(self) -> BatchHeader | None:
         offset = self.target.extent.end
@@ -157,7 +171,9 @@ class Pair:
                 f"the source starts at offset {ours.start}, and the target at {theirs.start}"
             )
         stop, is_whole = min(ours.stable, theirs.stable), ours.stable == theirs.end
-        if difference := await self._difference(ours.start, stop, is_whole=is_whole):
+        if difference := await self._difference(
+            ours.start, stop, is_whole=is_whole, allows_extra=self.target.side.is_backup
+        ):
             raise CopyError(difference)
         if not is_whole:
             raise CopyError(
@@ -165,11 +181,14 @@ class Pair:
                 f"and the target at {theirs.end}"
             )
 
-    async def _difference(self, start: int, stop: int, *, is_whole: bool) -> str | None:
+    async def _difference(
+        self, start: int, stop: int, *, is_whole: bool, allows_extra: bool = False
+    ) -> str | None:
         """Describe the first difference in a range of offsets.
 
         Each side compacts on its own, so one may lack a tombstone, or a record whose key appears
-        again later. That is checked only if the range ``is_whole``.
+        again later. That is checked only if the range ``is_whole``. Without compaction, only
+        the source may lack records, and only with ``allows_extra``.
         """
         ours, theirs = _Reader(self.source, start, stop), _Reader(self.target, start, stop)
         is_compacted = configs.is_compacted(self.topic)
@@ -196,6 +215,8 @@ class Pair:
             else:
                 return _lacks(*min(unmatched.values())) if unmatched else None
             if not is_compacted:
+                if allows_extra and lacking == "source":
+                    continue
                 return _lacks(record.offset, lacking)
             unmatched.pop(hash(record.key), None)
             is_kept = record.key is not None and record.value is not None
