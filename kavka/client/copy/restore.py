@@ -45,6 +45,13 @@ class SnapshotSide(BackupSide):
         earlier = [n for n, time in content.times.items() if until is not None and time <= until]
         self.snapshot = self.store.snapshot(choice.snapshot or max(earlier or content.times))
         self._choice = choice
+        first = min(content.times)  # only pruning removes snapshot 1
+        self._is_pruned = until is not None and not earlier and first > 1
+        if self._is_pruned and choice.offsets_only:
+            raise CopyError(
+                f"The offsets at that time are not known: the snapshots before {first} were "
+                "pruned. Pass a later --until; kavka backup list shows the times"
+            )
         self._reads_on = bool(earlier) and not choice.snapshot  # from the snapshot up to --until
         self._states: dict[str, TopicState | None] = {}
         self._held = {
@@ -60,7 +67,7 @@ class SnapshotSide(BackupSide):
         for group in self.snapshot.groups.values():
             for name in list(group.offsets):
                 is_other = self._held.get(name) is not self.snapshot.topics.get(name)
-                if is_other or (choice.exact and name in group.deleted):
+                if is_other or self._is_pruned or (choice.exact and name in group.deleted):
                     group.forget(name)
 
     async def topics(self, wanted: Selector) -> Mapping[str, TopicState | Exception]:
@@ -129,6 +136,11 @@ class SnapshotSide(BackupSide):
         snapshot, content = self.snapshot, self.store.manifest
         report.snapshot = snapshot.id
         report.warnings = [f"Snapshot {snapshot.id} had an error: {e}" for e in snapshot.errors]
+        if self._is_pruned:
+            report.add_lost(
+                "The groups' offsets at that time, and all that the source had deleted by "
+                f"snapshot {min(content.times)}, because the earlier snapshots were pruned."
+            )
         for name in filter(wanted, snapshot.failed_topics):
             held = self._held.get(name)
             what = f"changes since snapshot {held.snapshot}" if held else "all records"
