@@ -1,6 +1,8 @@
 """Helpers that run ``kavka copy``, and fill and read clusters with librdkafka."""
 
+import asyncio
 import json
+import re
 import subprocess
 import sys
 from collections.abc import Iterable, Iterator
@@ -12,6 +14,8 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, To
 
 from kavka.cli.connection import ConnectionOptions
 from kavka.client.consumer.fetcher import fetch
+from kavka.client.copy.report import Report
+from kavka.client.copy.restore import Choice, SnapshotSide
 from kavka.protocol.records.batch import BatchHeader, iter_batches, read_header
 from kavka.protocol.topics import TopicPartition as KavkaPartition
 from tests.support.broker_process import BrokerProcess, wait_for
@@ -171,6 +175,39 @@ def backup(action: str, directory: Path, *options: str, code: int = 0) -> Any:
     assert done.returncode == code, done.stdout + done.stderr
     assert run("backup", action, str(directory), *options).returncode == code
     return json.loads(done.stdout)
+
+
+def restorable(
+    directory: Path, choice: Choice, *, follows_notes: bool = True
+) -> set[tuple[Any, ...]]:
+    """Return the topic, offset, timestamp, key and value of all that a restore would write.
+
+    That includes the other generations to which its report points.
+    """
+
+    async def collect(choice: Choice) -> Report:
+        side, report = SnapshotSide(directory, choice), Report()
+        for name, state in (await side.topics(lambda _: True)).items():
+            [extent] = state.partitions
+            offset = extent.start
+            while offset < extent.stable:
+                fetched = await side.read(KavkaPartition(name, 0), offset, extent.stable, 1 << 20)
+                records = (each for batch in fetched.batches for each in batch.records()[0])
+                found.update((name, r.offset, r.timestamp, r.key, r.value) for r in records)
+                offset = fetched.next_offset
+        side.annotate(report, lambda _: True)
+        return report
+
+    async def collect_all() -> None:
+        report = await collect(choice)
+        assert not any("pruned" in each for each in report.lost)
+        notes = str(report.not_copied) if follows_notes else ""
+        for number in set(re.findall(r"--snapshot (\d+)", notes)):
+            await collect(Choice(snapshot=int(number)))
+
+    found: set[tuple[Any, ...]] = set()
+    asyncio.run(collect_all())
+    return found
 
 
 def finished_files(directory: Path) -> dict[Path, bytes]:

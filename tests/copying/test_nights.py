@@ -9,6 +9,9 @@ from typing import Any
 
 import pytest
 
+from kavka.client.copy.model import now_ms
+from kavka.client.copy.prune import prune
+from kavka.client.copy.restore import Choice
 from tests.copying.helpers import (
     await_end,
     backup,
@@ -24,6 +27,7 @@ from tests.copying.helpers import (
     producer,
     purge,
     read,
+    restorable,
     send,
     transact,
     transactional,
@@ -132,3 +136,59 @@ def test_every_remaining_snapshot_restores_and_the_size_levels_off(
     print("kills:", sum(kills), "sizes:", sizes[9::10])
     assert sum(kills) > 20
     assert max(sizes[60:]) < 1.2 * max(sizes[:30])
+
+
+def records(broker: BrokerProcess) -> set[tuple[Any, ...]]:
+    names = [each for each in must(broker, "topics --list").split() if not each.startswith("_")]
+    return {(n, r[0], r[1][1], r[2], r[3]) for n in names for r in read(broker, n)}
+
+
+def test_every_moment_of_a_window_restores_through_pauses_and_changes_of_policy(
+    tmp_path: Path,
+) -> None:
+    rng, directory = random.Random(2), tmp_path / "backup"
+    pauses = {*range(20, 32), *range(45, 48), *range(60, 69)}
+    moments, copied, sizes, kills, checked = [], set(), [], 0, 0
+    with running_broker(tmp_path / "data", {"log.cleaner.backoff.ms": "50"}) as source:
+        for name in ("table", "mixed"):
+            fill(source, name, *TABLE, "delete.retention.ms=500")
+        fill(source, "events")
+        for night in range(1, 91):
+            if night % 5 == 1:
+                fill(source, f"scratch{night}")
+            if night % 5 == 2 and night > 15:
+                must(source, f"topics --delete --topic scratch{night - 16}")
+            client = producer(source, batch_size=2000)
+            for policy in (rng.choice(["compact", "delete"]) for _ in range(2)):
+                must(source, f"configs --alter --topic mixed --add-config cleanup.policy={policy}")
+                for name in ["table", "mixed"] * 150:
+                    value = rng.choice([None, *[rng.randbytes(100)] * 9])
+                    client.produce(name, value, f"k{rng.randrange(100)}")
+                send(client, "events", range(50))
+            purge(source, "events", max(bounds(source, "events")[1] - 350, 1))
+            moments.append((now_ms() + 1, records(source)))
+            if night in pauses:
+                continue
+            if night % 3 == 0:
+                kills += is_killed(rng.randint(1, 8), *line(source, directory))
+            assert "generation" not in str(copy(source, directory)["warnings"])
+            copied |= restorable(directory, Choice())
+            window = moments[-7:]
+            keep_ms = backup("list", directory)[-1]["time_ms"] - window[0][0] + 1
+            if night % 4 == 0:
+                arguments = "--keep-within", f"{keep_ms // 1000 + 1}s"
+                kills += is_killed(rng.randint(1, 8), "backup", "prune", str(directory), *arguments)
+            assert not prune(directory, 1, keep_ms, dry_run=False).errors
+            for until, held in window:
+                assert not (held & copied) - restorable(directory, Choice(until)), night
+                checked += 1
+            sizes.append(sum(each.stat().st_size for each in directory.rglob("*.*")))
+            if night % 15 == 0 or night - 1 in pauses:
+                until, held = window[0]
+                settings = {"log.cleaner.enable": "false"}
+                with running_broker(tmp_path / str(night), settings) as target:
+                    report = copy(directory, target, "--until", str(until))
+                    assert "pruned" not in str(report["lost"])
+                    assert not (held & copied) - records(target), night
+    print("kills:", kills, "moments:", checked, "sizes:", sizes[5::6])
+    assert max(sizes[-10:]) < 1.5 * max(sizes[:20])

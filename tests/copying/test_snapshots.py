@@ -10,6 +10,7 @@ import pytest
 
 from kavka.client.copy import backup as backup_side
 from kavka.client.copy import backup_run, history, prune
+from kavka.client.copy.restore import Choice
 from kavka.client.copy.store import Store
 from tests.copying.helpers import (
     backup,
@@ -28,6 +29,7 @@ from tests.copying.helpers import (
     purge,
     read,
     refusal,
+    restorable,
     send,
     send_after_gap,
 )
@@ -46,6 +48,12 @@ def flip(path: Path, position: int) -> None:
     data = bytearray(path.read_bytes())
     data[position] ^= 1
     path.write_bytes(data)
+
+
+def unpack(version: str, directory: Path) -> None:
+    with tarfile.open(Path(__file__).with_name(f"backup-{version}.tar.gz")) as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
+        archive.extractall(directory)
 
 
 def test_a_restore_names_a_hole_and_can_leave_out_what_was_deleted(
@@ -245,6 +253,129 @@ def test_pruning_compacts_only_what_the_source_had_compacted(
     assert offsets(old, f"{topic}-clean") == [0, *range(50, 61), *range(70, 81)]
 
 
+def test_a_tombstone_stays_as_long_as_the_source_has_it(
+    new: BrokerProcess, topic: str, tmp_path: Path
+) -> None:
+    def has_tombstone() -> bool:
+        """Run the job after more compaction, and return whether the backup has the tombstone."""
+        send(producer(new), topic, range(100))
+        send(producer(new), topic, [0], key="last")
+        wait_for("compaction", lambda: len(read(new, topic)) <= 14)
+        copy(new, tmp_path, "--topic", topic)
+        backup("prune", tmp_path, "--keep-last", "1")
+        return None in {each[4] for each in restorable(tmp_path, Choice())}
+
+    create(new, topic, *COMPACTED)
+    send(producer(new), topic, [0], key="gone")
+    copy(new, tmp_path, "--topic", topic)
+    send(producer(new), topic, [0], key="gone", value=None, timestamp=1000)
+    assert all(has_tombstone() for _ in range(4))
+    must(new, f"topics --delete --topic {topic}")
+
+    topic += "-brief"
+    create(new, topic, *COMPACTED, "delete.retention.ms=1")
+    send(producer(new), topic, [0], key="gone")
+    send(producer(new), topic, [0], key="gone", value=None)
+    shutil.rmtree(tmp_path)
+    copy(new, tmp_path, "--topic", topic)
+    assert None in {each[4] for each in restorable(tmp_path, Choice())}
+    wait_for("the tombstone's removal", lambda: not has_tombstone())
+    assert b"gone" not in {each[3] for each in restorable(tmp_path, Choice())}
+
+
+def test_a_window_outlasts_a_pause_and_a_stop_of_the_job(
+    old: BrokerProcess,
+    new: BrokerProcess,
+    topic: str,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def on(day: int) -> None:
+        for module in (backup_side, prune):
+            monkeypatch.setattr(module, "now_ms", lambda: day * 86_400_000)
+
+    fill(old, topic)
+    fill(old, f"{topic}-other")
+    for day in (1, 2, 50):
+        on(day)
+        if day == 50:
+            must(old, f"topics --delete --topic {topic}")
+        copy(old, tmp_path, "--topic", f"{topic}.*")
+    for day in (50, 500):
+        on(day)
+        assert backup("prune", tmp_path, "--keep-within", "30d")["kept"] == [2, 3]
+    assert copy(tmp_path, new, "--fail-on-loss")["topics"][topic]["records"] == 20
+    copy(old, tmp_path, "--topic", f"{topic}.*")
+    assert backup("prune", tmp_path, "--keep-within", "30d")["removed_topics"] == [topic]
+
+
+def test_the_units_of_a_window(
+    old: BrokerProcess, topic: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fill(old, topic)
+    monkeypatch.setattr(backup_side, "now_ms", lambda: 1_609_459_200_000)  # 2021-01-01
+    copy(old, tmp_path, "--topic", topic)
+    for text, date in {
+        "6m": "2020-12-31T23:54",
+        "6min": "2020-12-31T23:54",
+        "2w": "2020-12-18T00:00",
+        "1mo": "2020-12-01T00:00",
+        "1y": "2020-01-01T00:00",
+        "9999999999y": "1970-01-01T00:00",
+    }.items():
+        done = run("backup", "prune", str(tmp_path), "--keep-within", text)
+        assert f"History removed before: {date}" in done.stdout
+        assert ("6min for minutes, or 6mo for months" in done.stderr) == (text == "6m")
+    for text in ("6", "6M", "6months", "0d"):
+        done = run("backup", "prune", str(tmp_path), "--keep-within", text)
+        assert done.returncode == 2 and "mo (31 days)" in done.stderr
+
+
+def test_a_restore_says_that_its_time_was_pruned(
+    old: BrokerProcess, new: BrokerProcess, topic: str, tmp_path: Path
+) -> None:
+    fill(old, topic)
+    commit(old, topic, topic, 4)
+    copy(old, tmp_path, "--topic", topic)
+    until = "--until", str(int(time.time() * 1000) + 1)
+    send(producer(old), topic, range(10))
+    purge(old, topic, 20)
+    commit(old, topic, topic, 28)
+    copy(old, tmp_path, "--topic", topic)
+    assert not copy(tmp_path, new, "--until", "1000", "--dry-run")["lost"]
+    backup("prune", tmp_path, "--keep-last", "1")
+    report = copy(tmp_path, new, *until, "--group", topic)
+    assert "were pruned" in report["lost"][0] and not report["groups"]
+    assert "--fail-on-loss" in refusal(tmp_path, new, *until, "--fail-on-loss")
+    assert "not known" in refusal(tmp_path, old, *until, "--offsets-only", "--group", topic)
+    assert committed(old, topic, topic)[0] == 28
+    for options in ((), ("--until", "2999-01-01"), ("--snapshot", "2")):
+        assert copy(tmp_path, new, *options, "--fail-on-loss")["groups"] == [topic]
+
+
+def test_a_spell_of_compaction_starts_no_generation(
+    old: BrokerProcess, new: BrokerProcess, topic: str, tmp_path: Path
+) -> None:
+    def is_compacted() -> bool:
+        send(producer(new), topic, range(10))
+        return offsets(new, topic)[1] >= 500
+
+    create(new, topic, *COMPACTED[1:])
+    send(producer(new), topic, [0], key="once")
+    for _ in range(2):
+        send(producer(new), topic, range(250))
+    copy(new, tmp_path, "--topic", topic)
+    records = read(new, topic)
+    alter = f"configs --alter --topic {topic} --add-config cleanup.policy="
+    must(new, f"{alter}compact")
+    wait_for("compaction", is_compacted)
+    must(new, f"{alter}delete")
+    assert not copy(new, tmp_path, "--topic", topic)["warnings"]
+    copy(new, tmp_path, "--topic", topic, "--verify")
+    copy(tmp_path, old)
+    assert read(old, topic)[:501] == records
+
+
 def test_pruning_does_not_take_the_unused_offsets_of_a_copy_for_compaction(
     old: BrokerProcess, new: BrokerProcess, topic: str, tmp_path: Path
 ) -> None:
@@ -292,9 +423,7 @@ def test_a_backup_of_0_5_is_restored_continued_and_pruned(
     old: BrokerProcess, tmp_path: Path
 ) -> None:
     """The archive has a broker's data, and its backup after each of four transactions."""
-    with tarfile.open(Path(__file__).with_name("backup-0.5.0.tar.gz")) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
-        archive.extractall(tmp_path)
+    unpack("0.5.0", tmp_path)
     directory = tmp_path / "backup"
     files = finished_files(directory)
     with running_broker(tmp_path / "data") as broker:
@@ -317,6 +446,30 @@ def test_a_backup_of_0_5_is_restored_continued_and_pruned(
         assert not any(each.exists() for each in files)
         copy(directory, old, "--as", "pruned")
         assert read(old, "pruned") == read(broker, "orders")
+
+
+def test_a_backup_of_0_6_is_continued_pruned_and_restored(
+    old: BrokerProcess, tmp_path: Path
+) -> None:
+    """The backup was pruned to snapshots 3 and 4, between which the topic ``gone`` was deleted."""
+    unpack("0.6.0", tmp_path)
+    directory = tmp_path / "backup"
+    records = restorable(directory, Choice())
+    with running_broker(tmp_path / "data", {"log.retention.ms": "-1"}) as broker:
+        assert "were pruned" in copy(directory, tmp_path / "early", "--until", "1000")["lost"][0]
+        send(producer(broker), "orders", range(5))
+        assert not copy(broker, directory, "--fail-on-loss")["warnings"]
+        result = backup("prune", directory, "--keep-within", "100y")
+        assert result["kept"] == [3, 4, 5]
+        assert result["removed_before_ms"] == backup("list", directory)[0]["time_ms"]
+        assert records < restorable(directory, Choice())
+        assert backup("prune", directory, "--keep-last", "1")["removed_topics"] == ["gone"]
+        copy(broker, directory, "--verify")
+        for name in ("orders", "table"):
+            copy(directory, old, "--topic", name, "--as", f"{name}-6", "--fail-on-loss")
+            restored = read(old, f"{name}-6")
+            assert restored and all(each in restored for each in read(broker, name))
+        assert committed(old, "billing", "orders-6")[0] == 40
 
 
 @pytest.mark.long

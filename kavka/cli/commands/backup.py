@@ -12,15 +12,26 @@ from kavka.cli.options import JSON
 from kavka.cli.output import format_time, print_json, print_table, sanitize
 
 _DIRECTORY: Final = click.argument("directory", type=click.Path(file_okay=False, path_type=Path))
-_UNIT_MS: Final = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+# A month and a year are never shorter than in the calendar.
+_DAYS: Final = {"d": 1, "w": 7, "mo": 31, "y": 366}
+_SECONDS: Final = {"s": 1, "m": 60, "min": 60, "h": 3600} | {u: n * 86400 for u, n in _DAYS.items()}
+_UNITS: Final = "s, min, h, d, w, mo (31 days) or y (366 days)"
 
 
-def _duration(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
+def _duration(_context: click.Context, option: click.Parameter, text: str | None) -> int | None:
     if text is None:
         return None
-    if not re.fullmatch(r"[1-9][0-9]{0,9}[smhd]", text):
-        raise click.BadParameter("use a positive number and s, m, h or d, such as 30d")
-    return int(text[:-1]) * _UNIT_MS[text[-1]]
+    match = re.fullmatch(r"([1-9][0-9]{0,9})([a-z]+)", text)
+    if not match or match[2] not in _SECONDS:
+        raise click.BadParameter(f"use a positive number and {_UNITS}, such as 30d")
+    number, unit = match.groups()
+    if unit == "m" and option.name == "keep_within":  # restic and borg take it for months
+        click.echo(
+            f"Warning: --keep-within {text} means minutes. Write {number}min for minutes, or "
+            f"{number}mo for months",
+            err=True,
+        )
+    return int(number) * _SECONDS[unit] * 1000
 
 
 @contextmanager
@@ -74,7 +85,7 @@ def list_snapshots(directory: Path, as_json: bool) -> int:
     "--max-age",
     callback=_duration,
     metavar="DURATION",
-    help="Fail unless a backup run has succeeded within this time, such as 26h.",
+    help=f"Fail unless a backup run has succeeded within this time, such as 26h. Units: {_UNITS}.",
 )
 @JSON
 def check(directory: Path, max_age: int | None, as_json: bool) -> int:
@@ -109,7 +120,8 @@ def check(directory: Path, max_age: int | None, as_json: bool) -> int:
     "--keep-within",
     callback=_duration,
     metavar="DURATION",
-    help="Keep the snapshots within this time of the latest one, such as 30d.",
+    help="Keep all that the source held within this time before the latest snapshot, such as 30d. "
+    f"Units: {_UNITS}.",
 )
 @click.option("--dry-run", is_flag=True, help="Show what would be removed, and change nothing.")
 @JSON
@@ -127,6 +139,8 @@ def prune(
     if as_json:
         print_json(result)
     else:
+        if result.removed_before_ms is not None:
+            click.echo(f"History removed before: {format_time(result.removed_before_ms)}")
         click.echo(f"Snapshots kept: {len(result.kept)}")
         click.echo(f"Snapshots removed: {', '.join(map(str, result.removed)) or 'none'}")
         freed = byte_size(max(result.freed_bytes, 0))

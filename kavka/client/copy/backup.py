@@ -178,7 +178,7 @@ class BackupSide:
     def finish(self, failed_topics: Iterable[str], errors: Iterable[str]) -> None:
         """Make the snapshot of the pass the latest one."""
         content, snapshot = self.store.manifest, self.snapshot
-        snapshot.id = content.next_snapshot
+        snapshot.id, snapshot.end_ms = content.next_snapshot, now_ms()
         snapshot.failed_topics, snapshot.errors = sorted(failed_topics), list(errors)
         for topic in snapshot.topics.values():
             content.generations[topic.generation].finished = topic

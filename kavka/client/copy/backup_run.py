@@ -13,6 +13,7 @@ from kavka.client.copy.batches import cleaned_offset
 from kavka.client.copy.copier import Copier, Options
 from kavka.client.copy.manifest import Span, Topic
 from kavka.client.copy.model import (
+    READ_BYTES,
     CopyError,
     Defect,
     Diverged,
@@ -44,7 +45,7 @@ class BackupRun(Copier):
         self._next_snapshot = 0.0  # monotonic time
         self._takes_snapshot = True  # after the current pass
         self._known_damage = self._store.suspects()
-        self._cleaned: dict[TopicPartition, int] = {}  # in the current pass
+        self._spans: dict[TopicPartition, Span] = {}  # in the current pass
         self._unmatched: list[CopyError] = []
 
     async def run(self, on_retry: Callable[[str], None], *, is_last: bool = True) -> None:
@@ -136,7 +137,7 @@ class BackupRun(Copier):
 
     async def _transfer(self, pair: Pair) -> None:
         tp, ours = pair.target.tp, pair.source.extent
-        partition, before = self._backup.partition(tp), self._span_before(tp)
+        partition, before = self._backup.partition(tp), self._span_before(tp) or Span(0, 0)
         await self._repair(pair)
         if partition.end < ours.start:
             if self._was_begun(tp):
@@ -148,9 +149,13 @@ class BackupRun(Copier):
             if defect.stop > partition.end:
                 partition.add_defect(defect)
         await super()._transfer(pair)
-        self._cleaned[tp] = before.cleaned if before else 0
+        span = self._spans[tp] = Span(ours.start, ours.stable, before.cleaned, before.tombstones)
         if self._takes_snapshot and configs.is_compacted(pair.topic):
-            self._cleaned[tp] = await self._find_cleaned(pair, max(self._cleaned[tp], ours.start))
+            span.cleaned = await self._find_cleaned(pair, max(span.cleaned, ours.start))
+            # Only where pruning could remove one, since this decodes the records.
+            span.tombstones = await self._find_tombstone(
+                pair, max(span.tombstones, ours.start), min(partition.compacted, ours.stable)
+            )
 
     def _was_begun(self, tp: TopicPartition) -> bool:
         """Return whether a run has reached a partition, and not merely listed it."""
@@ -197,6 +202,18 @@ class BackupRun(Copier):
             if (found := cleaned_offset(fetched, offset, needs_proof=True)) is not None:
                 return max(found, known)
         return known
+
+    async def _find_tombstone(self, pair: Pair, offset: int, stop: int) -> int:
+        """Return the offset of the source's first tombstone in a range, or else the range's end."""
+        while offset < stop:
+            async with self._large_reads:
+                fetched = await self._source.read(pair.source.tp, offset, stop, READ_BYTES)
+                await self._throttle(len(fetched.data))
+            for record in (each for batch in fetched.batches for each in batch.records()[0]):
+                if record.value is None:
+                    return record.offset
+            offset = fetched.next_offset
+        return offset
 
     # -- damage -----------------------------------------------------------------------------
 
@@ -257,7 +274,7 @@ class BackupRun(Copier):
     def _record_topics(self, pairs: Mapping[TopicPartition, Pair]) -> None:
         snapshot, number = self._backup.snapshot, self._store.manifest.next_snapshot
         for pair in pairs.values():  # a topic's partitions are in order
-            tp, topic, ours = pair.target.tp, pair.topic, pair.source.extent
+            tp, topic = pair.target.tp, pair.topic
             if tp.partition == 0:
                 old, generation = snapshot.topics.get(tp.topic), self._backup.generations[tp.topic]
                 if old and old.generation != generation:
@@ -273,8 +290,7 @@ class BackupRun(Copier):
                     topic.configs,
                     [],
                 )
-            span = Span(ours.start, ours.stable, self._cleaned.pop(tp))
-            snapshot.topics[tp.topic].partitions.append(span)
+            snapshot.topics[tp.topic].partitions.append(self._spans.pop(tp))
 
     def _record_deleted_offsets(
         self, groups: Mapping[str, GroupState | Exception], topics: set[str]

@@ -68,6 +68,7 @@ class Span(msgspec.Struct):
     start: int
     end: int
     cleaned: int = 0  # the source had compacted at least the records below this offset
+    tombstones: int = 0  # the source had no tombstone below this offset
 
 
 class Topic(msgspec.Struct):
@@ -117,6 +118,7 @@ class Snapshot(msgspec.Struct):
     access: Access = msgspec.field(default_factory=Access)
     failed_topics: list[str] = []
     errors: list[str] = []
+    end_ms: int = 0  # the run saw the source between ``time_ms`` and this time; 0 in version 0.6
 
 
 class Manifest(msgspec.Struct):

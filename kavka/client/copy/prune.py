@@ -1,5 +1,7 @@
 """``kavka backup prune``: removing old snapshots, and the records that only they need.
 
+A record is removed only if the oldest remaining snapshot shows that the source no longer had it.
+
 New files are written first, then the manifest, and only then are files removed. A killed run
 therefore leaves a valid backup, and at most some files that the next run removes.
 """
@@ -7,6 +9,7 @@ therefore leaves a valid backup, and at most some files that the next run remove
 from collections.abc import Iterator
 from contextlib import nullcontext
 from hashlib import blake2b
+from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
@@ -34,10 +37,11 @@ class Pruned(msgspec.Struct):
     compacted: list[str] = []  # partitions
     freed_bytes: int = 0  # in a dry run, without what compaction would free
     errors: list[str] = []
+    removed_before_ms: int | None = None  # every later time can still be restored
 
 
 def prune(directory: Path, keep_last: int, keep_ms: int, *, dry_run: bool) -> Pruned:
-    """Keep the last snapshots and the recent ones. Raises CopyError and OSError."""
+    """Keep the last snapshots and a window of time. Raises CopyError and OSError."""
     Store(directory)  # leave no lock file in a directory that is not ours
     with nullcontext() if dry_run else locked(directory):
         store = Store(directory)
@@ -45,11 +49,10 @@ def prune(directory: Path, keep_last: int, keep_ms: int, *, dry_run: bool) -> Pr
         times = content.times
         if not times:
             return Pruned([], [])
-        # From the latest snapshot, so that the history of a job that has stopped does not run out.
-        since = min(times[max(times)], now_ms()) - keep_ms
-        first = min([*times][-keep_last:] + [n for n in times if keep_ms and times[n] >= since])
-        result = Pruned([n for n in times if n >= first], [n for n in times if n < first])
-        oldest = store.snapshot(first)
+        oldest = _oldest_needed(store, keep_last, keep_ms)
+        result = Pruned([n for n in times if n >= oldest.id], [n for n in times if n < oldest.id])
+        first = result.kept[0]  # an earlier pruning may have removed more than this one
+        result.removed_before_ms = times[first] if first > 1 else oldest.time_ms
         for number in result.removed:
             del content.snapshots[number]
         result.removed_topics = _forget(content, oldest)
@@ -74,6 +77,22 @@ def prune(directory: Path, keep_last: int, keep_ms: int, *, dry_run: bool) -> Pr
             store.seal()
         result.freed_bytes = size - sum(store.sizes().values())
         return result
+
+
+def _oldest_needed(store: Store, keep_last: int, keep_ms: int) -> Snapshot:
+    """Return the oldest snapshot to keep, or an empty one if nothing may be removed.
+
+    Only a run that ended before the window shows what the source had deleted by its start.
+    """
+    times = store.manifest.times
+    first = [*times][-keep_last:][0]
+    if not keep_ms:
+        return store.snapshot(first)
+    # From the latest snapshot, so that the history of a job that has stopped does not run out.
+    since = max(min(times[max(times)], now_ms()) - keep_ms, 0)
+    earlier = [*takewhile(lambda n: n <= first and times[n] < since, times)]
+    found = map(store.snapshot, reversed(earlier))
+    return next((each for each in found if each.end_ms < since), Snapshot(time_ms=since))
 
 
 def _forget(content: Manifest, oldest: Snapshot) -> list[str]:
@@ -108,9 +127,10 @@ class _Compaction:
     ) -> None:
         self._store, self._tp, self._partition = store, tp, partition
         self._origin = store.manifest.generations[topic.generation].origin
-        cleaned = topic.partitions[tp.partition].cleaned
-        self._stop = max((s.end for s in partition.segments if s.end <= cleaned), default=0)
-        self._tombstone_ms = topic.time_ms - int(topic.configs.get("delete.retention.ms", 0))
+        span = topic.partitions[tp.partition]
+        self._stop = max((s.end for s in partition.segments if s.end <= span.cleaned), default=0)
+        # A tombstone must outlast the values that it deletes, also if the source lacks both.
+        self._tombstones = min(span.tombstones, partition.compacted)
 
     def _segments(self, stop: int) -> list[Segment]:
         return [each for each in self._partition.segments if each.start < stop]
@@ -125,10 +145,9 @@ class _Compaction:
         """Compact the partition, or return what prevents it."""
         if any(self._store.check(self._tp, each) for each in self._segments(self._stop)):
             return "it is damaged. Run kavka backup check"
-        earlier = self._partition.compacted
         try:
             while self._partition.compacted < self._stop:
-                self._round(earlier)
+                self._round()
         except KafkaError as error:
             return str(error)
         return None
@@ -151,18 +170,14 @@ class _Compaction:
                     return latest, batch.stop
         return latest, self._stop
 
-    def _round(self, earlier: int) -> None:
-        """Remove overwritten records, and old tombstones that an earlier pruning has seen."""
+    def _round(self) -> None:
+        """Remove overwritten records, and the tombstones that the source had removed."""
         partition, (latest, mapped) = self._partition, self._map_keys()
 
         def is_needed(record: Record) -> bool:
             if record.key is None:
                 return True
-            if (
-                record.value is None
-                and record.offset < earlier
-                and record.timestamp < self._tombstone_ms
-            ):
+            if record.value is None and record.offset < self._tombstones:
                 return False
             return latest.get(_digest(record.key), 0) <= record.offset
 
