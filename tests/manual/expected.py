@@ -146,7 +146,15 @@ EXPECTED = {
             " --until 2040-01-31T09:00": "Groups: billing"
         },
     ),
-    "docs/copy.md": Expected(RUNNING, shows={"(": "No damage."}),
+    "docs/copy.md": Expected(
+        RUNNING,
+        shows={"(": "No damage."},
+        not_run={
+            "rclone copy ./backup remote:backup --exclude '/manifest*' &&": (
+                "tests/copying/test_upload.py runs it"
+            )
+        },
+    ),
     "docs/cluster.md": Expected(
         RUNNING,
         by_hand={
