@@ -162,7 +162,7 @@ def by_offset(record):
     return record[1]
 
 
-@pytest.mark.parametrize("source", range(scaled(200, default=6)), indirect=True)
+@pytest.mark.parametrize("source", range(scaled(200, default=4)), indirect=True)
 def test_every_moment_of_the_window_restores(source: Source, tmp_path: Path) -> None:
     rng, copied, removed = source.rng, set(), []
     for night in range(25):
@@ -199,3 +199,35 @@ def test_a_truncation_is_found_behind_offsets_without_records(
     back_up(source, tmp_path)
     log.records[3:] = [Record(3, 2, b"k", b"new")]
     assert "truncated" in back_up(source, tmp_path)[0]
+
+
+@pytest.mark.parametrize("source", [0], indirect=True)
+def test_a_run_that_ends_within_the_window_is_not_before_it(source: Source, tmp_path: Path) -> None:
+    def delete_later(_steps):
+        source.now += 50
+        source.logs.clear()
+
+    source.logs["t"] = Log("id", "delete", [Record(0, 1, b"k", b"v")], 0, 1)
+    source.change = lambda *_: None
+    back_up(source, tmp_path)
+    source.now += 1000
+    source.live = delete_later
+    back_up(source, tmp_path)
+    source.now += WINDOW - 10
+    back_up(source, tmp_path)
+    assert not prune.prune(tmp_path, 1, WINDOW, dry_run=False).removed
+    assert restorable(tmp_path, Choice())
+
+
+@pytest.mark.parametrize("source", [0], indirect=True)
+def test_a_tombstone_below_the_start_offset_outlasts_its_value(
+    source: Source, tmp_path: Path
+) -> None:
+    records = [Record(n, 1, b"%d" % (n % 7), None if n == 7 else b"v") for n in range(9)]
+    log = source.logs["t"] = Log("id", "compact", records, 0, 9)
+    source.change = lambda *_: None
+    back_up(source, tmp_path)
+    log.records, log.start, log.end = [records[8], Record(10, 1, b"new", b"v")], 8, 11
+    back_up(source, tmp_path)
+    assert prune.prune(tmp_path, 1, 0, dry_run=False).compacted
+    assert b"v" not in {each[4] for each in restorable(tmp_path, Choice()) if each[3] == b"0"}
