@@ -32,6 +32,8 @@ from tests.copying.helpers import (
     read,
     refusal,
     send,
+    transact,
+    transactional,
 )
 from tests.support.broker_process import BrokerProcess, free_port, running_broker, wait_for
 from tests.support.cli import run
@@ -144,6 +146,21 @@ def test_a_source_without_topic_ids_is_checked_by_its_records(
         assert "but the source at 0" in refusal(old, new)
         send(producer(old), topic, range(30))
         assert "truncated or recreated: the records at offset" in refusal(old, new)
+
+
+def test_a_source_that_has_aborted_records_in_place_of_the_copied_ones_is_refused(
+    new: BrokerProcess, topic: str, tmp_path: Path
+) -> None:
+    with running_broker(tmp_path / "data", {"compatibility": "1.1.0"}) as old:
+        fill(old, topic)
+        for target in (new, tmp_path / "backup"):
+            copy(old, target)
+        must(old, f"topics --delete --topic {topic}")
+        create(old, topic)
+        transact(transactional(old, topic), topic, 30, aborts=True)
+        await_end(old, topic, 31)
+        assert "truncated or recreated: the source lacks" in refusal(old, new)
+        assert "new generation" in copy(old, tmp_path / "backup")["warnings"][0]
 
 
 def test_expired_records_are_reported_and_a_backup_keeps_its_own(

@@ -6,7 +6,7 @@ from typing import Final
 
 from kavka.client.consumer.batches import Batch
 from kavka.client.copy import configs
-from kavka.client.copy.batches import origin_in, trimmed, with_markers
+from kavka.client.copy.batches import cleaned_offset, origin_in, trimmed, with_markers
 from kavka.client.copy.model import (
     READ_BYTES,
     CopyError,
@@ -127,14 +127,16 @@ class Pair:
     async def _divergence(self, start: int) -> str | None:
         """Describe how the source contradicts its copy, whose last batch is at ``start``.
 
-        Records that the source lacks prove nothing: its policy may have been ``compact`` for a
-        while, or it was truncated and has transaction markers there now. So its last record
-        below the copy's end decides.
+        The source may lack records because its policy was ``compact`` for a while. That leaves
+        unused offsets, and then its last record below the copy's end decides.
         """
         floor, end = max(self.source.extent.start, self.target.extent.start), self.target.extent.end
         start = max(start, floor)
-        if not await self._difference(start, end, is_whole=False):
+        if not (difference := await self._difference(start, end, is_whole=False)):
             return None
+        fetched = await self.source.side.read(self.source.tp, start, end, READ_BYTES)
+        if cleaned_offset(fetched, start) is None:
+            return difference  # it has other records there, aborted ones or markers
         while start > floor and not await self.source.has_records(start, end):
             start = max(floor, end - 2 * (end - start))
         return await self._difference(start, end, is_whole=False, allows_extra=True)
