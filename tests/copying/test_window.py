@@ -220,6 +220,20 @@ def test_a_run_that_ends_within_the_window_is_not_before_it(source: Source, tmp_
 
 
 @pytest.mark.parametrize("source", [0], indirect=True)
+def test_a_run_whose_clock_was_behind_is_not_before_the_window(
+    source: Source, tmp_path: Path
+) -> None:
+    source.logs["t"] = Log("id", "delete", [Record(0, 1, b"k", b"v")], 0, 1)
+    source.change = lambda *_: None
+    back_up(source, tmp_path)
+    source.logs.clear()
+    for source.now in (5, 20_000):
+        back_up(source, tmp_path)
+    assert not prune.prune(tmp_path, 1, WINDOW, dry_run=False).removed
+    assert restorable(tmp_path, Choice())
+
+
+@pytest.mark.parametrize("source", [0], indirect=True)
 def test_a_tombstone_below_the_start_offset_outlasts_its_value(
     source: Source, tmp_path: Path
 ) -> None:

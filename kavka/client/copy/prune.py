@@ -90,8 +90,9 @@ def _oldest_needed(store: Store, keep_last: int, keep_ms: int) -> Snapshot:
         return store.snapshot(first)
     # From the latest snapshot, so that the history of a job that has stopped does not run out.
     since = max(min(times[max(times)], now_ms()) - keep_ms, 0)
-    earlier = [*takewhile(lambda n: n <= first and times[n] < since, times)]
-    found = map(store.snapshot, reversed(earlier))
+    earlier = takewhile(lambda n: n <= first and times[n] < since, times)
+    # By time, since a run whose clock was behind may really lie within the window.
+    found = map(store.snapshot, sorted(earlier, key=lambda n: (times[n], n), reverse=True))
     return next((each for each in found if each.end_ms < since), Snapshot(time_ms=since))
 
 
