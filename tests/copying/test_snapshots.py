@@ -351,6 +351,8 @@ def test_a_restore_says_that_its_time_was_pruned(
     assert committed(old, topic, topic)[0] == 28
     for options in ((), ("--until", "2999-01-01"), ("--snapshot", "2")):
         assert copy(tmp_path, new, *options, "--fail-on-loss")["groups"] == [topic]
+    report = copy(tmp_path, new, *until, "--snapshot", "2", "--topic", topic, "--as", f"{topic}-2")
+    assert "were pruned" in report["lost"][0] and report["groups"] == [topic]
 
 
 def test_a_spell_of_compaction_starts_no_generation(

@@ -64,10 +64,11 @@ class SnapshotSide(BackupSide):
             if each.finished and each.finished.snapshot > self.snapshot.id:
                 self._held.setdefault(each.name, each.finished)
         self.generations = {name: each.generation for name, each in self._held.items()}
+        is_unknown = self._is_pruned and not choice.snapshot
         for group in self.snapshot.groups.values():
             for name in list(group.offsets):
                 is_other = self._held.get(name) is not self.snapshot.topics.get(name)
-                if is_other or self._is_pruned or (choice.exact and name in group.deleted):
+                if is_other or is_unknown or (choice.exact and name in group.deleted):
                     group.forget(name)
 
     async def topics(self, wanted: Selector) -> Mapping[str, TopicState | Exception]:
