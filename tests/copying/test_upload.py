@@ -92,3 +92,14 @@ def test_an_upload_can_be_killed_at_any_point(
                 break
     assert sizes(remote) == sizes(local)
     assert len(seen) > 3 and not any(each.suffix == ".log" for each in first.keys() & seen[-1])
+
+
+def test_a_manifest_of_the_same_size_is_uploaded(tmp_path: Path) -> None:
+    """Some remotes, such as plain WebDAV, keep no times."""
+    manifest = tmp_path / "backup/manifest.json"
+    manifest.parent.mkdir()
+    for text in ("old", "new"):
+        manifest.write_text(text)
+        os.utime(manifest, (1e9, 1e9))
+        list(pauses(tmp_path))
+    assert (tmp_path / "remote/backup/manifest.json").read_text() == "new"
