@@ -7,6 +7,7 @@ from pathlib import Path
 from tests.support.broker_process import running_broker
 from tests.support.kafka_node import KafkaNode
 
+RELEASE = "4.4"
 SHARED_SETTINGS = {
     # No timer may change the brokers' state while a sequence runs.
     "log.retention.ms": "-1",
@@ -48,7 +49,7 @@ KAVKA_SETTINGS = {
 @contextmanager
 def running_brokers(directory: Path) -> Iterator[tuple[int, int]]:
     """Start both brokers, and yield the ports of Kafka and of Kavka."""
-    kafka = KafkaNode(directory / "kafka", SHARED_SETTINGS | KAFKA_SETTINGS)
+    kafka = KafkaNode(directory / "kafka", SHARED_SETTINGS | KAFKA_SETTINGS, RELEASE)
     try:
         kafka.start()
         with running_broker(directory / "kavka", SHARED_SETTINGS | KAVKA_SETTINGS) as kavka:

@@ -5,5 +5,5 @@ The tests would do so on demand, but with one Maven run per release, for which a
 
 from tests.java import RELEASES, fetch, own_classes
 
-fetch(*RELEASES, "streams-4.3", "compiler")
+fetch(*RELEASES, "4.4", "streams-4.3", "compiler")
 own_classes()

@@ -17,9 +17,12 @@ _CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"  # any 16 bytes
 class KafkaNode:
     """A combined broker and controller whose data directory survives restarts."""
 
-    def __init__(self, directory: Path, settings: Mapping[str, str]) -> None:
+    def __init__(
+        self, directory: Path, settings: Mapping[str, str], release: str = RELEASE
+    ) -> None:
         """Format a data directory under ``directory``. ``settings`` override the base settings."""
         directory.mkdir(parents=True, exist_ok=True)
+        self._release = release
         self.data_dir = directory / "data"
         self.port = free_port()
         controller = free_port()
@@ -41,7 +44,7 @@ class KafkaNode:
         }
         self._config.write_text("".join(f"{key}={value}\n" for key, value in all_settings.items()))
         java.run_tool(
-            RELEASE, "kafka.tools.StorageTool", "format",
+            release, "kafka.tools.StorageTool", "format",
             "-t", _CLUSTER_ID, "-c", str(self._config),
         )  # fmt: skip
         self._process: subprocess.Popen[bytes] | None = None
@@ -54,7 +57,7 @@ class KafkaNode:
         """Start the node and wait until it responds to Metadata requests."""
         with self._log_path.open("ab") as log:
             self._process = subprocess.Popen(
-                java.command(RELEASE, "kafka.Kafka", str(self._config)),
+                java.command(self._release, "kafka.Kafka", str(self._config)),
                 stdout=log,
                 stderr=subprocess.STDOUT,
             )
