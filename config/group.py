@@ -65,9 +65,11 @@ def _inherited(key: str, valid: Range) -> Option:
     return option._replace(broker_key=key)
 
 
-def _streams(name: str, default: int, valid: Range) -> Option:
+def _streams(
+    name: str, default: Value, valid: Range | None, kind: ConfigType = ConfigType.INT
+) -> Option:
     doc = "A config of streams groups (KIP-1071), which Kavka does not support."
-    return _option(name, ConfigType.INT, default, valid, doc)._replace(effective=False)
+    return _option(name, kind, default, valid, doc)._replace(effective=False)
 
 
 GROUP_OPTIONS: Final[Mapping[str, Option]] = table(
@@ -108,6 +110,8 @@ GROUP_OPTIONS: Final[Mapping[str, Option]] = table(
         _streams("streams.assignment.interval.ms", 1_000, AT_LEAST_0),
         _streams("streams.num.standby.replicas", 0, AT_LEAST_0),
         _streams("streams.initial.rebalance.delay.ms", 3_000, AT_LEAST_0),
+        _streams("streams.assignor.name", "sticky", None, ConfigType.STRING),
+        _streams("streams.rack.aware.assignment.tags", (), None, ConfigType.LIST),
     )
 )
 

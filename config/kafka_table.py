@@ -1,4 +1,4 @@
-"""Broker settings of Kafka 1.1 to 4.3 that Kavka does not implement.
+"""Broker settings of Kafka 1.1 to 4.4 that Kavka does not implement.
 
 Each entry says why Kavka does not implement the setting. A setting is accepted if ignoring it is
 harmless, and rejected if ignoring it would weaken security or durability. If ``broker_table`` or
@@ -34,8 +34,9 @@ _ACCEPTED: Final = {
         eligible.leader.replicas.enable unclean.leader.election.interval.ms
         """,
     "share groups are always enabled and use the built-in assignor and persister": """
-        group.share.assignors group.share.enable group.share.initialize.retry.interval.ms
-        group.share.max.groups group.share.persister.class.name share.fetch.max.fetch.records
+        group.share.assignors group.share.dlq.manager.class.name group.share.enable
+        group.share.initialize.retry.interval.ms group.share.max.groups
+        group.share.persister.class.name share.fetch.max.fetch.records
         share.fetch.purgatory.purge.interval.requests
         """,
     "the share coordinator runs on the event loop and writes uncompressed records at once": """
@@ -53,15 +54,21 @@ _ACCEPTED: Final = {
         group.streams.max.size group.streams.max.standby.replicas
         group.streams.min.assignment.interval.ms group.streams.min.heartbeat.interval.ms
         group.streams.min.session.timeout.ms group.streams.num.standby.replicas
-        group.streams.session.timeout.ms
+        group.streams.session.timeout.ms group.streams.acceptable.recovery.lag
+        group.streams.assignor.offload.enable group.streams.assignors
+        group.streams.max.warmup.replicas group.streams.min.task.offset.interval.ms
+        group.streams.num.warmup.replicas group.streams.rack.aware.assignment.tags
+        group.streams.task.offset.interval.ms group.streams.topology.description.plugin.class
         """,
     "the group coordinator runs on the event loop and always supports both protocols": """
         group.consumer.regex.refresh.interval.ms group.coordinator.append.linger.ms
         group.coordinator.background.threads group.coordinator.cached.buffer.max.bytes
         group.coordinator.new.enable group.coordinator.rebalance.protocols group.coordinator.threads
+        group.consumer.assignor.offload.enable group.share.assignor.offload.enable
         """,
     "tiered storage is not supported": """
         follower.fetch.last.tiered.offset.enable log.local.retention.bytes log.local.retention.ms
+        log.remote.copy.lag.bytes log.remote.copy.lag.ms
         remote.fetch.max.wait.ms remote.list.offsets.request.timeout.ms
         remote.log.index.file.cache.total.size.bytes remote.log.index.file.cache.ttl.ms
         remote.log.manager.copier.thread.pool.size remote.log.manager.copy.max.bytes.per.second
@@ -81,6 +88,10 @@ _ACCEPTED: Final = {
     "Kavka has built-in limits for requests and responses": """
         fetch.max.bytes max.request.partition.size.limit sasl.server.max.receive.size
         socket.listen.backlog.size telemetry.max.bytes
+        """,
+    "Kavka has a built-in limit for decompressed batches": "max.decompressed.message.bytes",
+    "a token's audience and issuer are checked as the expected.* settings say": """
+        sasl.oauthbearer.allow.unverified.audience sasl.oauthbearer.allow.unverified.issuer
         """,
     "transaction verification is not configurable": """
         add.partitions.to.txn.retry.backoff.max.ms add.partitions.to.txn.retry.backoff.ms

@@ -42,6 +42,8 @@ MEDIUM: Final = Importance.MEDIUM
 LOW: Final = Importance.LOW
 
 _FUTURE_MS: Final = BROKER_OPTIONS["log.message.timestamp.after.max.ms"].default
+_DECOMPRESSED_BYTES: Final = "max.decompressed.message.bytes"
+_UNLIMITED_BYTES: Final = 2**31 - 9  # the largest array in Java
 
 INTERNAL_SEGMENT_BYTES: Final = "internal.segment.bytes"
 """The name of a topic setting that overrides ``segment.bytes`` in tests.
@@ -157,6 +159,18 @@ _TIERED_STORAGE_ROWS: Final[tuple[_Row, ...]] = (
      "Enable tiered storage. Only false is accepted."),
 )
 
+_COPY_LAG_ROWS: Final[tuple[_Row, ...]] = (
+    ("remote.copy.lag.bytes", LONG, -1, Range(-1), MEDIUM, None,
+     "Bytes of newer records after which a segment is copied to tiered storage."),
+    ("remote.copy.lag.ms", LONG, 0, Range(-1), MEDIUM, None,
+     "Age at which a segment is copied to tiered storage."),
+)
+
+_DECOMPRESSED_BYTES_ROW: Final[_Row] = (
+    _DECOMPRESSED_BYTES, INT, _UNLIMITED_BYTES, Range(1, _UNLIMITED_BYTES), MEDIUM, None,
+    "Maximum size of a decompressed record. Only the default is accepted.",
+)
+
 _INTERNAL_SEGMENT_BYTES_ROW: Final[_Row] = (
     INTERNAL_SEGMENT_BYTES, INT, None, None, LOW, None,
     "Overrides segment.bytes. Meant for tests, since Kafka 4 requires segment.bytes >= 1 MiB.",
@@ -194,6 +208,8 @@ TOPIC_OPTIONS: Final[Mapping[str, Option]] = table(
         *(_option(row, "3.6") for row in _LATER_ROWS),
         *(_option(row, "3.8") for row in _LEVEL_ROWS),
         *(_option(row, "3.9")._replace(effective=False) for row in _TIERED_STORAGE_ROWS),
+        *(_option(row, "4.4")._replace(effective=False) for row in _COPY_LAG_ROWS),
+        _option(_DECOMPRESSED_BYTES_ROW, "4.4")._replace(effective=False),
         _option(_INTERNAL_SEGMENT_BYTES_ROW, "4.1"),
         *(_option(row, "kavka") for row in _OWN_ROWS),
     )
@@ -234,6 +250,7 @@ class TopicConfig:
         "local_retention_bytes",
         "local_retention_ms",
         "max_compaction_lag_ms",
+        "max_decompressed_message_bytes",
         "max_message_bytes",
         "message_downconversion_enable",
         "message_format_version",
@@ -245,6 +262,8 @@ class TopicConfig:
         "min_compaction_lag_ms",
         "min_insync_replicas",
         "preallocate",
+        "remote_copy_lag_bytes",
+        "remote_copy_lag_ms",
         "remote_log_copy_disable",
         "remote_log_delete_on_disable",
         "remote_storage_enable",
@@ -275,6 +294,7 @@ class TopicConfig:
     local_retention_bytes: int
     local_retention_ms: int
     max_compaction_lag_ms: int
+    max_decompressed_message_bytes: int
     max_message_bytes: int
     message_downconversion_enable: bool
     message_format_version: str
@@ -286,6 +306,8 @@ class TopicConfig:
     min_compaction_lag_ms: int
     min_insync_replicas: int
     preallocate: bool
+    remote_copy_lag_bytes: int
+    remote_copy_lag_ms: int
     remote_log_copy_disable: bool
     remote_log_delete_on_disable: bool
     remote_storage_enable: bool
@@ -355,6 +377,8 @@ def validate(overrides: Mapping[str, str | None]) -> None:
             "Tiered storage is not supported, so all records stay on the brokers' disks. Set it to "
             "false or leave it out",
         )
+    if (limit := values.get(_DECOMPRESSED_BYTES, _UNLIMITED_BYTES)) != _UNLIMITED_BYTES:
+        raise invalid(_DECOMPRESSED_BYTES, limit, "Kavka cannot enforce this limit. Leave it out")
     if INTERNAL_SEGMENT_BYTES in overrides:
         as_segment_bytes = TOPIC_OPTIONS["segment.bytes"]._replace(name=INTERNAL_SEGMENT_BYTES)
         as_segment_bytes.parse(overrides[INTERNAL_SEGMENT_BYTES])
