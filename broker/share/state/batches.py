@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from operator import itemgetter
 from typing import Final, Protocol
 
-from kavka.broker.share.state.model import AVAILABLE, StateBatch
+from kavka.broker.share.state.model import ARCHIVING, AVAILABLE, StateBatch
 
 _FIRST: Final = itemgetter(0)
 _LAST: Final = itemgetter(1)
@@ -51,7 +51,8 @@ def merge(stored: list[StateBatch], added: Iterable[StateBatch], start_offset: i
 
 def count_completed(batches: Iterable[StateBatch]) -> int:
     """Return the number of acknowledged or archived offsets in disjoint batches."""
-    return sum(last - first + 1 for first, last, state, _ in batches if state != AVAILABLE)
+    unfinished = (AVAILABLE, ARCHIVING)
+    return sum(last - first + 1 for first, last, state, _ in batches if state not in unfinished)
 
 
 def _precedence(batch: StateBatch) -> tuple[bool, int, int]:

@@ -17,6 +17,7 @@ from kavka.broker.coordination.timers import CallLater, TimerHandle, call_later_
 from kavka.broker.share.state.model import (
     ACKNOWLEDGED,
     ARCHIVED,
+    ARCHIVING,
     AVAILABLE,
     NOT_INITIALIZED,
     UNKNOWN,
@@ -46,7 +47,7 @@ Outcome: TypeAlias = ShareState | KafkaError | None
 Respond: TypeAlias = Callable[[Outcome], None]
 
 _UNCOMPRESSED: Final = 0
-_STORED_STATES: Final = frozenset({AVAILABLE, ACKNOWLEDGED, ARCHIVED})
+_STORED_STATES: Final = frozenset({AVAILABLE, ACKNOWLEDGED, ARCHIVING, ARCHIVED})
 _WRITE_ERRORS: Final = {
     ErrorCode.NOT_LEADER_OR_FOLLOWER: ErrorCode.NOT_COORDINATOR,
     ErrorCode.KAFKA_STORAGE_ERROR: ErrorCode.NOT_COORDINATOR,
@@ -277,6 +278,15 @@ class ShareCoordinator:
             del owned.states[key]
 
         self._store(owned, key, stored.tombstone(), apply, respond)
+
+    def archiving(self, group_ids: set[str]) -> list[SharePartitionKey]:
+        """Return these groups' share partitions in which records wait for their dead letters."""
+        return [
+            key
+            for owned in (self._owned if group_ids else ())
+            for key, stored in owned.states.items()
+            if key.group_id in group_ids and any(each.state == ARCHIVING for each in stored.batches)
+        ]
 
     def _owner(self, key: SharePartitionKey) -> StatePartition:
         """Return the ``__share_group_state`` partition that stores the share partition ``key``.

@@ -11,6 +11,7 @@ from kavka.protocol.errors import KafkaError
 
 AVAILABLE: Final = 0
 ACKNOWLEDGED: Final = 2
+ARCHIVING: Final = 3  # waits for its dead letter (KIP-1191)
 ARCHIVED: Final = 4
 
 UNKNOWN: Final = -1
