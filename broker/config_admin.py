@@ -51,6 +51,8 @@ if TYPE_CHECKING:
 
 log = get_logger("kavka.configs")
 
+_ClusterCheck = Callable[[], Awaitable[str | None]]
+
 
 def _warn_of_ignored(overrides: Mapping[str, str], previous: Mapping[str, str]) -> None:
     if names := dynamic.newly_ignored(overrides, previous):
@@ -176,13 +178,15 @@ class ConfigAdmin:
         *,
         listeners: "Listeners | None" = None,
         keys: "KeyManager | None" = None,
-        missing_keys: "Callable[[], Awaitable[str | None]] | None" = None,
+        missing_keys: _ClusterCheck | None = None,
+        missing_dead_letters: _ClusterCheck | None = None,
     ) -> None:
         """Create the component.
 
         Without ``listeners`` and ``keys``, changes of listeners and encryption keys are stored
         unchecked. ``missing_keys`` returns None if every broker of the cluster supports encryption,
-        and otherwise the reason why a broker cannot encrypt.
+        and otherwise the reason why a broker cannot encrypt. ``missing_dead_letters`` does the
+        same for dead-letter queues.
         """
         self._config = config
         self._node_id = node_id
@@ -193,6 +197,7 @@ class ConfigAdmin:
         self._listeners = listeners
         self._keys = keys
         self._missing_keys = missing_keys
+        self._missing_dead_letters = missing_dead_letters
 
     # -- describe --------------------------------------------------------------------------
 
@@ -401,7 +406,7 @@ class ConfigAdmin:
         if kind is ConfigResourceType.TOPIC:
             self._validate_topic(name, overrides)
             if topic.enables_encryption(overrides, self._store.topic_overrides(name)):
-                await self._require_keys(ErrorCode.INVALID_CONFIG)
+                await self._require(self._missing_keys, ErrorCode.INVALID_CONFIG)
             if not validate_only:
                 await self._write("topics", name, overrides)
             return
@@ -426,7 +431,7 @@ class ConfigAdmin:
             if self._keys is not None:
                 await self._keys.prepare(changed, validate_only=validate_only)
             if not per_broker and changed.get_bool(ENABLE) and not self._config.get_bool(ENABLE):
-                await self._require_keys(ErrorCode.INVALID_REQUEST)
+                await self._require(self._missing_keys, ErrorCode.INVALID_REQUEST)
             if self._listeners is not None:
                 # Bind first, so that an unusable address is rejected before it is stored.
                 rebinding = await self._listeners.prepare(
@@ -449,13 +454,13 @@ class ConfigAdmin:
                 self._listeners.reload_stores(named)
             await self._listeners.settled()
 
-    async def _require_keys(self, code: ErrorCode) -> None:
-        """Raise KafkaError unless every broker of the cluster can encrypt."""
-        if self._missing_keys is None:
+    async def _require(self, check: _ClusterCheck | None, code: ErrorCode) -> None:
+        """Raise KafkaError if ``check`` finds that a broker of the cluster lacks a feature."""
+        if check is None:
             return
         try:
             async with store_timeout():
-                missing = await self._missing_keys()
+                missing = await check()
         except StoreError as error:
             raise store_failure(error) from None
         if missing is not None:
@@ -514,6 +519,14 @@ class ConfigAdmin:
                 "Configs can be set only for a group whose id has at most "
                 f"{GROUP_CONFIG_ID_CHARACTERS_MAX} characters",
             )
+
+        if any(
+            each.name == group.DEAD_LETTER_TOPIC
+            and each.operation == AlterConfigOp.SET
+            and (each.value or "").strip()
+            for each in changes
+        ):
+            await self._require(self._missing_dead_letters, ErrorCode.INVALID_CONFIG)
 
         def edit(overrides: dict[str, str]) -> None:
             is_new = not overrides

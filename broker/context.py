@@ -16,6 +16,7 @@ from kavka.broker.statistics.counters import ApiCounter
 from kavka.broker.transactions.verification import TransactionVerifier
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC
 from kavka.replication import registration
+from kavka.runtime.supervision import start_restarting
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -63,6 +64,7 @@ class Broker:
 
     __slots__ = (
         "_config_admin",
+        "_dead_letter_reminder",
         "_group_configs",
         "_share_persister",
         "advertised_endpoints",
@@ -190,6 +192,7 @@ class Broker:
         self.share_state_on_demand = OnDemandCoordinator(self._create_share_coordinator)
         self.share_partitions_if_used: SharePartitionManager | None = None
         self._share_persister: StatePersister | None = None
+        self._dead_letter_reminder: asyncio.Task[None] | None = None
         self._config_admin: ConfigAdmin | None = None
         self._group_configs: GroupConfigs | None = None
 
@@ -215,6 +218,7 @@ class Broker:
                 listeners=self.listeners,
                 keys=self.logs.key_manager,
                 missing_keys=partial(registration.missing_keys, self.store),
+                missing_dead_letters=partial(registration.missing_dead_letters, self.store),
             )
         return self._config_admin
 
@@ -277,6 +281,10 @@ class Broker:
         """Stop the coordinators that have been created."""
         self.groups_on_demand.stop()
         self.transactions_on_demand.stop()
+        if self._dead_letter_reminder is not None:
+            self._dead_letter_reminder.cancel()
+        if self.share_partitions_if_used is not None:
+            self.share_partitions_if_used.dead_letters.close()
         if self._share_persister is not None:
             self._share_persister.close()
         self.share_state_on_demand.stop()
@@ -327,8 +335,14 @@ class Broker:
         )
 
     def _create_share_coordinator(self) -> "ShareCoordinator":
+        from kavka.broker.share.dead_letter_reminder import remind_leaders
         from kavka.broker.share.state.coordinator import ShareCoordinator
 
-        return ShareCoordinator.create(
+        coordinator = ShareCoordinator.create(
             self.config, self.clock, self.loop, self.replicas, self.logs, self.metadata
         )
+        remind = partial(
+            remind_leaders, self, coordinator, lambda key: self.share_partitions.resume(key)
+        )
+        self._dead_letter_reminder = start_restarting(remind, self.loop)
+        return coordinator

@@ -37,6 +37,10 @@ class GroupConfigs:
             resolved = self._resolved[group_id] = group.resolve(overrides, self._config)
         return resolved
 
+    def with_dead_letters(self) -> set[str]:
+        """Return the ids of the groups that name a dead-letter topic."""
+        return {name for name, own in self._overrides.items() if own.get(group.DEAD_LETTER_TOPIC)}
+
     def _overrides_changed(self, node: str, overrides: Mapping[str, str]) -> None:
         self._resolved.pop(znodes.group_id_of(node), None)
 

@@ -347,6 +347,10 @@ _ROWS: Final[tuple[_Row, ...]] = (
      "Segment size of __transaction_state."),
 
     # Share coordinator
+    ("errors.deadletterqueue.auto.create.topics.enable", BOOLEAN, False, None, MEDIUM, CLUSTER,
+     "Create a share group's dead-letter topic when it is first needed (KIP-1191)."),
+    ("errors.deadletterqueue.topic.name.prefix", STRING, "dlq.", None, MEDIUM, CLUSTER,
+     "Prefix that the name of a dead-letter topic must have. If empty, any name is allowed."),
     ("share.coordinator.state.topic.num.partitions", INT, 50, AT_LEAST_1, HIGH, FIXED,
      "Number of partitions of __share_group_state when it is created."),
     ("share.coordinator.state.topic.replication.factor", SHORT, 3, AT_LEAST_1, HIGH, FIXED,
@@ -691,6 +695,8 @@ _SINCE: Final = {
     "group.consumer.migration.policy": "4.0",
     "group.consumer.session.timeout.ms": "4.0",
     **{row[0]: "4.1" for row in _ROWS if row[0].startswith("share.coordinator.")},
+    "errors.deadletterqueue.auto.create.topics.enable": "4.4",
+    "errors.deadletterqueue.topic.name.prefix": "4.4",
     "producer.id.expiration.ms": "3.4",
     "producer.id.expiration.check.interval.ms": "3.4",
     "log.initial.task.delay.ms": "3.8",

@@ -41,6 +41,13 @@ OFFSET_RESETS: Final = Pattern(
     "Invalid value `{value}` for configuration {name}. The value must be either 'earliest', "
     "'latest' or of the format 'by_duration:<PnDTnHnMn.nS>'.",
 )
+DEAD_LETTER_TOPIC: Final = "errors.deadletterqueue.topic.name"
+_TOPIC_NAME_CHARACTERS_MAX: Final = 249
+_DEAD_LETTER_TOPICS: Final = Pattern(
+    r"(?!__|\.\.?$)[a-zA-Z0-9._-]*",
+    "a topic name that does not start with __",
+    "DLQ topic name must not start with '__', and must be a valid topic name",
+)
 _PROTOCOLS: Final = ("consumer", "share", "streams")
 
 # Kafka's default bounds. Kavka has no broker settings for streams groups.
@@ -105,6 +112,22 @@ GROUP_OPTIONS: Final[Mapping[str, Option]] = table(
             valid=None,
             doc="Whether share consumers can renew the lock of a record (KIP-1222).",
         ),
+        _option(
+            name=DEAD_LETTER_TOPIC,
+            kind=ConfigType.STRING,
+            default="",
+            valid=_DEAD_LETTER_TOPICS,
+            doc="Topic that gets a dead letter for each record that a share group rejects or that "
+            "reaches the delivery limit (KIP-1191). If empty, the group has no dead letters.",
+        ),
+        _option(
+            name="errors.deadletterqueue.copy.record.enable",
+            kind=ConfigType.BOOLEAN,
+            default=False,
+            valid=None,
+            doc="Whether a dead letter has the record's key and value, besides the headers that "
+            "identify the record.",
+        ),
         _streams("streams.session.timeout.ms", 45_000, AT_LEAST_1),
         _streams("streams.heartbeat.interval.ms", 5_000, AT_LEAST_1),
         _streams("streams.assignment.interval.ms", 1_000, AT_LEAST_0),
@@ -131,6 +154,8 @@ class GroupConfig(NamedTuple):
     share_auto_offset_reset: str
     share_isolation_level: str
     share_renew_acknowledge_enable: bool
+    errors_deadletterqueue_topic_name: str
+    errors_deadletterqueue_copy_record_enable: bool
 
 
 def duration_ms(offset_reset: str) -> int:
@@ -147,7 +172,9 @@ def validate(overrides: Mapping[str, str], config: BrokerConfig) -> None:
     for name, text in overrides.items():
         if name not in GROUP_OPTIONS:
             raise UnknownOptionError(name, f"Unknown group config name: {name}")
-        if len(text) > (limit := GROUP_CONFIG_VALUE_CHARACTERS_MAX):
+        is_topic = name == DEAD_LETTER_TOPIC
+        limit = _TOPIC_NAME_CHARACTERS_MAX if is_topic else GROUP_CONFIG_VALUE_CHARACTERS_MAX
+        if len(text) > limit:
             raise ConfigError(name, f"The value of {name} is longer than {limit} characters")
     parsed = _parse(overrides)
     for name, value in parsed.items():

@@ -187,6 +187,15 @@ SHARE_SESSIONS_PARTITIONS_TOTAL_MAX: Final = 500_000
 A session that would exceed the limit ends with SHARE_SESSION_LIMIT_REACHED.
 """
 
+DEAD_LETTERS_PER_WRITE_MAX: Final = 500
+"""Maximum number of dead letters in one record batch."""
+
+DEAD_LETTER_BYTES_PER_WRITE_MAX: Final = MIB
+"""Size of the records that are read and copied for one batch of dead letters, unless it has one."""
+
+CONCURRENT_DEAD_LETTER_WRITES_MAX: Final = 16
+"""Maximum number of batches of dead letters that a broker holds in memory."""
+
 SHARE_WINDOW_EXCESS_MAX: Final = 20_000
 """Number of offsets by which a share partition may exceed its limit on in-flight records.
 
@@ -212,7 +221,7 @@ GROUP_CONFIG_ID_CHARACTERS_MAX: Final = 1_000
 """Maximum length of the ID of a group that has configs. The ID becomes part of a znode's path."""
 
 GROUP_CONFIG_VALUE_CHARACTERS_MAX: Final = 100
-"""Maximum length of the value of a group config."""
+"""Maximum length of the value of a group config, other than a topic name."""
 
 REBALANCES_KEPT_MAX: Final = 20_000
 """Total entries in the rebalance history of all groups, at about 500 bytes each."""

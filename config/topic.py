@@ -45,6 +45,8 @@ _FUTURE_MS: Final = BROKER_OPTIONS["log.message.timestamp.after.max.ms"].default
 _DECOMPRESSED_BYTES: Final = "max.decompressed.message.bytes"
 _UNLIMITED_BYTES: Final = 2**31 - 9  # the largest array in Java
 
+DEAD_LETTERS_ENABLE: Final = "errors.deadletterqueue.group.enable"
+
 INTERNAL_SEGMENT_BYTES: Final = "internal.segment.bytes"
 """The name of a topic setting that overrides ``segment.bytes`` in tests.
 
@@ -159,6 +161,11 @@ _TIERED_STORAGE_ROWS: Final[tuple[_Row, ...]] = (
      "Enable tiered storage. Only false is accepted."),
 )
 
+_DEAD_LETTERS_ROW: Final[_Row] = (
+    DEAD_LETTERS_ENABLE, BOOLEAN, False, None, MEDIUM, None,
+    "Allow share groups to write their dead letters to this topic (KIP-1191).",
+)
+
 _COPY_LAG_ROWS: Final[tuple[_Row, ...]] = (
     ("remote.copy.lag.bytes", LONG, -1, Range(-1), MEDIUM, None,
      "Bytes of newer records after which a segment is copied to tiered storage."),
@@ -208,6 +215,7 @@ TOPIC_OPTIONS: Final[Mapping[str, Option]] = table(
         *(_option(row, "3.6") for row in _LATER_ROWS),
         *(_option(row, "3.8") for row in _LEVEL_ROWS),
         *(_option(row, "3.9")._replace(effective=False) for row in _TIERED_STORAGE_ROWS),
+        _option(_DEAD_LETTERS_ROW, "4.4"),
         *(_option(row, "4.4")._replace(effective=False) for row in _COPY_LAG_ROWS),
         _option(_DECOMPRESSED_BYTES_ROW, "4.4")._replace(effective=False),
         _option(_INTERNAL_SEGMENT_BYTES_ROW, "4.1"),
@@ -240,6 +248,7 @@ class TopicConfig:
         "compression_zstd_level",
         "delete_retention_ms",
         "encryption_enable",
+        "errors_deadletterqueue_group_enable",
         "file_delete_delay_ms",
         "flush_messages",
         "flush_ms",
@@ -284,6 +293,7 @@ class TopicConfig:
     compression_zstd_level: int
     delete_retention_ms: int
     encryption_enable: bool
+    errors_deadletterqueue_group_enable: bool
     file_delete_delay_ms: int
     flush_messages: int
     flush_ms: int

@@ -147,6 +147,8 @@ PRIVATE: Final[Mapping[int, Api]] = {
         Api(30_012, "AppendSchemas", 0, None, None, None),
         Api(30_013, "CheckAccess", 0, None, None, None),
         Api(30_014, "AppendCopy", 0, None, None, None),
+        Api(30_015, "AppendDeadLetters", 0, None, None, None),
+        Api(30_016, "ResumeDeadLetters", 0, None, None, None),
     )
 }
 """Kavka's private APIs, whose keys are far above Kafka's.

@@ -188,6 +188,17 @@ async def missing_keys(store: MetadataStore) -> str | None:
     )
 
 
+async def missing_dead_letters(store: MetadataStore) -> str | None:
+    """Return an error message if a live broker lacks dead-letter queues. Raises StoreError."""
+    lacking = [name async for name, broker in _registered(store) if not broker.dead_letters]
+    if not lacking:
+        return None
+    return (
+        "Dead-letter queues need Kavka 0.7.0 or later at every broker of the cluster: upgrade "
+        f"broker {', '.join(sorted(lacking, key=int))}"
+    )
+
+
 async def generated_broker_id(store: MetadataStore, reserved_max: int) -> int:
     """Generate an id above ``reserved.broker.max.id``, for a broker with ``broker.id=-1``.
 

@@ -237,6 +237,7 @@ class Registration(NamedTuple):
     rack: str | None = None
     encrypts: bool = False  # the broker has an encryption key; Kafka ignores this field
     adopts_isr: bool = False  # as a leader, it accepts a new ISR within the same leader epoch
+    dead_letters: bool = False  # it supports dead-letter queues
 
 
 def encode_registration(registration: Registration, now_ms: int) -> bytes:
@@ -256,6 +257,8 @@ def encode_registration(registration: Registration, now_ms: int) -> bytes:
         body["encryption"] = True
     if registration.adopts_isr:
         body["adopts_isr"] = True
+    if registration.dead_letters:
+        body["dead_letters"] = True
     return dump_body(body)
 
 
@@ -274,7 +277,8 @@ def decode_registration(path: str, data: bytes) -> Registration:
             host = host.removeprefix("[").removesuffix("]")
             endpoints.append(Endpoint(name, protocols.get(name, name), host, int(port)))
         encrypts, adopts_isr = body.get("encryption") is True, body.get("adopts_isr") is True
-        return Registration(tuple(endpoints), body.get("rack"), encrypts, adopts_isr)
+        dead_letters = body.get("dead_letters") is True
+        return Registration(tuple(endpoints), body.get("rack"), encrypts, adopts_isr, dead_letters)
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise BadNode(f"{path} does not describe a broker: {error!r}") from None
 

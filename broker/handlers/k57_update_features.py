@@ -6,7 +6,8 @@ Versions:
 * v2: Returns one top-level error instead of a result per feature.
 
 Kavka's levels follow from its release and its settings. A request for the current levels succeeds,
-and any other gets INVALID_UPDATE_VERSION. Since nothing is stored, any broker serves the request.
+as does one for the level of an earlier release, and any other gets INVALID_UPDATE_VERSION. Since
+nothing is stored, any broker serves the request.
 """
 
 from collections.abc import Mapping
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from kavka.broker.requests.request import Request
 
 _UPGRADE_TYPES: Final = (1, 2, 3)  # upgrade, safe downgrade, unsafe downgrade
+_EARLIER_LEVELS: Final = {"share.version": 1}  # the level above only adds an optional setting
 
 
 def handle(
@@ -46,13 +48,16 @@ def handle(
 def _problem(levels: Mapping[str, int], update: FeatureUpdateKey) -> str | None:
     """Return the reason to reject a feature update, or None to accept the update.
 
-    Feature levels cannot be changed, so only an update to the current level is accepted.
+    Feature levels cannot be changed, so only an update that needs no change is accepted.
     """
     if update.upgrade_type not in _UPGRADE_TYPES:
         return "The upgrade type is unknown."
     if update.feature not in levels:
         return "Kavka does not have this feature."
-    if update.max_version_level != levels[update.feature]:
+    if update.max_version_level not in (
+        levels[update.feature],
+        _EARLIER_LEVELS.get(update.feature),
+    ):
         return f"Its level is {levels[update.feature]}, and Kavka's levels cannot be changed."
     return None
 

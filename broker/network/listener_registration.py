@@ -93,7 +93,9 @@ class ListenerRegistration:
         self._registered = True
         rack = self._config.get_optional_str("broker.rack")
         adopts_isr = not self._config.has_fixed_protocol
-        return Registration(tuple(self.advertised), rack, self._has_key(), adopts_isr)
+        return Registration(
+            tuple(self.advertised), rack, self._has_key(), adopts_isr, dead_letters=True
+        )
 
     def track_brokers(self, metadata: "MetadataCache") -> None:
         """Let the connection limits look up the number and addresses of the live brokers."""

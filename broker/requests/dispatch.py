@@ -177,6 +177,8 @@ PRIVATE_HANDLERS: Final[dict[int, HandlerEntry]] = _table(
     (30_012, "k30012_append_schemas", 0, 0),
     (30_013, "k30013_check_access", 0, 0),
     (30_014, "k30014_append_copy", 0, 0),
+    (30_015, "k30015_append_dead_letters", 0, 0),
+    (30_016, "k30016_resume_dead_letters", 0, 0),
 )
 """The APIs that only the cluster's own principals and its administrators may call.
 
@@ -278,7 +280,7 @@ def features(compatibility: str, newest_protocol: bool) -> dict[str, int]:
     if _CONSUMER_GROUP_HEARTBEAT in offered:
         levels["group.version"] = 1
     if offered.keys() >= _SHARE_CONSUMER_APIS:
-        levels["share.version"] = 1
+        levels["share.version"] = 2
     if newest_protocol and offered[_END_TXN][1] >= _END_TXN_WITH_NEW_EPOCH:
         levels["eligible.leader.replicas.version"] = 1
         levels["transaction.version"] = 2

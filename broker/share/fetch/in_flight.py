@@ -12,6 +12,10 @@ not on the number of records::
 
 A span is WRITING while its new state is being stored. It can be neither acquired nor acknowledged
 then. Acquisitions are not stored, so a new leader starts without locks.
+
+In a group with a dead-letter topic, a record that has failed is committed as ARCHIVING. It stays in
+the window until its dead letter is written, and then passes through WRITING again. The window
+therefore bounds the number of records that wait.
 """
 
 from bisect import bisect_right
@@ -20,7 +24,7 @@ from itertools import groupby
 from operator import attrgetter
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
-from kavka.broker.share.state.model import ACKNOWLEDGED, ARCHIVED, AVAILABLE, StateBatch
+from kavka.broker.share.state.model import ACKNOWLEDGED, ARCHIVED, ARCHIVING, AVAILABLE, StateBatch
 from kavka.config.limits import SHARE_WINDOW_EXCESS_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
 
@@ -31,10 +35,12 @@ RELEASE: Final = 2
 REJECT: Final = 3
 RENEW: Final = 4
 
-# The states of a span, besides AVAILABLE. They exist only in memory.
+# The states of a span, besides AVAILABLE and ARCHIVING. They exist only in memory.
 _ACQUIRED: Final = 1
 _WRITING: Final = -1
 _FINISHED: Final = -2  # acknowledged or archived
+
+_UNFINISHED: Final = (AVAILABLE, ARCHIVING)  # stored states that a span has too
 
 _INT32_MAX: Final = 2**31 - 1
 _FIRST: Final = attrgetter("first")
@@ -54,6 +60,15 @@ class AcquiredRange(NamedTuple):
     first_offset: int
     last_offset: int
     delivery_count: int
+
+
+class FailedRange(NamedTuple):
+    """Offsets that wait for their dead letters."""
+
+    first_offset: int
+    last_offset: int
+    delivery_count: int
+    rejected: bool  # otherwise they have reached the delivery limit
 
 
 class Claim(NamedTuple):
@@ -76,7 +91,17 @@ class Claim(NamedTuple):
 class Span:
     """A run of consecutive offsets whose records have the same delivery state."""
 
-    __slots__ = ("batch", "count", "deadline", "first", "last", "member_id", "outcome", "state")
+    __slots__ = (
+        "batch",
+        "count",
+        "deadline",
+        "first",
+        "last",
+        "member_id",
+        "outcome",
+        "rejected",
+        "state",
+    )
 
     def __init__(self, first: int, last: int, state: int, count: int, batch: range) -> None:
         self.first = first
@@ -87,6 +112,7 @@ class Span:
         self.member_id = ""
         self.deadline = 0.0
         self.outcome = AVAILABLE  # while WRITING: the state that is being stored
+        self.rejected = False  # by its last acknowledgement; this is not stored
 
 
 Change: TypeAlias = list[Span]
@@ -134,7 +160,7 @@ class InFlightRecords:
             if first > self.end_offset:
                 self._extend(first - 1, AVAILABLE, 0)
             if last >= self.end_offset:
-                self._extend(last, AVAILABLE if state == AVAILABLE else _FINISHED, count)
+                self._extend(last, state if state in _UNFINISHED else _FINISHED, count)
         self._compact()
 
     def next_offset(self, max_locks: int) -> int | None:
@@ -282,12 +308,16 @@ class InFlightRecords:
         self._compact()
 
     def advance_start(self, log_start_offset: int) -> None:
-        """Forget all records below the log start offset, even acquired ones."""
+        """Forget the records below the log start offset, even acquired ones.
+
+        A record that waits for its dead letter holds the start offset back.
+        """
         if log_start_offset > self.start_offset:
-            del self._spans[: self._split(log_start_offset)]
-            self.start_offset = log_start_offset
-            self.end_offset = max(self.end_offset, log_start_offset)
-            self._compact()
+            waiting = (span.first for span in self._spans if _stored_as(span) == ARCHIVING)
+            start = min(next(waiting, log_start_offset), log_start_offset)
+            del self._spans[: self._split(start)]
+            self.start_offset, self.end_offset = start, max(self.end_offset, start)
+            self.skip_to(log_start_offset)
 
     # -- acknowledging and releasing --------------------------------------------------------
 
@@ -297,12 +327,14 @@ class InFlightRecords:
         acknowledgements: Sequence[Acknowledgement],
         delivery_limit: int,
         renewed_deadline: float | None,
+        failed: int = ARCHIVED,
     ) -> Change:
         """Begin to apply a member's acknowledgements, and return the offset ranges to store.
 
         The caller must have checked the acknowledgements with ``validate``. If this method raises
         KafkaError, nothing has changed. A renewed lock expires at ``renewed_deadline``, which is
-        None if the group does not allow renewing locks.
+        None if the group does not allow renewing locks. ``failed`` is the state that a record gets
+        if it is rejected or has reached the delivery limit.
         """
         self._require_held(member_id, acknowledgements, renewed_deadline is not None)
         change: Change = []
@@ -312,9 +344,11 @@ class InFlightRecords:
                     assert renewed_deadline is not None
                     span.deadline = renewed_deadline
                     continue
-                span.state = _WRITING
+                span.state, span.rejected = _WRITING, kind == REJECT
                 if kind == RELEASE:
-                    span.outcome = _released(span, delivery_limit)
+                    span.outcome = _released(span, delivery_limit, failed)
+                elif kind == REJECT:
+                    span.outcome = failed
                 else:
                     span.outcome = ACKNOWLEDGED if kind == ACCEPT else ARCHIVED
                 change.append(span)
@@ -341,18 +375,42 @@ class InFlightRecords:
                 )
             previous_last = last
 
-    def release_member(self, member_id: str, delivery_limit: int) -> Change:
+    def release_member(self, member_id: str, delivery_limit: int, failed: int = ARCHIVED) -> Change:
         """Begin to release all records that a member holds; return the offset ranges to store."""
-        return self._release(lambda span: span.member_id == member_id, delivery_limit)
+        return self._release(lambda span: span.member_id == member_id, delivery_limit, failed)
 
-    def release_expired(self, now: float, delivery_limit: int) -> Change:
+    def release_expired(self, now: float, delivery_limit: int, failed: int = ARCHIVED) -> Change:
         """Begin to release the records whose locks expired; return the offset ranges to store."""
-        return self._release(lambda span: span.deadline <= now, delivery_limit)
+        return self._release(lambda span: span.deadline <= now, delivery_limit, failed)
 
-    def _release(self, applies: Callable[[Span], bool], delivery_limit: int) -> Change:
+    def _release(self, applies: Callable[[Span], bool], delivery_limit: int, failed: int) -> Change:
         change = [span for span in self._spans if span.state == _ACQUIRED and applies(span)]
         for span in change:
-            span.state, span.outcome = _WRITING, _released(span, delivery_limit)
+            span.state, span.outcome = _WRITING, _released(span, delivery_limit, failed)
+        return change
+
+    # -- dead letters -----------------------------------------------------------------------
+
+    def failed(self, delivery_limit: int) -> list[FailedRange]:
+        """Return the offsets that wait for their dead letters.
+
+        The cause is not stored. As in Kafka, a new leader infers it from the delivery count.
+        """
+        return [
+            FailedRange(
+                span.first, span.last, span.count, span.rejected or span.count < delivery_limit
+            )
+            for span in self._spans
+            if span.state == ARCHIVING
+        ]
+
+    def archive(self, failed: Iterable[FailedRange], last_offset: int) -> Change:
+        """Begin to finish these records up to ``last_offset``; return the ranges to store."""
+        change: Change = []
+        for first, last, _, _ in failed:
+            for span in self._carve(first, min(last, last_offset)):
+                span.state, span.outcome = _WRITING, ARCHIVED
+                change.append(span)
         return change
 
     # -- storing ----------------------------------------------------------------------------
@@ -375,7 +433,8 @@ class InFlightRecords:
         start, complete = max(self.start_offset, self._stored_start), 0
         for span in self._spans:
             if span.last >= start and (
-                span.state == _FINISHED or (span.state == _WRITING and span.outcome != AVAILABLE)
+                span.state == _FINISHED
+                or (span.state == _WRITING and span.outcome not in _UNFINISHED)
             ):
                 if span.first <= start:
                     start = span.last + 1
@@ -395,7 +454,7 @@ class InFlightRecords:
         Released records become available again. Accepted and archived records are finished.
         """
         for span in change:
-            span.state = AVAILABLE if span.outcome == AVAILABLE else _FINISHED
+            span.state = span.outcome if span.outcome in _UNFINISHED else _FINISHED
         self._compact()
 
     def roll_back(self, change: Change) -> None:
@@ -435,6 +494,7 @@ class InFlightRecords:
             return index
         other = Span(span.first, span.last, span.state, span.count, span.batch)
         other.member_id, other.deadline = span.member_id, span.deadline
+        other.rejected = span.rejected
         lower, upper = (other, span) if span.state == _WRITING else (span, other)
         lower.last, upper.first = offset - 1, offset
         self._spans[index : index + 1] = lower, upper
@@ -491,8 +551,12 @@ def _runs(acknowledgements: Iterable[Acknowledgement]) -> Iterator[tuple[int, in
             first = end
 
 
-def _released(span: Span, delivery_limit: int) -> int:
-    return ARCHIVED if span.count >= delivery_limit else AVAILABLE
+def _stored_as(span: Span) -> int:
+    return span.outcome if span.state == _WRITING else span.state
+
+
+def _released(span: Span, delivery_limit: int, failed: int) -> int:
+    return failed if span.count >= delivery_limit else AVAILABLE
 
 
 def _not_held(offset: int) -> KafkaError:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from kavka.broker.requests.request import Request
 from kavka.broker.security.authorization import Operation, Resource, require
+from kavka.broker.share.fetch.dead_letter_writer import DeadLetterWriter
 from kavka.broker.share.fetch.in_flight import Acknowledgement, validate
 from kavka.broker.share.fetch.partition import SharePartition
 from kavka.broker.share.fetch.services import ShareFetchServices
@@ -47,6 +48,7 @@ class SharePartitionManager:
         self._broker = broker
         self._groups: dict[str, dict[TopicIdPartition, SharePartition]] = {}
         self.sessions = ShareSessions(max_sessions, self._release)
+        self.dead_letters = DeadLetterWriter(broker)
 
     def __len__(self) -> int:
         """Return the number of share partitions in memory."""
@@ -79,17 +81,28 @@ class SharePartitionManager:
         partition = self._led_partition(request, entry.id)
         share = entry.share
         if share is None:
-            share = self._find(group_id, entry.id)
-            if share is None:
-                key = SharePartitionKey(group_id, *entry.id)
-                share = SharePartition(self._broker, key, partition, self._forget)
-                self._groups.setdefault(group_id, {})[entry.id] = share
-            entry.share = share
+            share = entry.share = self._find(group_id, entry.id) or self._create(
+                SharePartitionKey(group_id, *entry.id), partition
+            )
             share.attach()
         elif (error := share.check()) is not None:
             entry.detach()
             raise KafkaError(error.code, error.message)
         return share
+
+    def resume(self, key: SharePartitionKey) -> None:
+        """Load a share partition that this broker leads, so that it writes its dead letters."""
+        topic = self._broker.metadata.topic_name(key.topic_id)
+        partition = None if topic is None else self._broker.replicas.find(topic, key.partition)
+        if (
+            partition is not None
+            and partition.is_leader
+            and partition.topic_id == key.topic_id
+            and self._find(key.group_id, key[1:]) is None
+        ):
+            share = self._create(key, partition)
+            share.attach()
+            share.detach()
 
     def acknowledge(
         self,
@@ -147,6 +160,11 @@ class SharePartitionManager:
         shares = self._groups.get(group_id)
         share = None if shares is None else shares.get(partition_id)
         return share if share is not None and share.check() is None else None
+
+    def _create(self, key: SharePartitionKey, partition: Partition) -> SharePartition:
+        share = SharePartition(self._broker, key, partition, self.dead_letters, self._forget)
+        self._groups.setdefault(key.group_id, {})[key[1:]] = share
+        return share
 
     def _forget(self, share: SharePartition) -> None:
         group_id, topic_id, index = share.key

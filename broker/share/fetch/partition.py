@@ -10,12 +10,21 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kavka.broker.requests.deferred import run_in_background
+from kavka.broker.share.fetch.dead_letter_writer import DeadLetterWriter
 from kavka.broker.share.fetch.in_flight import Acknowledgement, Change, InFlightRecords
 from kavka.broker.share.fetch.services import ShareFetchServices
-from kavka.broker.share.state.model import UNKNOWN, SharePartitionKey, ShareState, StateBatch
+from kavka.broker.share.state.model import (
+    ARCHIVED,
+    ARCHIVING,
+    UNKNOWN,
+    SharePartitionKey,
+    ShareState,
+    StateBatch,
+)
 from kavka.config.group import duration_ms
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication.partition import Partition
+from kavka.runtime.backoff import backoff
 from kavka.runtime.loggers import get_logger
 from kavka.storage.log.log import Log
 from kavka.storage.log.time_search import TimestampedOffset, first_at_timestamp
@@ -28,6 +37,8 @@ log = get_logger("kavka.share")
 Done = Callable[[KafkaError | None], None]
 
 _TIMER_SECONDS_MIN: Final = 0.001  # timers may fire a fraction of this too early
+_RETRY_SECONDS: Final = 0.05  # for dead letters
+_RETRY_SECONDS_MAX: Final = 2.0
 
 _CLIENT_ERRORS: Final = {
     ErrorCode.FENCED_LEADER_EPOCH: ErrorCode.NOT_LEADER_OR_FOLLOWER,
@@ -71,9 +82,9 @@ def _for_client(error: KafkaError) -> KafkaError:
 class SharePartition:
     """The leader's view of one partition as one share group consumes it.
 
-    The object closes itself when no share session, acquisition lock or write needs it, or when its
-    state has become invalid. The next fetch then creates a new object and loads the state again.
-    Waiting fetches use the object as their purgatory key.
+    The object closes itself when no share session, acquisition lock, write or dead letter needs it,
+    or when its state has become invalid. The next fetch then creates a new object and loads the
+    state again. Waiting fetches use the object as their purgatory key.
     """
 
     def __init__(
@@ -81,6 +92,7 @@ class SharePartition:
         broker: ShareFetchServices,
         key: SharePartitionKey,
         partition: Partition,
+        dead_letters: DeadLetterWriter,
         on_close: "Callable[[SharePartition], None]",
     ) -> None:
         self.key = key
@@ -88,7 +100,10 @@ class SharePartition:
         self.records = InFlightRecords(0)
         self.ready = False  # records may be acquired
         self.error: KafkaError | None = None  # why it was closed
+        self.dead_letter_problem: str | None = None  # why the last attempt to write them failed
         self._broker = broker
+        self._dead_letters = dead_letters
+        self._is_writing_letters = False
         self._on_close = on_close
         self._led_since = partition.led_since
         self._leader_epoch = partition.leader_epoch  # sent with writes; see check()
@@ -144,7 +159,8 @@ class SharePartition:
         return self.error
 
     def _close_if_unused(self) -> None:
-        if not (self._sessions or self._operations) and self.records.next_deadline() is None:
+        is_used = self._sessions or self._operations or self._is_writing_letters
+        if not is_used and self.records.next_deadline() is None:
             self._close(KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER))
 
     def _close(self, error: KafkaError) -> None:
@@ -232,6 +248,8 @@ class SharePartition:
                 state = await self._truncate(state, end)
         self.records = InFlightRecords(state.start_offset, state.batches)
         self._state_epoch = state.state_epoch
+        if any(each.state == ARCHIVING for each in state.batches):
+            self._start_dead_letters()
 
     async def _truncate(self, state: ShareState, end: int) -> ShareState:
         """Drop the delivery states at offset ``end`` and above; store and return what remains.
@@ -277,8 +295,8 @@ class SharePartition:
         deadline = None
         if config.share_renew_acknowledge_enable:
             deadline = self._broker.clock.monotonic() + config.share_record_lock_duration_ms / 1000
-        limit = config.share_delivery_count_limit
-        change = self.records.acknowledge(member_id, acknowledgements, limit, deadline)
+        limit, failed = self._failure_rules()
+        change = self.records.acknowledge(member_id, acknowledgements, limit, deadline, failed)
         if deadline is not None and deadline < self._timer_deadline:
             self.expire_locks_at(deadline)  # the lock duration has been lowered
         # The log start offset moves the start offset, but may go back with the next leader. So an
@@ -292,7 +310,7 @@ class SharePartition:
     def release(self, member_id: str) -> None:
         """Release the records of a member whose session has ended."""
         if self.check() is None and (
-            change := self.records.release_member(member_id, self._delivery_limit())
+            change := self.records.release_member(member_id, *self._failure_rules())
         ):
             self._write(change, None)
 
@@ -317,13 +335,16 @@ class SharePartition:
         self._timer = None
         if self.check() is None:
             now = self._broker.clock.monotonic()
-            if change := self.records.release_expired(now, self._delivery_limit()):
+            if change := self.records.release_expired(now, *self._failure_rules()):
                 self._write(change, None)
             self.expire_locks_at(self.records.next_deadline())
             self._close_if_unused()
 
-    def _delivery_limit(self) -> int:
-        return self._broker.group_configs.get(self.key.group_id).share_delivery_count_limit
+    def _failure_rules(self) -> tuple[int, int]:
+        """Return the group's delivery limit, and the state that a failed record gets."""
+        config = self._broker.group_configs.get(self.key.group_id)
+        failed = ARCHIVING if config.errors_deadletterqueue_topic_name else ARCHIVED
+        return config.share_delivery_count_limit, failed
 
     def _write(self, change: Change, done: Done | None) -> None:
         """Send the new states of the offset ranges in ``change`` to the share coordinator.
@@ -352,10 +373,43 @@ class SharePartition:
                 self.expire_locks_at(records.next_deadline())
             else:
                 records.commit(change)
+                if any(span.state == ARCHIVING for span in change):
+                    self._start_dead_letters()
                 self._broker.purgatory.notify(self)
         self._close_if_unused()
         if done is not None:
             done(error and _for_client(error))
+
+    # -- dead letters -----------------------------------------------------------------------
+
+    def _start_dead_letters(self) -> None:
+        if not self._is_writing_letters:
+            self._is_writing_letters = True
+            self._dead_letters.start(self._write_dead_letters)
+
+    async def _write_dead_letters(self) -> None:
+        """Write the letters of all failed records, and archive each once its letter is stored."""
+        group_id, failures = self.key.group_id, 0
+        while self.check() is None and (failed := self.records.failed(self._failure_rules()[0])):
+            records = self.records
+            try:
+                last_offset = await self._dead_letters.write(group_id, self.partition.log, failed)
+            except KafkaError as error:
+                if str(error) != self.dead_letter_problem:
+                    log.warning(
+                        "Dead letters are waiting: %s group=%.128s partition=%s",
+                        error,
+                        group_id,
+                        self.partition.topic_partition,
+                    )
+                self.dead_letter_problem, failures = str(error), failures + 1
+                await asyncio.sleep(backoff(failures, _RETRY_SECONDS, _RETRY_SECONDS_MAX))
+                continue
+            self.dead_letter_problem, failures = None, 0
+            if self.check() is None and records is self.records:
+                self._write(records.archive(failed, last_offset), None)
+        self.dead_letter_problem, self._is_writing_letters = None, False
+        self._close_if_unused()
 
 
 def surviving_end(log: Log, leader_epoch: int) -> int:

@@ -6,9 +6,12 @@ from kavka.broker.requests.request import RequestServices
 from kavka.broker.security.authorization import AuthorizerProvider
 
 if TYPE_CHECKING:
+    from kavka.broker.cluster.peers import Peers
     from kavka.broker.group_configs import GroupConfigs
     from kavka.broker.requests.conversions import Conversions
     from kavka.broker.share.state.model import Persister
+    from kavka.config.broker import BrokerConfig
+    from kavka.replication.controller.controller import Controller
     from kavka.replication.metadata import MetadataCache
     from kavka.replication.purgatory import Purgatory
     from kavka.replication.replica_manager import ReplicaManager
@@ -18,9 +21,13 @@ if TYPE_CHECKING:
 class ShareFetchServices(RequestServices, AuthorizerProvider, Protocol):
     """The parts of the broker that share partitions and ShareFetch requests use."""
 
+    config: "BrokerConfig"
+    controller: "Controller"
     conversions: "Conversions"
     logs: "LogManager"
     metadata: "MetadataCache"
+    node_id: int
+    peers: "Peers | None"
     purgatory: "Purgatory"
     replicas: "ReplicaManager"
 

@@ -83,6 +83,8 @@ LATER_OR_OWN = {
     "allowed.principals",
     "cluster.id",
     "compatibility",
+    "errors.deadletterqueue.auto.create.topics.enable",
+    "errors.deadletterqueue.topic.name.prefix",
     "event.loop.pause.log.ms",
     "fast.failover.enable",
     "fast.failover.grace.ms",
@@ -283,7 +285,7 @@ def test_a_topic_setting_has_the_type_of_its_broker_setting() -> None:
             assert BROKER_OPTIONS[option.broker_key].type is option.type, option.name
     without_effect = [o.name for o in TOPIC_OPTIONS.values() if not o.effective]
     tiered = [name for name in TOPIC_OPTIONS if name.startswith(("local.", "remote."))]
-    assert without_effect == ["message.format.version", *tiered]
+    assert without_effect == ["message.format.version", *tiered, "max.decompressed.message.bytes"]
 
 
 CODECS = "uncompressed, zstd, lz4, snappy, gzip, producer"

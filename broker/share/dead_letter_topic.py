@@ -1,0 +1,67 @@
+"""The append to a dead-letter topic, on the leader of its partition.
+
+Every dead letter passes through here, so this is where the topic's opt-in and its encryption are
+checked, against the settings that the append will use.
+"""
+
+import asyncio
+from functools import partial
+from typing import TYPE_CHECKING, Final, Protocol
+
+from kavka.broker.requests.request import RequestServices
+from kavka.config.topic import DEAD_LETTERS_ENABLE
+from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages.k30015_append_dead_letters import AppendDeadLettersRequest
+from kavka.protocol.records.convert import convert_append
+from kavka.protocol.records.validate import validate
+from kavka.replication.partition import ACKS_ALL, Partition
+
+if TYPE_CHECKING:
+    from kavka.broker.requests.conversions import Conversions
+    from kavka.replication.replica_manager import ReplicaManager
+
+_PRODUCE_VERSION: Final = 13  # whose rules and errors apply
+
+
+class AppendServices(RequestServices, Protocol):
+    """The parts of the broker that this module uses."""
+
+    conversions: "Conversions"
+    replicas: "ReplicaManager"
+
+
+async def append_dead_letters(broker: AppendServices, request: AppendDeadLettersRequest) -> None:
+    """Append a batch as a producer with ``acks=all`` would. Raises KafkaError."""
+    records = memoryview(bytearray(request.records or b""))
+    rules = _accepting(broker, request).append_rules
+    arguments = (records, rules, broker.clock.wall_ms(), _PRODUCE_VERSION)
+    validated = validate(*arguments)
+    if validated.needs_conversion:
+        validated = await broker.conversions.run(partial(convert_append, *arguments))
+    partition = _accepting(broker, request)  # it may have changed during the conversion
+    end_offset = broker.replicas.append(partition, validated.batches, ACKS_ALL).last_offset + 1
+    replicated: asyncio.Future[ErrorCode] = broker.loop.create_future()
+    broker.replicas.when_replicated(
+        request.topic,
+        request.partition,
+        end_offset,
+        max(request.timeout_ms, 0),
+        lambda code: None if replicated.done() else replicated.set_result(code),
+    )
+    if code := await replicated:
+        raise KafkaError(code)
+
+
+def _accepting(broker: AppendServices, request: AppendDeadLettersRequest) -> Partition:
+    """Return the partition if this broker leads it and may store the letters there, or raise."""
+    partition = broker.replicas.partition(request.topic, request.partition)
+    partition.require_leader()
+    config = partition.log.config
+    if not config.errors_deadletterqueue_group_enable:
+        raise KafkaError(ErrorCode.INVALID_CONFIG, f"the topic needs {DEAD_LETTERS_ENABLE}=true")
+    if request.needs_encryption and not config.encryption_enable:
+        raise KafkaError(
+            ErrorCode.INVALID_CONFIG,
+            "the records are encrypted, so the topic needs encryption.enable=true",
+        )
+    return partition
