@@ -83,6 +83,7 @@ async def handle(
     _add_truncations(broker, request, response)
     _add_damage(broker, request, response)
     _add_saturation(broker, response)
+    _add_dead_letters(broker, request, response)
     if broker.rollback is not None:
         response.zookeeper_problem = broker.rollback.problem or ""
     if zookeeper is ZooKeeperState.CONNECTED and broker.store_monitor is not None:
@@ -190,6 +191,20 @@ def _add_saturation(broker: "Broker", report: DescribeHealthResponse) -> None:
         f"{client_id!r} ({principal!r:.200}, {host}) {share * 100:.0f} %"
         for (principal, client_id, host), share in clients
     ]
+
+
+def _add_dead_letters(broker: "Broker", request: "Request", report: DescribeHealthResponse) -> None:
+    manager = broker.share_partitions_if_used
+    waiting = [] if manager is None else manager.with_dead_letter_problems()
+    report.dead_letter_partitions = len(waiting)
+    visible = (
+        f"group {each.key.group_id!r:.200}, partition {each.partition.topic_partition}: "
+        f"{each.dead_letter_problem}"
+        for each in waiting
+        if would_allow(broker, request, Operation.DESCRIBE, Resource.GROUP, each.key.group_id)
+        and would_allow(broker, request, Operation.DESCRIBE, Resource.TOPIC, each.partition.topic)
+    )
+    report.dead_letter_problems = list(islice(visible, _PLACES_MAX))
 
 
 def _short_isrs(broker: "Broker", request: "Request") -> list[ShortIsr]:

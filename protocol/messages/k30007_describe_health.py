@@ -102,3 +102,5 @@ class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
     missing_heads: list[ReplicaRange] = array(ReplicaRange, tag=35)  # segments deleted by hand
     certificates: list[ExpiringCertificate] = array(ExpiringCertificate, tag=40)
     security_problems: list[str] = array(string, tag=41)  # of TLS and SASL, each with its remedy
+    dead_letter_partitions: int = int32(tag=50)  # share partitions that cannot write theirs
+    dead_letter_problems: list[str] = array(string, tag=51)  # the reasons of the first of them

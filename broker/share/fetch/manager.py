@@ -104,6 +104,11 @@ class SharePartitionManager:
             share.attach()
             share.detach()
 
+    def with_dead_letter_problems(self) -> list[SharePartition]:
+        """Return the share partitions whose last attempt to write dead letters failed."""
+        shares = (each for group in self._groups.values() for each in group.values())
+        return [each for each in shares if each.dead_letter_problem is not None]
+
     def acknowledge(
         self,
         request: Request,

@@ -47,6 +47,7 @@ class HealthChecks(msgspec.Struct, frozen=True):
     certificates: HealthCheck
     clocks: HealthCheck
     internal_topics: HealthCheck
+    dead_letters: HealthCheck
 
     def by_name(self) -> dict[str, HealthCheck]:
         """Return the checks in order, by field name."""
@@ -182,6 +183,19 @@ _EXPIRING: Final = Reported(
     passed=tr("No certificate is about to expire"),
     advice=tr("Replace the certificate. Clients reject expired certificates."),
 )
+_DEAD_LETTERS: Final = Reported(
+    title=tr("Dead letters"),
+    state="warning",
+    affects=lambda report: report.dead_letter_partitions,
+    reasons=lambda report: report.dead_letter_problems,
+    count=lambda report: report.dead_letter_partitions,
+    problem=lambda names: tr("Dead letters cannot be written on %(brokers)s", brokers=names),
+    passed=tr("No dead letters are held up"),
+    advice=tr(
+        "Repair the dead-letter topic, or give the group another one. Until then, the group stalls "
+        "once its window of in-flight records is full."
+    ),
+)
 
 CONDITIONS: Final[Mapping[str, Condition]] = {
     "zookeeper_unreachable": Condition("zookeeper", checks.zookeeper, "zookeeper-unreachable"),
@@ -226,6 +240,11 @@ CONDITIONS: Final[Mapping[str, Condition]] = {
         "internal_topics",
         checks.internal_topics,
         DefaultAlarm(tr("Internal topics have too few replicas"), checks.REPLICATE_ADVICE),
+    ),
+    "dead_letters_waiting": Condition(
+        "dead_letters",
+        _DEAD_LETTERS,
+        DefaultAlarm(tr("Dead letters are waiting"), _DEAD_LETTERS.advice),
     ),
 }
 """All conditions, by the name that metrics and default alarms use."""

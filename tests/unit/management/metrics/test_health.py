@@ -252,6 +252,11 @@ def test_every_condition_has_an_enabled_rule() -> None:
         ("clock_skew", {"wall_ms": 40_000}, "brokers 1, 2"),
         ("clock_jump", {"wall_ms": 600_000, "clock_jump_ms": 600_000}, "broker 2"),
         ("internal_topic_replicas", configured(3), "_schemas"),
+        (
+            "dead_letters_waiting",
+            {"dead_letter_partitions": 1, "dead_letter_problems": ["cannot write to dlq.a"]},
+            "dlq.a",
+        ),
     ],
 )
 def test_a_lasting_problem_has_a_metric_and_an_alarm(name: str, fields: dict, cause: str) -> None:
