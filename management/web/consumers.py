@@ -5,6 +5,7 @@ from typing import Final, NamedTuple, get_args
 
 from starlette.responses import Response
 
+from kavka.client.admin.configs import ConfigResource, describe_configs
 from kavka.client.admin.groups import (
     STATES,
     TYPES,
@@ -20,6 +21,7 @@ from kavka.client.admin.offset_resets import ResetStrategy, Target
 from kavka.client.admin.uncommitted import uncommitted_partitions
 from kavka.client.diagnostics.damage import check_unread
 from kavka.client.errors import unwrap
+from kavka.config.group import DEAD_LETTER_TOPIC
 from kavka.management.api.groups import (
     GroupQuery,
     OffsetDeletion,
@@ -37,6 +39,7 @@ from kavka.management.problems import Problem
 from kavka.management.web.forms import INT64_MAX, integer
 from kavka.management.web.messages import parse_time
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
+from kavka.protocol.errors import KafkaError
 from kavka.runtime.texts import tr
 from kavka.wire_client import BrokerUnavailable
 
@@ -137,10 +140,20 @@ async def _render(call: Call, group: str, error: str = "") -> Response:
         },
         rebalances=(await rebalances(call, group)).rebalances,
         others=[e.name for e in await list_groups(call.cluster, errors={}) if e.name != group],
+        dead_letter_topic=await _dead_letter_topic(call, found.group),
         strategies=list(_RESET_STRATEGIES.items()),
         given=await call.form() if call.request.method == "POST" else {},
         error=error,
     )
+
+
+async def _dead_letter_topic(call: Call, group: Group) -> str | None:
+    """Return a share group's dead-letter topic, if it has one and the user may see its configs."""
+    if group.type != "Share":
+        return None
+    kind, only = ConfigResource.GROUP, [DEAD_LETTER_TOPIC]
+    found = (await describe_configs(call.cluster, kind, [group.name], only=only))[group.name]
+    return None if isinstance(found, KafkaError) else next((each.value for each in found), None)
 
 
 def _sum(group: Group, partitions: list[PartitionLag], has_uncommitted: bool) -> LagSum:

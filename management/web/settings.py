@@ -74,6 +74,12 @@ _GROUP_DESCRIPTIONS: Final = {
     "share.partition.max.record.locks": tr("Maximum number of in-flight messages per partition."),
     "share.isolation.level": tr("Set to read_committed to skip aborted transactions."),
     "share.renew.acknowledge.enable": tr("Whether consumers can renew the lock of a message."),
+    "errors.deadletterqueue.topic.name": tr(
+        "Topic that gets a dead letter for each message that is rejected or runs out of attempts."
+    ),
+    "errors.deadletterqueue.copy.record.enable": tr(
+        "Whether a dead letter has the key and value of its message."
+    ),
     **{
         f"{protocol}.{name}": text
         for protocol in ("share", "consumer")

@@ -56,6 +56,21 @@ def test_a_share_group_from_its_first_reset_to_its_deletion(tmp_path) -> None:
         assert browser.get(f"{API}/workers").json["state"] == "Dead"
 
 
+@pytest.mark.skipif("compatibility" in ANYWHERE, reason="old releases have no share groups")
+def test_a_share_group_links_to_its_dead_letters(tmp_path) -> None:
+    settings = {**ANYWHERE, "share.coordinator.state.topic.num.partitions": "1"}
+    with running_broker(tmp_path / "data", {**settings, "num.partitions": "1"}) as broker:
+        browser, link = Browser(broker.console), "/topics/dlq.jobs/messages"
+        produce_numbers(broker, "dlq.jobs", 1)
+        reset = {"to": {"how": "earliest"}, "topics": {"dlq.jobs": None}, "share": True}
+        assert browser.send("POST", f"{API}/workers/offsets:reset", reset).status == 200
+        assert "Dead letters" not in browser.get("/consumers/workers").text
+        name = "errors.deadletterqueue.topic.name"
+        submit(browser, "/consumers/workers/settings", setting=name, value="dlq.jobs")
+        assert f'href="{link}"' in browser.get("/consumers/workers").text
+        assert browser.get(link).status == 200
+
+
 def test_group_settings_are_edited_on_their_page(browser) -> None:
     page, limit = "/consumers/not-yet/settings", "share.delivery.count.limit"
 
