@@ -1,4 +1,4 @@
-"""A job queue on a share group. A poison message is retried, but does not block the other jobs."""
+"""A job queue on a share group. A poison message is retried, and ends in a dead-letter queue."""
 
 import json
 
@@ -28,12 +28,18 @@ class Worker:
             self.results.append(job["total"] / job["people"])
         except Exception:  # any failed job is retried
             self.failures.append(message.delivery_count())
-            return AcknowledgeType.RELEASE  # the broker archives it after the last attempt
+            return AcknowledgeType.RELEASE  # it becomes a dead letter after the last attempt
         return AcknowledgeType.ACCEPT
 
 
-def test_a_poison_message_is_archived_after_three_attempts(kavka):
-    config = {"share.auto.offset.reset": "earliest", "share.delivery.count.limit": 3}
+def test_a_poison_message_is_a_dead_letter_after_three_attempts(kavka):
+    kavka.create_topic("dlq.jobs", config={"errors.deadletterqueue.group.enable": True})
+    config = {
+        "share.auto.offset.reset": "earliest",
+        "share.delivery.count.limit": 3,
+        "errors.deadletterqueue.topic.name": "dlq.jobs",
+        "errors.deadletterqueue.copy.record.enable": True,
+    }
     kavka.configure_group("workers", config)
     poison = {"total": 10, "people": 0}
     kavka.seed({"jobs": [{"total": 6, "people": 2}, poison, "not JSON", {"total": 8, "people": 4}]})
@@ -48,3 +54,7 @@ def test_a_poison_message_is_archived_after_three_attempts(kavka):
     assert worker.results == [3, 2]
     assert worker.failures == [1, 2, 3]
     assert kavka.lag("workers") == 0
+    rejected, exhausted = kavka.records("dlq.jobs", at_least=2)
+    assert rejected.value == b"not JSON"
+    assert exhausted.json() == poison
+    assert dict(exhausted.headers)["__dlq.errors.delivery.count"] == b"3"

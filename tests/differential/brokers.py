@@ -21,6 +21,12 @@ SHARED_SETTINGS = {
     "log.segment.delete.delay.ms": "1000",
     "offsets.topic.num.partitions": "2",
     "transaction.state.log.num.partitions": "2",
+    "share.coordinator.state.topic.num.partitions": "1",
+    "share.coordinator.state.topic.replication.factor": "1",
+    "share.coordinator.state.topic.min.isr": "1",
+    # Share consumers get their partitions with the second heartbeat.
+    "group.share.heartbeat.interval.ms": "200",
+    "group.share.min.heartbeat.interval.ms": "200",
     # Defaults that Kavka has chosen differently.
     "auto.create.topics.enable": "true",
     "num.partitions": "1",

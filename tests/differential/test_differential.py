@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.differential import brokers, logs, runner
+from tests.differential import brokers, dead_letters, logs, runner
 from tests.support.broker_process import running_broker
 from tests.support.scale import scaled
 
@@ -33,6 +33,21 @@ def test_broker_with_another_limit_is_reported(ports, tmp_path):
     report = runner.summary(pair.findings)
     assert "seed 0, step " in report
     assert "error_code: Kafka NONE, Kavka MESSAGE_TOO_LARGE" in report
+
+
+@pytest.mark.parametrize(
+    ("worker", "copy"),
+    [
+        ("confluent", True),
+        pytest.param("confluent", False, marks=pytest.mark.long),
+        pytest.param("java", True, marks=pytest.mark.long),
+        ("java", False),
+    ],
+)
+def test_dead_letters_are_the_same(ports, worker, copy):
+    of_kafka, of_kavka = (dead_letters.run(port, worker, copy) for port in ports)
+    assert len(of_kafka) == dead_letters.FAILING
+    assert of_kavka == of_kafka
 
 
 @pytest.mark.long

@@ -14,7 +14,8 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
  *
  * <p>Arguments: bootstrap servers, and the name of both the topic and the group. "poll" prints the
  * first records that arrive within a second, as partition:offset:delivery count. "ACCEPT" and
- * "RELEASE" acknowledge all of those records, and print the errors.
+ * "RELEASE" acknowledge all of those records, and print the errors. "OBEY" does the same with the
+ * acknowledge type that each record's value names.
  */
 public final class ShareWorker {
     public static void main(String[] arguments) throws Exception {
@@ -36,7 +37,8 @@ public final class ShareWorker {
                         r -> words.add(r.partition() + ":" + r.offset() + ":" + r.deliveryCount().get()));
                 } else {
                     for (var record : held) {
-                        consumer.acknowledge(record, AcknowledgeType.valueOf(command));
+                        String type = command.equals("OBEY") ? new String(record.value()) : command;
+                        consumer.acknowledge(record, AcknowledgeType.valueOf(type));
                     }
                     consumer.commitSync().values().forEach(
                         error -> error.ifPresent(e -> words.add(e.getClass().getSimpleName())));

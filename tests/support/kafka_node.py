@@ -46,6 +46,7 @@ class KafkaNode:
         java.run_tool(
             release, "kafka.tools.StorageTool", "format",
             "-t", _CLUSTER_ID, "-c", str(self._config),
+            alone=release == "4.4",  # where the tool exits the JVM
         )  # fmt: skip
         self._process: subprocess.Popen[bytes] | None = None
 
