@@ -26,6 +26,13 @@ EXTRA_CONFIGS = {
     "encryption.enable",
     "validate.all.batches",
 }
+UNSUPPORTED_SETTINGS = {
+    "log.local.retention.bytes",
+    "log.local.retention.ms",
+    "log.remote.copy.lag.bytes",
+    "log.remote.copy.lag.ms",
+    "max.decompressed.message.bytes",
+}
 OWN_DEFAULTS = {"log.retention.hours", "message.max.bytes"}
 
 
@@ -287,9 +294,9 @@ ACCEPTED = (
         Situation.CREATION_BY_METADATA,
     ),
     Accepted(
-        "*[*].configs[local.retention.*].synonyms[*]",
-        lambda case: case.kavka == MISSING and case.kafka["name"].startswith("log.local."),
-        "Kavka has no tiered storage, and so no broker settings for it.",
+        "*[*].configs[*].synonyms[*]",
+        lambda case: case.kavka == MISSING and case.kafka["name"] in UNSUPPORTED_SETTINGS,
+        "Kavka does not implement these broker settings, so no topic inherits from them.",
     ),
     Accepted(
         "*[*].error_code",

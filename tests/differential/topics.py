@@ -23,7 +23,7 @@ from tests.differential.partitions import (
 
 LONG_MAX = 2**63 - 1
 
-# The values at and beyond the limits of each topic config of Kafka 4.3.
+# The values at and beyond the limits of each topic config of Kafka 4.4.
 CONFIG_VALUES = {
     "cleanup.policy": ("compact", "delete", "compact,delete", " delete , compact", "", "none"),
     "compression.gzip.level": (-2, -1, 0, 1, 9, 10),
@@ -31,6 +31,7 @@ CONFIG_VALUES = {
     "compression.type": ("producer", "uncompressed", "zstd", "none", "GZIP"),
     "compression.zstd.level": (-131073, -131072, 22, 23),
     "delete.retention.ms": (-1, 0, LONG_MAX),
+    "errors.deadletterqueue.group.enable": ("true", "false", "yes"),
     "file.delete.delay.ms": (-1, 0, 1000),
     "flush.messages": (0, 1, LONG_MAX),
     "flush.ms": (-1, 0, LONG_MAX),
@@ -40,6 +41,7 @@ CONFIG_VALUES = {
     "local.retention.bytes": (-3, -2, -1, 1000),
     "local.retention.ms": (-3, -2, -1, 1000),
     "max.compaction.lag.ms": (0, 1, 1000, LONG_MAX),
+    "max.decompressed.message.bytes": (0, 2**31 - 9, 2**31 - 8),
     "max.message.bytes": (-1, 0, 2**31 - 1),
     "message.timestamp.after.max.ms": (-1, 0, LONG_MAX),
     "message.timestamp.before.max.ms": (-1, 0, LONG_MAX),
@@ -48,6 +50,8 @@ CONFIG_VALUES = {
     "min.compaction.lag.ms": (-1, 0, 1000, 1001),
     "min.insync.replicas": (0, 1, 2),
     "preallocate": ("false", "FALSE", "no"),
+    "remote.copy.lag.bytes": (-2, -1, 0),
+    "remote.copy.lag.ms": (-2, -1, 0),
     "remote.log.copy.disable": ("true", "false"),
     "remote.log.delete.on.disable": ("true", "false"),
     "remote.storage.enable": ("true", "false"),

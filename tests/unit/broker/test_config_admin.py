@@ -194,7 +194,7 @@ def test_values_are_checked_before_the_topic_is_looked_up(broker: Harness) -> No
 def test_all_topic_configs_are_described(broker: Harness) -> None:
     broker.alter(TOPIC, "t1", [("retention.ms", "1000"), ("cleanup.policy", " compact ")])
     configs = broker.shown(TOPIC, "t1")
-    assert len(configs) == 38
+    assert len(configs) == 42
     assert all(not c.read_only and not c.is_sensitive for c in configs.values())
     assert (configs["cleanup.policy"].value, configs["cleanup.policy"].config_source) == (
         "compact",

@@ -1,9 +1,12 @@
 """Every failed record gets a dead letter, or waits for it with a reason (KIP-1191)."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from kavka.broker.share import dead_letter_reminder
-from kavka.broker.share.fetch.in_flight import ACCEPT, GAP, REJECT, RELEASE
+from kavka.broker.share.fetch import dead_letters
+from kavka.broker.share.fetch.in_flight import ACCEPT, GAP, REJECT, RELEASE, FailedRange
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages import k21_delete_records as k21
 from kavka.protocol.messages import k44_incremental_alter_configs as k44
@@ -21,6 +24,7 @@ from kavka.protocol.messages.k30016_resume_dead_letters import (
     ResumeDeadLettersResponse,
 )
 from kavka.protocol.records.batch import Record, assemble_batch, build_batch
+from kavka.protocol.records.legacy import build_message_set
 from kavka.replication import znodes
 from kavka.testing import Kavka, KavkaCluster
 from tests.support import secured
@@ -221,6 +225,24 @@ def test_a_record_that_cannot_be_copied_does_not_hold_up_the_others(clock, queue
         (None, b"unreadable"),
         (b"k", None),
     ]
+
+
+def test_copies_are_found_between_gaps_markers_and_old_messages():
+    def record(offset):
+        return Record(offset, 1, None, b"%d" % offset)
+
+    data = b"".join(
+        (
+            build_message_set([record(0), record(1)], magic=1, codec=1),
+            build_batch([record(3), record(5)], base_offset=2),
+            build_batch([record(7)], base_offset=7, control=True),
+            build_batch([record(8)], base_offset=8),
+        )
+    )
+    letters = dead_letters.first_letters([FailedRange(1, 9, 1, True)])
+    copies = dead_letters.with_copies(letters, SimpleNamespace(view=lambda: memoryview(data)))
+    assert [each.offset for each in copies] == list(range(1, 10))
+    assert [each.value for each in copies if not each.not_copied] == [b"1", b"3", b"5", b"8"]
 
 
 def test_a_waiting_letter_outlives_its_record(queue):
