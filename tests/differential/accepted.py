@@ -54,8 +54,10 @@ class Situation(Enum):
     NO_PRODUCER_EPOCH = auto()
     PREVIOUS_MEMBER_EPOCH = auto()
     REBALANCE = auto()
+    REPEATED_CONFIG = auto()
     REPEATED_SEQUENCE = auto()
     STATIC_MEMBER_REJOINS = auto()
+    STATIC_MEMBER_RESTARTS = auto()
     UNKNOWN_OPERATION = auto()
     UNKNOWN_PARTITION = auto()
     UNUSUAL_SPELLING = auto()
@@ -181,6 +183,11 @@ ACCEPTED = (
         Situation.REPEATED_SEQUENCE,
         diverges=True,
     ),
+    Accepted(
+        "EndTxn.error_code",
+        _values(ErrorCode.INVALID_TXN_STATE, ErrorCode.PRODUCER_FENCED),
+        "A commit after an abort by the timeout is fenced, as on Kafka's trunk; Streams recovers.",
+    ),
     # Reading
     Accepted(
         "Fetch.responses[*].partitions[*].aborted_transactions",
@@ -254,7 +261,27 @@ ACCEPTED = (
         Situation.REBALANCE,
         diverges=True,
     ),
+    Accepted(
+        "JoinGroup.*",
+        lambda case: case.path.endswith(("blocks", "generation_id")) and case.kavka > case.kafka,
+        "Kavka rebalances if the member's topics have changed, or a partition has no owner.",
+        Situation.STATIC_MEMBER_RESTARTS,
+        diverges=True,
+    ),
+    Accepted(
+        "SyncGroup.error_code",
+        _values(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, ErrorCode.REBALANCE_IN_PROGRESS),
+        "A rebalance may change the protocol, so Kavka lets the member rejoin instead of failing.",
+        Situation.REBALANCE,
+    ),
     # Topics and their configs
+    Accepted(
+        "CreateTopics.topics[*].error_code",
+        lambda case: case.kafka == ErrorCode.INVALID_CONFIG,
+        "Both use the last value of a repeated config, but Kafka rejects an earlier null.",
+        Situation.REPEATED_CONFIG,
+        diverges=True,
+    ),
     Accepted(
         "DescribeTopicPartitions.topics[*].error_code",
         lambda case: case.kafka == INTERNAL_ERROR,

@@ -191,7 +191,8 @@ class ClassicGroup:
             member.protocols = self._draw_protocols()
         if member.instance_id and self.pair.chance(0.7):
             member.id = ""
-        self._join(member)
+        with self.pair.during(Situation.STATIC_MEMBER_RESTARTS, not member.id):
+            self._join(member)
 
     def leave(self):
         pair = self.pair

@@ -126,7 +126,13 @@ class Admin:
         older = any((each.name, each.value) in VALUES_OF_OLDER_KAFKA for each in configs)
         unusual = any(each.value in UNUSUAL_SPELLINGS for each in configs)
         unknown = any(getattr(each, "config_operation", SET) > SUBTRACT for each in configs)
+        repeated = any(
+            each.value is None and each.name == resource.configs[-1].name
+            for resource in resources
+            for each in resource.configs[:-1]
+        )
         with (
+            pair.during(Situation.REPEATED_CONFIG, repeated),
             pair.during(Situation.VALUE_OF_OLDER_KAFKA, older),
             pair.during(Situation.UNUSUAL_SPELLING, unusual),
             pair.during(Situation.UNKNOWN_OPERATION, unknown),

@@ -174,9 +174,10 @@ class TransactionalProducer:
         if self.protocol == 1 and not self._errs():
             self._call(AddOffsetsToTxnRequest(group_id=group, **own))
         member = draw_identity(pair, self.offsets.identities())
+        version = self._draw_version(k28.TxnOffsetCommitRequest)
         topics = [
             k28.TxnOffsetCommitRequestTopic(
-                name=topic,
+                **({"name": topic} if version < 6 else {"topic_id": drawn[0].topic_id}),
                 partitions=[
                     k28.TxnOffsetCommitRequestPartition(**draw_commit(pair, each)) for each in drawn
                 ],
@@ -191,7 +192,7 @@ class TransactionalProducer:
             topics=topics,
             **own,
         )
-        self._call(request, self._draw_version(type(request)))
+        self._call(request, version)
 
     def end(self):
         producer_id, epoch = self._draw_identity()
