@@ -40,6 +40,7 @@ class Situation(Enum):
     """A situation that a scenario reports, because some differences are accepted only then."""
 
     ABOVE_STABLE_OFFSET = auto()
+    AFTER_ADDED_PARTITION = auto()
     AFTER_REJECTED_GROUP_REQUEST = auto()
     AFTER_UNWRITTEN_LOW_SEQUENCE = auto()
     APPEND_TIME_FLAG = auto()
@@ -260,6 +261,19 @@ ACCEPTED = (
         "Kavka protects the topics of the current members, Kafka those of the last generation.",
         Situation.REBALANCE,
         diverges=True,
+    ),
+    *(
+        Accepted(
+            path,
+            lambda case: case.kafka == case.kavka + 1,
+            "If the group's epoch has no assignment yet, Kavka needs no new one for a partition.",
+            Situation.AFTER_ADDED_PARTITION,
+            diverges=True,
+        )
+        for path in (
+            "ConsumerGroupHeartbeat.member_epoch",
+            "ConsumerGroupDescribe.groups[*].group_epoch",
+        )
     ),
     Accepted(
         "JoinGroup.*",

@@ -137,6 +137,7 @@ class ConsumerGroup:
         self.pair.call(k37.CreatePartitionsRequest(topics=[topic], timeout_ms=60_000))
         await_metadata(self.pair)
         partitions.append(Partition(first.topic, first.topic_id, count))
+        self.pair.situations.append(Situation.AFTER_ADDED_PARTITION)
 
     def invalid_heartbeat(self):
         pair = self.pair
