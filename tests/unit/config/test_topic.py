@@ -164,3 +164,9 @@ def test_overrides_from_a_newer_kafka_are_skipped() -> None:
     assert resolve({"remote.storage.enable": "true", "new": "1"}, BrokerConfig()).retention_ms > 0
     with pytest.raises(ConfigError):
         resolve({"retention.ms": "x"}, BrokerConfig())
+
+
+def test_a_limit_on_decompressed_records_is_rejected_because_it_would_not_apply() -> None:
+    validate({"max.decompressed.message.bytes": "2147483639", "remote.copy.lag.ms": "5"})
+    with pytest.raises(ConfigError, match="cannot enforce"):
+        validate({"max.decompressed.message.bytes": "1000"})
