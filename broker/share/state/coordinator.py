@@ -245,6 +245,10 @@ class ShareCoordinator:
             # A late write. The states below the stored start offset are gone, so moving it back
             # would deliver acknowledged records again.
             start_offset, completed = stored.start_offset, stored.completed
+        elif start_offset == stored.start_offset:
+            completed = max(
+                completed, stored.completed
+            )  # it falls only when the start offset rises
         update = ShareState(UNKNOWN, leader_epoch, start_offset, completed, batches)
         self._store_update(owned, key, stored, update, respond)
 

@@ -167,6 +167,7 @@ def test_late_requests_do_not_undo_progress_but_a_reset_does(start):
     node.initialize()
     node.write(10, (12, 12, ACKNOWLEDGED, 1), completed=1)
     assert node.write(4, (4, 12, AVAILABLE, 1)) is None
+    assert node.write(10, completed=0) is None
     assert node.initialize() is None
     assert node.summary() == ShareState(1, 0, 10, 1, ())
     assert node.read().batches == ((10, 11, AVAILABLE, 1), (12, 12, ACKNOWLEDGED, 1))
