@@ -14,7 +14,6 @@ from kavka.broker.groups.consumer.member import PartitionSet, TopicIdPartition
 from kavka.broker.groups.consumer.topics import TopicSource
 from kavka.broker.groups.registry import GroupRegistry
 from kavka.broker.groups.share.group import ShareGroup
-from kavka.broker.groups.share.state import Change
 from kavka.broker.groups.share_store import ShareGroupStore
 from kavka.broker.share.state.model import NOT_INITIALIZED, UNKNOWN, Persister, SharePartitionKey
 from kavka.config import limits
@@ -32,12 +31,13 @@ _RETRY_SECONDS: Final = 2.0  # minimum delay after a failed initialization
 class _Operations:
     """The lock and the bookkeeping that make one group's share state operations run one by one."""
 
-    __slots__ = ("blocks_joins", "count", "lock")
+    __slots__ = ("blocks_joins", "count", "lock", "unlisted")
 
     def __init__(self) -> None:
         self.lock = asyncio.Lock()
         self.count = 0
         self.blocks_joins = False
+        self.unlisted = 0  # added partitions that are being initialized
 
 
 class SharePartitions:
@@ -72,7 +72,7 @@ class SharePartitions:
                 try:
                     yield operations
                 finally:
-                    operations.blocks_joins = False
+                    operations.blocks_joins, operations.unlisted = False, 0
         finally:
             operations.count -= 1
             if not operations.count:
@@ -111,14 +111,11 @@ class SharePartitions:
         try:
             async with self._exclusive(group.group_id):
                 self._store.require_current(group)
-                partitions = group.uninitialized(self._topics)
-                change = group.change()
-                if partitions & group.data.partitions.initializing:
-                    # A higher state epoch fences the earlier attempt, which may still be in flight
-                    # and would reset the partitions after members have started to consume them.
-                    change.set_epoch(group.data.epoch + 1, group.data.topics_hash)
-                errors = await self._initialize(group, change, dict.fromkeys(partitions, UNKNOWN))
-                if errors:
+                partitions, state = group.uninitialized(self._topics), group.data.partitions
+                # All records of an added partition are newer than the group's use of the topic.
+                added = state.of_listed_topics(partitions) - state.listed
+                offsets = {each: 0 if each in added else UNKNOWN for each in partitions}
+                if errors := await self._initialize(group, offsets):
                     raise next(iter(errors.values()))
         except KafkaError as error:
             group.initialize_at = self._registry.now().seconds + _RETRY_SECONDS
@@ -139,22 +136,26 @@ class SharePartitions:
         Raises KafkaError for an error of the whole group.
         """
         async with self._empty_group(group_id, create=True) as group:
-            change = group.change()
-            if offsets and self._registry.find_share(group_id) is None:
-                change.set_epoch(group.data.epoch, group.data.topics_hash)
-            return await self._initialize(group, change, offsets)
+            return await self._initialize(group, offsets)
 
     async def _initialize(
-        self, group: ShareGroup, change: Change, offsets: Mapping[TopicIdPartition, int]
+        self, group: ShareGroup, offsets: Mapping[TopicIdPartition, int]
     ) -> dict[TopicIdPartition, KafkaError]:
         if not offsets:
             return {}
-        partitions = frozenset(offsets)
-        state = group.data.partitions
-        self._check_limit(partitions - state.initialized - state.initializing)
-        topic_ids = {partition.topic_id for partition in partitions}
+        partitions, state, change = frozenset(offsets), group.data.partitions, group.change()
+        known = state.of_listed_topics(partitions)
+        topic_ids = {partition.topic_id for partition in partitions - known}
+        new = self._partitions_of(topic_ids) | (partitions - known)
+        self._check_limit(group, new, known - state.listed)
+        if known:
+            # A higher state epoch fences an earlier attempt that is still in flight, and partition
+            # leaders that have loaded the previous state. Either would undo this operation.
+            change.set_epoch(group.data.epoch + 1, group.data.topics_hash)
+        elif self._registry.find_share(group.group_id) is None:
+            change.set_epoch(group.data.epoch, group.data.topics_hash)
         names = {topic_id: self._topics.name_of(topic_id) or "" for topic_id in topic_ids}
-        change.set_partitions(state.with_initializing(partitions, names))
+        change.set_partitions(state.with_initializing(new, names))
         await self._store.commit(group, change)
 
         keys = {SharePartitionKey(group.group_id, *p): offset for p, offset in offsets.items()}
@@ -170,16 +171,28 @@ class SharePartitions:
         await self._store.commit(group, change)
         return errors
 
-    def _check_limit(self, added: PartitionSet) -> None:
-        if not added:
+    def _partitions_of(self, topic_ids: Collection[bytes]) -> PartitionSet:
+        """Return all current partitions of those of the topics that exist."""
+        names = frozenset(self._topics.name_of(topic_id) or "" for topic_id in topic_ids)
+        return frozenset(
+            TopicIdPartition(topic_id, index)
+            for topic_id, count in self._topics.find(names).values()
+            for index in range(count)
+        )
+
+    def _check_limit(self, group: ShareGroup, new: PartitionSet, added: PartitionSet) -> None:
+        """Raise POLICY_VIOLATION unless these partitions fit, and count the ``added`` ones."""
+        if not new and not added:
             return
-        total = sum(group.data.partitions.size for group in self._registry.share_groups())
-        if total + len(added) > limits.SHARE_GROUP_PARTITIONS_MAX:
+        total = sum(each.data.partitions.size for each in self._registry.share_groups())
+        total += sum(operations.unlisted for operations in self._operations.values())
+        if total + len(new) + len(added) > limits.SHARE_GROUP_PARTITIONS_MAX:
             raise KafkaError(
                 ErrorCode.POLICY_VIOLATION,
                 "The share groups of this coordinator have reached the limit of "
                 f"{limits.SHARE_GROUP_PARTITIONS_MAX} partitions. Delete unused share groups.",
             )
+        self._operations[group.group_id].unlisted = len(added)
 
     # -- recovering lost state -----------------------------------------------------------------
 
@@ -265,24 +278,15 @@ class SharePartitions:
     async def _delete(
         self, group: ShareGroup, topic_ids: set[bytes]
     ) -> dict[bytes, KafkaError | None]:
-        state = group.data.partitions
-        partitions = {p for p in state.initializing | state.initialized if p.topic_id in topic_ids}
-        # The record of an unfinished deletion does not list partitions, so retry all of them.
-        unfinished = frozenset(state.names[topic_id] for topic_id in state.deleting & topic_ids)
-        for topic_id, count in self._topics.find(unfinished).values():
-            if topic_id in topic_ids:
-                partitions.update(TopicIdPartition(topic_id, index) for index in range(count))
         change = group.change()
-        change.set_partitions(state.with_deleting(topic_ids))
+        change.set_partitions(group.data.partitions.with_deleting(topic_ids))
         await self._store.commit(group, change)
 
         results: dict[bytes, KafkaError | None] = dict.fromkeys(topic_ids)
-        # The share coordinator removes the state of deleted topics by itself.
-        keys = [
-            SharePartitionKey(group.group_id, *partition)
-            for partition in sorted(partitions)
-            if self._topics.name_of(partition.topic_id) is not None
-        ]
+        # Added partitions and unfinished deletions may have state that is not listed. The share
+        # coordinator removes the state of deleted topics by itself.
+        partitions = self._partitions_of(topic_ids)
+        keys = [SharePartitionKey(group.group_id, *partition) for partition in sorted(partitions)]
         if keys:
             for key, error in (await self._persister().delete(keys)).items():
                 results[key.topic_id] = results[key.topic_id] or error

@@ -40,6 +40,10 @@ class StatePartitions(NamedTuple):
     The group lists partitions as ``initializing``, or topics as ``deleting``, before it sends the
     request to the share coordinator. A failure therefore never leaves state behind that the group
     does not know about.
+
+    A topic is listed with all partitions that it has when the group first uses it. Partitions that
+    are added later are listed only once they are initialized, so that every attempt can tell them
+    from those that start at ``share.auto.offset.reset``.
     """
 
     initializing: PartitionSet = NO_PARTITIONS
@@ -53,15 +57,24 @@ class StatePartitions(NamedTuple):
         """The number of share partitions, including those that are being initialized."""
         return len(self.initializing) + len(self.initialized)
 
+    @property
+    def listed(self) -> PartitionSet:
+        return self.initializing | self.initialized
+
+    def of_listed_topics(self, partitions: PartitionSet) -> PartitionSet:
+        """Return those of ``partitions`` whose topic has any listed partition."""
+        topic_ids = {partition.topic_id for partition in self.listed}
+        return frozenset(partition for partition in partitions if partition.topic_id in topic_ids)
+
     def with_initializing(
         self, partitions: PartitionSet, names: Mapping[bytes, str]
     ) -> "StatePartitions":
-        """Return a copy that lists ``partitions`` as initializing, except for initialized ones.
+        """Return a copy that lists the ``partitions`` of new topics as initializing.
 
         ``names`` maps the topic ids of these partitions to topic names.
         """
         return self._replace(
-            initializing=self.initializing | (partitions - self.initialized),
+            initializing=self.initializing | partitions,
             deleting=self.deleting - {partition.topic_id for partition in partitions},
             names={**self.names, **names},
         )
@@ -69,9 +82,9 @@ class StatePartitions(NamedTuple):
     def with_initialized(self, partitions: PartitionSet) -> "StatePartitions":
         """Return a copy that lists ``partitions`` as initialized instead of initializing.
 
-        A partition that is no longer listed, because its topic was removed meanwhile, is ignored.
+        A partition whose topic was removed meanwhile is ignored.
         """
-        done = partitions & self.initializing
+        done = self.of_listed_topics(partitions)
         return self._replace(
             initializing=self.initializing - done, initialized=self.initialized | done
         )
@@ -212,6 +225,8 @@ class Change:
             stored.ShareGroupMetadataKey(group_id=self._group_id),
             stored.ShareGroupMetadataValue(epoch=epoch, metadata_hash=topics_hash),
         )
+        if not self.data.members:
+            self.set_targets({}, 0)  # no heartbeat will do it
 
     def set_member(self, member: ShareMember) -> None:
         """Add the record that stores a member's identity and subscription."""

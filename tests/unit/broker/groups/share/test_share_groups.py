@@ -160,6 +160,9 @@ class Shares(Harness):
     def listed(self, **filters):
         return [tuple(each) for each in self.groups.list_groups(**filters)[1]]
 
+    def start_offsets(self):
+        return [state.start_offset for _, state in sorted(self.persister.states.items())]
+
     @property
     def data(self):
         return self.groups.registry.find_share("g").data
@@ -273,6 +276,89 @@ async def test_a_failed_initialization_is_retried_with_a_higher_state_epoch():
     assert h.persister.states["g", T, 0].state_epoch == 3
 
 
+@pytest.mark.parametrize("obstacle", [None, "error", "coordinator change", "empty group"])
+@in_loop
+async def test_added_partitions_start_at_their_first_record(obstacle):
+    h = Shares()
+    await h.converge("a")
+    if obstacle == "empty group":
+        h.beat("a", -1)
+        del h.epochs["a"]
+    h.topics.set("t", AssignableTopic(T, 4))
+    if obstacle == "error":
+        h.persister.error = KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+        await h.converge("a")
+        h.persister.error = None
+        h.timers.advance(5)
+    elif obstacle == "coordinator change":
+        h.persister.open.clear()
+        await h.converge("a")
+        h.reload()
+        h.persister.open.set()
+        await settle()
+    interrupted = h.persister.states.get(("g", T, 3), NOT_INITIALIZED)
+    await h.converge("a")
+    assert (h.start_offsets(), len(h.assigned["a"])) == ([-1, -1, 0, 0], 4)
+    assert h.persister.states["g", T, 3].state_epoch > interrupted.state_epoch
+
+
+@in_loop
+async def test_a_retry_does_not_mistake_the_first_partitions_for_added_ones():
+    h = Shares()
+    h.persister.error = KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+    await h.converge("a")
+    h.topics.set("t", AssignableTopic(T, 3))
+    h.persister.error = None
+    h.reload()
+    await h.converge("a")
+    assert h.start_offsets() == [-1, -1, 0]
+
+
+@in_loop
+async def test_a_reset_of_one_partition_leaves_the_others_to_the_reset_policy():
+    h = Shares()
+    await h.partitions.alter_offsets("g", {TopicIdPartition(T, 0): 4})
+    await h.converge("a")
+    assert h.start_offsets() == [4, -1]
+
+
+@in_loop
+async def test_added_partitions_are_counted_and_deleted_before_they_are_listed(monkeypatch):
+    monkeypatch.setattr(limits, "SHARE_GROUP_PARTITIONS_MAX", 5)
+    h = Shares()
+    await h.converge("a")
+    h.beat("b", 0, group="second")
+    await settle()
+    h.topics.set("t", AssignableTopic(T, 3))
+    h.persister.open.clear()
+    h.beat("a")
+    h.beat("b", group="second")
+    await settle()
+    h.reload()
+    h.persister.open.set()
+    await settle()
+    assert len(h.persister.states) == 5
+    h.beat("a", -1)
+    await h.delete("g")
+    assert {key.group_id for key in h.persister.states} == {"second"}
+
+
+@in_loop
+async def test_every_reset_has_a_new_state_epoch():
+    h, epochs = Shares(), set()
+    for offset in range(3):
+        await h.partitions.alter_offsets("g", {TopicIdPartition(T, 0): offset})
+        epochs.add(h.persister.states["g", T, 0].state_epoch)
+    assert len(epochs) == 3
+
+
+@in_loop
+async def test_an_empty_group_has_no_assignment_pending():
+    h = Shares()
+    await h.used_and_empty()
+    assert h.data.target_epoch == h.data.epoch
+
+
 @in_loop
 async def test_an_unloaded_group_writes_nothing_more():
     h = Shares()
@@ -384,7 +470,7 @@ async def test_a_reset_follows_a_running_initialization_and_keeps_members_out():
     h.persister.open.set()
     assert await reset == {}
     await h.converge("b")
-    assert [state.start_offset for _, state in sorted(h.persister.states.items())] == [4, -1]
+    assert h.start_offsets() == [4, -1]
     with pytest.raises(KafkaError, match="not empty"):
         await h.partitions.alter_offsets("g", {TopicIdPartition(T, 0): 0})
 
