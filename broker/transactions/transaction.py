@@ -84,7 +84,7 @@ class Transaction:
         self.transactional_id = transactional_id
         self.current = current
         # The previous identity, kept until another producer takes over, because its producer may
-        # have missed the epoch bump (KIP-360). As in Kafka, it is not stored.
+        # have missed the epoch bump (KIP-360). As in Kafka 4.4, it is not stored.
         self._last = NO_IDENTITY
         self._pending: _Pending | None = None
         self._unmarked: set[TopicPartition] = set()
@@ -159,7 +159,9 @@ class Transaction:
         coordinator bumped the epoch when it aborted the producer's transaction.
         """
         current = self.current
-        if current.state in _COMPLETED.values() and current.client_version >= TRANSACTION_V2:
+        is_rolled = current.state is TransactionState.EMPTY and current.producer_epoch == 0
+        has_bumped = is_rolled or current.state in _COMPLETED.values()
+        if has_bumped and current.client_version >= TRANSACTION_V2:
             # This check uses only the stored record, so it survives a coordinator failover.
             if current.producer_epoch == 0:
                 return identity == (current.previous_id, LAST_EPOCH_FOR_PRODUCERS)
@@ -226,6 +228,11 @@ class Transaction:
             frozenset(),
             now_ms,
         )
+        if last.producer_id not in (NO_PRODUCER_ID, identity.producer_id):
+            # Lets the next coordinator recognize a retry of this rollover.
+            image = image._replace(
+                previous_id=last.producer_id, client_version=current.client_version
+            )
         return self._begin(image, callback, ProducerResult(ErrorCode.NONE, identity), last)
 
     def _accepts(self, claim: ProducerIdentity) -> bool:
@@ -332,7 +339,10 @@ class Transaction:
         state = TransactionState.PREPARE_COMMIT if committed else TransactionState.PREPARE_ABORT
         if current.state in _COMPLETED.values() and self._is_predecessor(identity):
             if current.state is not _COMPLETED[state]:
-                return [RespondToProducer(callback, ProducerResult(ErrorCode.INVALID_TXN_STATE))]
+                # A commit has lost the race with the timeout. As in version 1, the producer is
+                # fenced, from which Kafka Streams recovers.
+                error = ErrorCode.PRODUCER_FENCED if committed else ErrorCode.INVALID_TXN_STATE
+                return [RespondToProducer(callback, ProducerResult(error))]
             if self._has_usable_successor(identity):
                 return [
                     RespondToProducer(callback, ProducerResult(ErrorCode.NONE, current.identity))

@@ -90,7 +90,8 @@ def test_the_new_id_is_retriable_until_the_rollover_is_complete(committed, reloa
     if reload_at == "complete":
         driver = reloaded(driver)
     assert end(driver, committed, LAST) == ProducerResult(NONE, FRESH)
-    assert end(driver, not committed, LAST).error is ErrorCode.INVALID_TXN_STATE
+    opposite = end(driver, not committed, LAST).error
+    assert opposite is (ErrorCode.INVALID_TXN_STATE if committed else ErrorCode.PRODUCER_FENCED)
     assert driver.add(P0, identity=FRESH) is NONE
     assert end(driver, committed, LAST).error is ErrorCode.INVALID_PRODUCER_ID_MAPPING
     assert end(driver, True, FRESH) == ProducerResult(NONE, ProducerIdentity(99, 1))
@@ -107,7 +108,7 @@ def test_an_abort_after_a_timeout_returns_a_usable_identity(epoch, reloads):
     for _ in range(2):  # the first response is lost
         if reloads:
             driver = reloaded(driver)
-        assert end(driver, True, late).error is ErrorCode.INVALID_TXN_STATE
+        assert end(driver, True, late).error is ErrorCode.PRODUCER_FENCED
         assert end(driver, False, late) == ProducerResult(NONE, successor(epoch))
     assert driver.add(P0, identity=successor(epoch)) is NONE
 
@@ -129,6 +130,20 @@ def test_init_producer_id_continues_after_the_coordinator_aborted(epoch, protoco
     for _ in range(2):  # the first response is lost
         assert init(driver, own) == ProducerResult(NONE, successor(epoch))
     assert driver.add(P0, identity=successor(epoch)) is NONE
+
+
+@pytest.mark.parametrize("claim", [LAST, None])
+def test_a_new_coordinator_repeats_a_rollover_only_for_the_producer_that_requested_it(claim):
+    driver = opened_v2(P0, epoch=LAST_EPOCH_FOR_PRODUCERS)
+    driver.run_effects(driver.transaction.time_out(NOW + 60_001))
+    driver.mark(P0)
+    assert init(driver, claim) == ProducerResult(NONE, FRESH)
+    for _ in range(2):
+        driver = reloaded(driver)
+        fenced = ProducerResult(ErrorCode.PRODUCER_FENCED)
+        assert init(driver, LAST) == (ProducerResult(NONE, FRESH) if claim else fenced)
+    assert init(driver, None).identity == (99, 1)
+    assert init(reloaded(driver), LAST) == fenced
 
 
 @EPOCHS

@@ -338,7 +338,8 @@ def test_every_end_txn_bumps_the_epoch_and_the_markers_carry_it(committed: bool)
     assert driver.end_and_bump(committed, before) == ProducerResult(NONE, after), (
         "the response was lost"
     )
-    assert driver.end_and_bump(not committed, before).error is ErrorCode.INVALID_TXN_STATE
+    opposite = driver.end_and_bump(not committed, before).error
+    assert opposite is (ErrorCode.INVALID_TXN_STATE if committed else FENCED)
     assert driver.identity == after
     assert driver.transaction.current.client_version == 2
 
@@ -373,7 +374,7 @@ def test_timed_out_producer_continues_after_an_abort() -> None:
     late = driver.identity
     driver.run_effects(driver.transaction.time_out(NOW + 60_001))
     driver.mark(P0)
-    assert driver.end_and_bump(True, late).error is ErrorCode.INVALID_TXN_STATE
+    assert driver.end_and_bump(True, late).error is FENCED
     assert driver.end_and_bump(False, late) == ProducerResult(NONE, ProducerIdentity(7, 5))
 
 
