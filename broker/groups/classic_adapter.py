@@ -93,12 +93,13 @@ class ClassicAdapter:
         """Handle SyncGroup by returning the member's current assignment."""
         try:
             member, classic = _member(group, sync.member_id, sync.instance_id, sync.generation)
-            protocol = classic.protocols[0][0]
+            # A member that joined before the upgrade names the protocol that the group had chosen.
+            protocol = classic.protocols[0][0] if sync.protocol is None else sync.protocol
             if sync.protocol_type not in (None, CONSUMER_PROTOCOL):
                 raise KafkaError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
-            if sync.protocol not in (None, protocol):
-                raise KafkaError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
             group.classic_sync(member, self._now())
+            if protocol not in dict(classic.protocols):
+                raise KafkaError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
         except KafkaError as failure:
             return SyncResult(failure.code)
         assignment = assignment_for(member, member.assigned, self._topics.name_of)
@@ -112,7 +113,7 @@ class ClassicAdapter:
             member, _ = _member(group, member_id, instance_id, generation)
         except KafkaError as failure:
             return failure.code
-        must_rejoin = group.classic_heartbeat(member, self._now())
+        must_rejoin = group.classic_heartbeat(member, self._topics, self._now())
         return ErrorCode.REBALANCE_IN_PROGRESS if must_rejoin else ErrorCode.NONE
 
 

@@ -225,11 +225,8 @@ class ConsumerGroupManager:
         classic.offsets = group.offsets
         group.dead = True
         self._registry.put(classic)
-        effects: list[GroupEffect] = []
-        if decision.reason:
-            reason = f"protocol switched to classic: {decision.reason}"
-            effects = classic.rebalance(self._registry.now(), reason, decision.cause)
-        self._run(classic, effects)
+        reason = f"protocol switched to classic: {decision.reason or 'static member replaced'}"
+        self._run(classic, classic.rebalance(self._registry.now(), reason, decision.cause))
 
     def leave(
         self,

@@ -245,6 +245,8 @@ class GroupCoordinator:
             for producer_id in group.offsets.open_producers:
                 owned.note_transaction(producer_id, group_id)
             self.registry.watch(group)
+            if isinstance(group, ClassicGroup) and loaded.image and loaded.image.lacks_leader:
+                self.run(group, group.rebalance(now, "protocol switched to classic", None))
         if replay.share_groups:
             self.shares.restore(owned, replay.share_groups)
             self._forget_shared(owned.share_groups.values(), owned.deleted_while_loading)
@@ -344,7 +346,7 @@ class GroupCoordinator:
             except KafkaError as failure:
                 callback(JoinResult(failure.code, join.member_id))
                 return
-        self.run(group, group.join(join, callback, self.registry.now()))
+        self.run(group, group.join(join, callback, self.registry.now(), self._topics))
         self.registry.discard_if_unused(group)
 
     def _make_classic(self, group_id: str, before: ConsumerGroup | None) -> ClassicGroup:

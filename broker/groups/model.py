@@ -68,6 +68,11 @@ class GroupImage(NamedTuple):
     state_timestamp_ms: int | None
     members: tuple[MemberImage, ...] = ()
 
+    @property
+    def lacks_leader(self) -> bool:
+        """True from a downgrade of a consumer group until its first rebalance is stored."""
+        return bool(self.members) and self.leader is None
+
 
 class JoinParams(NamedTuple):
     """The parameters of a JoinGroup request.

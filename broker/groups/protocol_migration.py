@@ -2,14 +2,15 @@
 
 During a rolling restart, the first member that uses the consumer protocol upgrades the group. The
 other members continue with JoinGroup, SyncGroup and Heartbeat (``classic_adapter.py``). When only
-classic members remain, the group is downgraded. In both directions, members keep their partitions
-until the next assignment. The functions here have no side effects.
+classic members remain, the group is downgraded and rebalances, which gives it a leader. In both
+directions, members keep their partitions until the next assignment. The functions here have no side
+effects.
 """
 
 from collections.abc import Callable, Mapping
 
 from kavka.broker.groups.classic.group import ClassicGroup
-from kavka.broker.groups.consumer.assignors import AssignableTopic
+from kavka.broker.groups.consumer.assignors import ASSIGNORS, AssignableTopic
 from kavka.broker.groups.consumer.member import (
     ClassicMemberInfo,
     ConsumerMember,
@@ -52,6 +53,8 @@ def to_consumer(
         raise _upgrade_error(group, problem)
     data = ConsumerGroupData()
     data.epoch = data.target_epoch = group.generation
+    given: dict[str, PartitionSet] = {}
+    subscriptions = {}
     for classic in group.members:
         try:
             subscription = embedded_protocol.read_subscription(classic.protocols[0][1])
@@ -61,7 +64,14 @@ def to_consumer(
         if assignment.user_data:
             # A server-side assignor cannot supply this user data.
             raise _upgrade_error(group, "an unsupported custom assignor is in use")
-        assigned = partitions_by_id(assignment.assigned_partitions, find_topics)
+        subscriptions[classic] = subscription
+        given[classic.member_id] = partitions_by_id(assignment.assigned_partitions, find_topics)
+    taken = set().union(*given.values())
+    for classic, subscription in subscriptions.items():
+        # A cooperative member may still read what it owned when it joined.
+        reported = partitions_by_id(subscription.owned_partitions, find_topics) - taken
+        taken |= reported
+        assigned = given[classic.member_id] | reported
         topics = frozenset(subscription.topics)
         member = ConsumerMember(
             classic.member_id,
@@ -81,9 +91,10 @@ def to_consumer(
         data.apply(SetMember(member))
         data.apply(SetTarget(member.member_id, assigned))
         data.apply(SetCurrent(member.member_id, current_of(member)))
-    if group.state is GroupState.STABLE:
+    found, assign = find_topics(data.topics), ASSIGNORS[settings.assignors[0]]
+    if group.state is GroupState.STABLE and assign(data.subscriptions(), found) == data.targets:
         # Otherwise the assignment is outdated, and the missing hash forces a new one.
-        data.topics_hash = hash_of(find_topics(data.topics))
+        data.topics_hash = hash_of(found)
     return data
 
 
@@ -113,6 +124,9 @@ def to_classic(
     Each member is assigned the partitions that it still holds, not its target assignment.
     Otherwise, if the group were converted back to a consumer group, partitions that a member has
     not revoked yet could be given to another member.
+
+    The group has no leader, which also tells a later coordinator that it must rebalance. Only a
+    leader hands over the partitions that were in transit, and notices added ones.
     """
     members = list(data.members.values())
     shared = set.intersection(*({name for name, _ in _protocols(member)} for member in members))
@@ -123,7 +137,7 @@ def to_classic(
         # Use the latest epoch that a member has seen, not the group epoch.
         max(member.epoch for member in members),
         protocol,
-        members[0].member_id,
+        None,
         now.wall_ms,
         tuple(_classic_image(member, protocol, topic_name) for member in members),
     )

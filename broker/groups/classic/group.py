@@ -40,11 +40,13 @@ assignments or rebalances endlessly:
 
 import math
 from collections.abc import Callable, Sequence
+from typing import Final
 
 from kavka.broker.groups.classic.effects import EffectQueue, GroupEffect
 from kavka.broker.groups.classic.membership import ClassicMember, ClassicMembership
 from kavka.broker.groups.classic.rebalancer import Rebalancer
 from kavka.broker.groups.classic.static_members import StaticRejoin
+from kavka.broker.groups.consumer.topics import NoTopics, TopicSource
 from kavka.broker.groups.model import (
     UNKNOWN_MEMBER_ID,
     GroupDescription,
@@ -67,6 +69,8 @@ from kavka.protocol.records.consumer_protocol import CONSUMER_PROTOCOL, subscrib
 from kavka.runtime.loggers import get_logger
 
 log = get_logger("kavka.groups")
+
+_NO_TOPICS: Final = NoTopics()
 
 
 class ClassicGroup:
@@ -198,7 +202,13 @@ class ClassicGroup:
 
     # -- joining -------------------------------------------------------------------------------
 
-    def join(self, join: JoinParams, callback: JoinCallback, now: Moment) -> list[GroupEffect]:
+    def join(
+        self,
+        join: JoinParams,
+        callback: JoinCallback,
+        now: Moment,
+        topics: TopicSource = _NO_TOPICS,
+    ) -> list[GroupEffect]:
         """Handle JoinGroup, and return the responses and writes that the caller must carry out.
 
         The response for ``callback`` is produced now, or later when the join phase ends.
@@ -216,7 +226,7 @@ class ClassicGroup:
                 callback, ErrorCode.INCONSISTENT_GROUP_PROTOCOL, join.member_id
             )
         elif join.member_id == UNKNOWN_MEMBER_ID:
-            self._join_unknown(join, callback, now)
+            self._join_unknown(join, callback, now, topics)
         elif join.member_id in self.members.pending and join.instance_id is None:
             self._add(join.member_id, join, callback, now)
         else:
@@ -240,7 +250,9 @@ class ClassicGroup:
             return waits or self._effects.waiting_joins < self._settings.max_size
         return member is not None or len(self.members) < self._settings.max_size
 
-    def _join_unknown(self, join: JoinParams, callback: JoinCallback, now: Moment) -> None:
+    def _join_unknown(
+        self, join: JoinParams, callback: JoinCallback, now: Moment, topics: TopicSource
+    ) -> None:
         new_id = self._new_member_id(join.instance_id or join.client_id)
         old_id = self.members.static_id(join.instance_id)
         if old_id is not None:
@@ -248,7 +260,7 @@ class ClassicGroup:
             rejoin = StaticRejoin(
                 self.members, self._rebalancer, self._effects, member, join, callback
             )
-            rejoin.begin(self.group_id, new_id, now)
+            rejoin.begin(self.group_id, new_id, now, topics)
         elif join.needs_known_id and join.instance_id is None:
             if len(self.members.pending) >= limits.PENDING_MEMBERS_PER_GROUP_MAX:
                 self._effects.reject_join(callback, ErrorCode.GROUP_MAX_SIZE_REACHED)

@@ -326,10 +326,11 @@ class Rebalancer:
             return error
         if sync.protocol_type is not None and sync.protocol_type != self._members.protocol_type:
             return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
+        if self.state is GroupState.PREPARING:
+            # Before the protocol is compared: until a downgrade, each member was given its own.
+            return ErrorCode.REBALANCE_IN_PROGRESS
         if sync.protocol is not None and sync.protocol != self.protocol:
             return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
-        if self.state is GroupState.PREPARING:
-            return ErrorCode.REBALANCE_IN_PROGRESS
         return ErrorCode.NONE
 
     def _assignment(self, member: ClassicMember) -> SyncResult:

@@ -2,18 +2,29 @@
 
 This happens when a consumer is restarted or started twice. The new process replaces the existing
 member, and the old member id is fenced. A Stable group does not rebalance, unless the replacement
-changes the selected protocol.
+changes the selected protocol or its subscription, or partitions are waiting for an owner.
 """
+
+from typing import Final
 
 from kavka.broker.groups.classic.effects import EffectQueue
 from kavka.broker.groups.classic.membership import ClassicMember, ClassicMembership
 from kavka.broker.groups.classic.rebalancer import Rebalancer
+from kavka.broker.groups.consumer.topics import TopicSource
 from kavka.broker.groups.model import GroupState, JoinCallback, JoinParams, JoinResult, Moment
 from kavka.broker.groups.rebalance_history import with_reason
-from kavka.protocol.errors import ErrorCode
+from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.records.consumer_protocol import (
+    CONSUMER_PROTOCOL,
+    read_assignment,
+    subscribed_topics,
+)
 from kavka.runtime.loggers import get_logger
 
 log = get_logger("kavka.groups")
+
+# The clients' own assignors. A custom one may leave partitions unassigned on purpose.
+_ASSIGN_EVERYTHING: Final = frozenset({"range", "roundrobin", "sticky", "cooperative-sticky"})
 
 
 class StaticRejoin:
@@ -60,7 +71,7 @@ class StaticRejoin:
             member.rebalance_timeout_ms,
         )
 
-    def begin(self, group_id: str, new_id: str, now: Moment) -> None:
+    def begin(self, group_id: str, new_id: str, now: Moment, topics: TopicSource) -> None:
         """Give the static member its new member id, and fence the old id.
 
         The JoinGroup response is sent later, when the new id is stored or a rebalance has
@@ -87,6 +98,7 @@ class StaticRejoin:
         if (
             rebalancer.state is GroupState.STABLE
             and self._members.choose_protocol() == rebalancer.protocol
+            and not self._outdates_assignment(topics)
         ):
             # No rebalance is needed: the member keeps its assignment. Store the new id before
             # responding, because a new coordinator would otherwise fence the member.
@@ -94,6 +106,36 @@ class StaticRejoin:
         else:
             # Rebalance: an assignment that the leader is computing would use the old id.
             rebalancer.begin(now, with_reason("static member replaced", join.reason), member)
+
+    def _outdates_assignment(self, topics: TopicSource) -> bool:
+        """Return whether a group of consumers needs a new assignment after this replacement.
+
+        The old process may have owed a rejoin: as the leader for added partitions, or after a
+        cooperative revocation. The new process cannot know that.
+        """
+        members, protocol = self._members, self._rebalancer.protocol or ""
+        if members.protocol_type != CONSUMER_PROTOCOL:
+            return False
+        before = dict(self._previous_metadata[0])[protocol]
+        if subscribed_topics(before) != subscribed_topics(self._member.metadata(protocol)):
+            return True
+        if protocol not in _ASSIGN_EVERYTHING:
+            return False
+        try:
+            assigned = {
+                (topic.topic, index)
+                for member in members
+                for topic in read_assignment(member.assignment).assigned_partitions
+                for index in topic.partitions
+            }
+        except KafkaError:
+            return False
+        names = frozenset().union(*(subscribed_topics(m.metadata(protocol)) or () for m in members))
+        return any(
+            (name, index) not in assigned
+            for name, topic in topics.find(names).items()
+            for index in range(topic.partitions)
+        )
 
     def _stored(self, error: ErrorCode, now: Moment) -> None:
         member = self._member

@@ -3,7 +3,7 @@
 It turns a heartbeat into records and a response, without I/O. Three epochs drive a rebalance:
 
 * The *group epoch* increases whenever the assignment has to change: a member joins, leaves or
-  changes its subscription, or a subscribed topic changes.
+  changes its subscription, a subscribed topic changes, or the members prefer another assignor.
 * The *target epoch* is the group epoch that the target assignment was computed for. The next
   heartbeat of any member computes it, with the assignor that most members prefer.
 * The *member epoch* catches up with the target epoch as reconciliation (``member.py``) moves the
@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Final
 
-from kavka.broker.groups.consumer.assignors import ASSIGNORS, MemberSubscription
+from kavka.broker.groups.consumer.assignors import ASSIGNORS
 from kavka.broker.groups.consumer.deadlines import MemberDeadlines, PendingAction
 from kavka.broker.groups.consumer.member import (
     JOIN_EPOCH,
@@ -196,16 +196,18 @@ class ConsumerGroup:
         none.
         """
         known = before or ConsumerMember(beat.member_id)
-        names = known.names if beat.topics is None else beat.topics
-        regex = known.regex if beat.regex is None else beat.regex or None
+        # A join states all settings. A restarted static member must not inherit those it dropped.
+        kept = ConsumerMember(beat.member_id) if beat.epoch == JOIN_EPOCH else known
+        names = kept.names if beat.topics is None else beat.topics
+        regex = kept.regex if beat.regex is None else beat.regex or None
         updated = known._replace(
             instance_id=beat.instance_id or known.instance_id,
-            rack_id=beat.rack_id or known.rack_id,
+            rack_id=beat.rack_id or kept.rack_id,
             client_id=beat.client_id,
             client_host=beat.client_host,
             names=names,
             regex=regex,
-            assignor=beat.assignor or known.assignor,
+            assignor=beat.assignor or kept.assignor,
             classic=beat.classic,
             rebalance_timeout_ms=(
                 known.rebalance_timeout_ms
@@ -222,6 +224,8 @@ class ConsumerGroup:
             return _MEMBER_JOINED
         if (names, regex) != (known.names, known.regex):
             return "topics changed (a member changed its subscription)"
+        if updated.assignor != known.assignor and self.assignor(step.data) != self.assignor():
+            return "assignor changed"
         return "" if resolved == known.topics else _TOPICS_CHANGED
 
     def _topics_hash(self, data: ConsumerGroupData, topics: TopicSource) -> int:
@@ -277,13 +281,7 @@ class ConsumerGroup:
 
     def _make_target(self, step: UpdateBuilder, topics: TopicSource, now: Moment) -> None:
         data = step.data
-        subscriptions = {
-            member.member_id: MemberSubscription(
-                member.topics, member.instance_id, data.target_of(member.member_id)
-            )
-            for member in data.members.values()
-        }
-        targets = ASSIGNORS[self.assignor(data)](subscriptions, topics.find(data.topics))
+        targets = ASSIGNORS[self.assignor(data)](data.subscriptions(), topics.find(data.topics))
         for member_id, partitions in targets.items():
             if data.targets.get(member_id) != partitions:
                 step.do(SetTarget(member_id, partitions))
@@ -324,7 +322,7 @@ class ConsumerGroup:
         step.do(SetGroup(step.data.epoch + 1, step.data.topics_hash))
         if not step.data.members:
             # Store the time, because offset retention counts from it even after a failover.
-            step.do(SetTargetEpoch(step.data.target_epoch, now.wall_ms))
+            step.do(SetTargetEpoch(step.data.epoch, now.wall_ms))
 
     def leave(
         self, leaves: Iterable[LeavingMember], now: Moment
@@ -427,10 +425,12 @@ class ConsumerGroup:
         else:
             self._deadlines.clear_action(member.member_id)
 
-    def classic_heartbeat(self, member: ConsumerMember, now: Moment) -> bool:
+    def classic_heartbeat(self, member: ConsumerMember, topics: TopicSource, now: Moment) -> bool:
         """Handle a classic member's Heartbeat; return whether the member has to rejoin."""
         self._deadlines.restart_session(member, now.seconds)
-        if not self.data.must_rejoin(member):
+        # There is no leader to notice changed topics, and there may be only classic members.
+        is_current = self._topics_hash(self.data, topics) == self.data.topics_hash
+        if is_current and not self.data.must_rejoin(member):
             return False
         self._deadlines.expect(member, PendingAction.REJOIN, now.seconds)
         return True

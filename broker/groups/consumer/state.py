@@ -8,6 +8,7 @@ the same state.
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple, TypeAlias
 
+from kavka.broker.groups.consumer.assignors import MemberSubscription, Subscriptions
 from kavka.broker.groups.consumer.member import (
     NO_PARTITIONS,
     ConsumerMember,
@@ -137,6 +138,13 @@ class ConsumerGroupData:
 
     def target_of(self, member_id: str) -> PartitionSet:
         return self.targets.get(member_id, NO_PARTITIONS)
+
+    def subscriptions(self) -> Subscriptions:
+        """Return the members as an assignor's input."""
+        return {
+            member_id: MemberSubscription(each.topics, each.instance_id, self.target_of(member_id))
+            for member_id, each in self.members.items()
+        }
 
     def updates(self) -> Iterator[Update]:
         """Yield the updates that recreate this state from scratch."""

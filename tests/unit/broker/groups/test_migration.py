@@ -3,6 +3,7 @@
 import pytest
 
 from kavka.broker.groups.classic.group import ClassicGroup
+from kavka.broker.groups.consumer.assignors import AssignableTopic
 from kavka.broker.groups.consumer.group import ConsumerGroup
 from kavka.broker.groups.consumer.member import (
     JOIN_EPOCH,
@@ -17,7 +18,12 @@ from kavka.broker.groups.model import GroupState, JoinParams, JoinResult, Leavin
 from kavka.broker.groups.settings import ConsumerGroupSettings
 from kavka.protocol.errors import ErrorCode
 from tests.unit.broker.groups.classic_payloads import assignment, partitions, subscription
-from tests.unit.broker.groups.consumer.harness import EVERYTHING, TOPIC_ID, ConsumerHarness
+from tests.unit.broker.groups.consumer.harness import (
+    EVERYTHING,
+    TOPIC_ID,
+    ConsumerHarness,
+    OneTopic,
+)
 from tests.unit.broker.groups.harness import PendingResponse
 
 
@@ -211,10 +217,50 @@ def test_a_static_member_changes_its_protocol_and_keeps_its_partitions() -> None
     joined = back.join()
     assert joined is not None
     assert joined.error is ErrorCode.NONE
-    back.sync()
-    assert back.owned == [2, 3]
     assert isinstance(group(harness), ClassicGroup)
-    assert (a.beat(), back.beat()) == (ErrorCode.NONE, ErrorCode.NONE)
+    assert partitions(group(harness).members[back.member_id].assignment) == [2, 3]
+    assert a.beat() is back.sync().error is ErrorCode.REBALANCE_IN_PROGRESS, "to elect a leader"
+
+
+@pytest.mark.parametrize("coordinator_changes", [False, True])
+def test_partitions_in_transit_during_a_downgrade_get_an_owner(coordinator_changes: bool) -> None:
+    harness = ConsumerHarness()
+    harness.join_consumer("old", instance_id="static")
+    harness.beat(HeartbeatParams("old", STATIC_LEAVE_EPOCH, "static"))
+    waiting, back = ClassicConsumer(harness, "a"), ClassicConsumer(harness, "b", "static")
+    waiting.join()
+    assert waiting.sync().error is ErrorCode.NONE
+    assert waiting.owned == []
+    back.join()
+    if coordinator_changes:
+        harness.reload()
+    assert isinstance(group(harness), ClassicGroup)
+    assert waiting.beat() is back.beat() is ErrorCode.REBALANCE_IN_PROGRESS
+    reasons = [event.reason for event in harness.groups.rebalances("g")[1]]
+    assert reasons[-1].startswith("protocol switched to classic")
+
+
+def test_upgrade_hands_out_no_partition_that_a_cooperative_member_is_revoking() -> None:
+    harness = ConsumerHarness()
+    a = ClassicConsumer(harness, "a")
+    a.owned = [0, 1, 2, 3]
+    a.join()
+    a.sync({a.member_id: assignment(0, 1)})
+    assert harness.join_consumer("new").assigned == NO_PARTITIONS
+
+
+def test_classic_members_of_a_consumer_group_rejoin_when_a_topic_changes() -> None:
+    topics = OneTopic()
+    settings = ConsumerGroupSettings(may_downgrade=False)
+    harness = ConsumerHarness(topics=topics, consumer_settings=settings)
+    harness.join_consumer("new")
+    a = ClassicConsumer(harness, "a")
+    a.join()
+    harness.beat(HeartbeatParams("new", LEAVE_EPOCH))
+    a.follow()
+    topics.version, topics.find = 2, lambda _: {"t": AssignableTopic(TOPIC_ID, 5)}
+    a.follow()
+    assert a.owned == [0, 1, 2, 3, 4]
 
 
 def test_classic_members_must_rejoin_and_sync_in_time() -> None:
