@@ -170,10 +170,12 @@ ADDED_IN_KAFKA_4: Final[Mapping[int, VersionRange]] = {
     8: (0, 10),  # OffsetCommit and OffsetFetch: topic ids
     9: (0, 10),
     15: (0, 6),
+    18: (0, 5),  # checks the cluster id and node id (KIP-1242)
     26: (0, 5),  # EndTxn and TxnOffsetCommit: transaction protocol v2
-    28: (0, 5),
+    28: (0, 6),  # topic ids (KIP-1319)
     27: (0, 2),  # markers carry their transaction version (KIP-1228)
     35: (0, 5),
+    42: (0, 3),
     45: (0, 1),  # a reassignment may forbid changing the replication factor (KIP-860)
     57: (0, 2),
     60: (0, 2),  # includes fenced brokers (KIP-1073)

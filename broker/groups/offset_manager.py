@@ -29,8 +29,8 @@ ACKS_ALL: Final = -1
 class CommitParams(NamedTuple):
     """The parameters of an OffsetCommit or, if ``producer`` is set, a TxnOffsetCommit request.
 
-    ``knows_epochs`` (OffsetCommit v9+) means that the client understands the error codes of the
-    consumer protocol.
+    ``knows_epochs`` (OffsetCommit v9+, TxnOffsetCommit v6+) means that the client understands the
+    error codes of the consumer protocol.
     """
 
     group_id: str
@@ -98,7 +98,7 @@ class OffsetManager:
                 return ErrorCode.GROUP_ID_NOT_FOUND, None
             if commit.generation >= 0:
                 # The sender claims membership in a group that no longer exists.
-                if commit.knows_epochs and not in_transaction:
+                if commit.knows_epochs:
                     return ErrorCode.GROUP_ID_NOT_FOUND, None
                 return ErrorCode.ILLEGAL_GENERATION, None
             try:
@@ -109,7 +109,9 @@ class OffsetManager:
         if isinstance(group, ConsumerGroup):
             partitions = self._partitions_by_id(commit)
             if in_transaction:
-                error = group.may_commit_in_transaction(*identity, partitions)
+                error = group.may_commit_in_transaction(
+                    *identity, partitions, knows_epochs=commit.knows_epochs
+                )
             else:
                 error = group.may_commit(
                     commit.member_id,

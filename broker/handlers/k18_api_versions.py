@@ -11,6 +11,8 @@ Versions:
 * v3: Uses the flexible encoding. Adds the client's software name and version, and feature levels
   (KIP-584).
 * v4: The supported range of a feature may begin at level 0.
+* v5: A client that expects another cluster or node at this address gets REBOOTSTRAP_REQUIRED
+  (KIP-1242).
 """
 
 import re
@@ -37,6 +39,7 @@ if TYPE_CHECKING:
 KEY: Final = 18
 _NAMED_SINCE: Final = 3
 _LOWEST_0_SINCE: Final = 4
+_NO_NODE: Final = -1
 _SOFTWARE: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
 
 
@@ -48,6 +51,11 @@ def handle_raw(broker: "Broker", request: "Request") -> bytes | ApiVersionsRespo
         name, release = body.client_software_name, body.client_software_version
         if not (_SOFTWARE.fullmatch(name) and _SOFTWARE.fullmatch(release)):
             return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
+        if (body.cluster_id is None) != (body.node_id == _NO_NODE):
+            return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
+        own = broker.cluster_id, broker.node_id
+        if body.cluster_id is not None and (body.cluster_id, body.node_id) != own:
+            return ApiVersionsResponse(error_code=ErrorCode.REBOOTSTRAP_REQUIRED)
         request.connection.client_software = f"{name} {release}"
     if request.client_id.isdigit():  # another broker's heartbeat
         request.connection.lane = lanes.CLUSTER

@@ -12,6 +12,8 @@ Versions:
 * v4: Can return TRANSACTION_ABORTABLE (KIP-890).
 * v5: The group coordinator itself adds the group's ``__consumer_offsets`` partition to the
   transaction.
+* v6: Identifies topics by id instead of by name. Can return GROUP_ID_NOT_FOUND and
+  STALE_MEMBER_EPOCH instead of ILLEGAL_GENERATION (KIP-1319).
 """
 
 from collections.abc import Callable
@@ -42,6 +44,7 @@ if TYPE_CHECKING:
 _FIRST_WITH_LOAD_IN_PROGRESS = 2
 _FIRST_WITH_ABORTABLE = 4
 _FIRST_WITH_ADDING = 5
+_FIRST_WITH_TOPIC_IDS = 6
 
 
 def handle(
@@ -49,15 +52,21 @@ def handle(
 ) -> TxnOffsetCommitResponse | Pending:
     require(broker, request, Operation.WRITE, Resource.TRANSACTIONAL_ID, body.transactional_id)
     require(broker, request, Operation.READ, Resource.GROUP, body.group_id)
-    denied = denied_among(
-        broker, request, Operation.READ, Resource.TOPIC, (topic.name for topic in body.topics)
-    )
+    by_id = request.version >= _FIRST_WITH_TOPIC_IDS
+    if by_id:
+        for topic in body.topics:
+            topic.name = broker.metadata.topic_name(topic.topic_id) or ""
+    names = (topic.name for topic in body.topics if topic.name or not by_id)
+    denied = denied_among(broker, request, Operation.READ, Resource.TOPIC, names)
     now_ms = broker.clock.wall_ms()
     results: PartitionErrors = {}
     offsets: list[tuple[TopicPartition, CommittedOffset]] = []
     for topic in body.topics:
         for requested in topic.partitions:
             partition = TopicPartition(topic.name, requested.partition_index)
+            if by_id and not topic.name:
+                results[partition] = ErrorCode.UNKNOWN_TOPIC_ID
+                continue
             if topic.name in denied:
                 results[partition] = ErrorCode.TOPIC_AUTHORIZATION_FAILED
                 continue
@@ -69,6 +78,7 @@ def handle(
                 requested.committed_leader_epoch,
                 requested.committed_metadata or "",
                 now_ms,
+                topic_id=topic.topic_id,
             )
             offsets.append((partition, value))
     if not offsets:
@@ -91,6 +101,7 @@ def handle(
                 body.generation_id,
                 offsets,
                 TransactionalProducer(body.producer_id, body.producer_epoch),
+                knows_epochs=by_id,
             ),
             committed,
         )
@@ -156,6 +167,7 @@ def _response(body: TxnOffsetCommitRequest, results: PartitionErrors) -> TxnOffs
         topics=[
             TxnOffsetCommitResponseTopic(
                 name=topic.name,
+                topic_id=topic.topic_id,
                 partitions=[
                     TxnOffsetCommitResponsePartition(
                         partition_index=requested.partition_index,

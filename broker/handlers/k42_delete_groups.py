@@ -5,6 +5,7 @@ Versions:
 * v0: The original version (KIP-229).
 * v1: The broker sends the response before it throttles the client (KIP-219).
 * v2: Uses the flexible encoding (KIP-482).
+* v3: Adds an error message for each group. It stays null, as in Kafka for these errors.
 """
 
 from typing import TYPE_CHECKING

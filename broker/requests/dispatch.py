@@ -53,11 +53,11 @@ _END_TXN_WITH_NEW_EPOCH: Final = 5
 _CONSUMER_GROUP_HEARTBEAT: Final = 68
 _SHARE_CONSUMER_APIS: Final = frozenset((76, 78, 79))
 
-_LAST_WITH_TOPIC_NAMES: Final = {0: 12, 8: 9, 9: 9}
-"""The highest Produce, OffsetCommit and OffsetFetch versions that identify topics by name.
+_LAST_WITH_TOPIC_NAMES: Final = {0: 12, 8: 9, 9: 9, 28: 5}
+"""The highest versions of Produce and the offset APIs that identify topics by name.
 
 A cluster whose topics may have no ids offers no higher version. Otherwise the Java producer would
-use Produce v13 even for a topic without an id. Also, OffsetCommit v10 would write records that
+use Produce v13 even for a topic without an id. Also, a commit by topic id would write records that
 Kafka 2.3 cannot read.
 """
 
@@ -102,7 +102,7 @@ HANDLERS: Final[dict[int, HandlerEntry]] = _table(
     (15, "k15_describe_groups", 0, 6),
     (16, "k16_list_groups", 0, 5),
     (17, "k17_sasl_handshake", 0, 1),
-    (18, "k18_api_versions", 0, 4),
+    (18, "k18_api_versions", 0, 5),
     (19, "k19_create_topics", 0, 7),
     (20, "k20_delete_topics", 0, 6),
     (21, "k21_delete_records", 0, 2),
@@ -112,7 +112,7 @@ HANDLERS: Final[dict[int, HandlerEntry]] = _table(
     (25, "k25_add_offsets_to_txn", 0, 4),
     (26, "k26_end_txn", 0, 5),
     (27, "k27_write_txn_markers", 0, 2),
-    (28, "k28_txn_offset_commit", 0, 5),
+    (28, "k28_txn_offset_commit", 0, 6),
     (29, "k29_describe_acls", 0, 3),
     (30, "k30_create_acls", 0, 3),
     (31, "k31_delete_acls", 0, 3),
@@ -126,7 +126,7 @@ HANDLERS: Final[dict[int, HandlerEntry]] = _table(
     (39, "k39_renew_delegation_token", 0, 2),
     (40, "k40_expire_delegation_token", 0, 2),
     (41, "k41_describe_delegation_token", 0, 3),
-    (42, "k42_delete_groups", 0, 2),
+    (42, "k42_delete_groups", 0, 3),
     (43, "k43_elect_leaders", 0, 2),
     (44, "k44_incremental_alter_configs", 0, 1),
     (45, "k45_alter_partition_reassignments", 0, 1),

@@ -7,9 +7,10 @@ Versions:
   members are fenced (KIP-447).
 * v4: The broker may return TRANSACTION_ABORTABLE (KIP-890).
 * v5: The producer no longer has to send AddOffsetsToTxn first (KIP-890).
+* v6: Topics are identified by id instead of name (KIP-1319).
 """
 
-from kavka.protocol.schema import Message, Struct, array, int16, int32, int64, string
+from kavka.protocol.schema import Message, Struct, array, int16, int32, int64, string, uuid
 
 
 class TxnOffsetCommitRequestPartition(Struct):
@@ -20,11 +21,12 @@ class TxnOffsetCommitRequestPartition(Struct):
 
 
 class TxnOffsetCommitRequestTopic(Struct):
-    name: str = string()
+    name: str = string(until=5)
+    topic_id: bytes = uuid(since=6)
     partitions: list[TxnOffsetCommitRequestPartition] = array(TxnOffsetCommitRequestPartition)
 
 
-class TxnOffsetCommitRequest(Message, key=28, versions=(0, 5), flexible=3):
+class TxnOffsetCommitRequest(Message, key=28, versions=(0, 6), flexible=3):
     transactional_id: str = string()
     group_id: str = string()
     producer_id: int = int64()
@@ -41,10 +43,11 @@ class TxnOffsetCommitResponsePartition(Struct):
 
 
 class TxnOffsetCommitResponseTopic(Struct):
-    name: str = string()
+    name: str = string(until=5)
+    topic_id: bytes = uuid(since=6)
     partitions: list[TxnOffsetCommitResponsePartition] = array(TxnOffsetCommitResponsePartition)
 
 
-class TxnOffsetCommitResponse(Message, key=28, versions=(0, 5), flexible=3):
+class TxnOffsetCommitResponse(Message, key=28, versions=(0, 6), flexible=3):
     throttle_time_ms: int = int32()
     topics: list[TxnOffsetCommitResponseTopic] = array(TxnOffsetCommitResponseTopic)

@@ -486,12 +486,16 @@ class ConsumerGroup:
         instance_id: str | None,
         epoch: int,
         partitions: Iterable[TopicIdPartition],
+        *,
+        knows_epochs: bool = False,
     ) -> ErrorCode:
-        """Validate a TxnOffsetCommit, which reports a stale epoch as ILLEGAL_GENERATION."""
+        """Validate a TxnOffsetCommit. Before v6, a stale epoch is reported as ILLEGAL_GENERATION."""
         if not self.dead and epoch == -1 and not member_id and instance_id is None:
             return ErrorCode.NONE  # a client from before KIP-447
         error = self.may_commit(member_id, epoch, partitions)
-        return ErrorCode.ILLEGAL_GENERATION if error is ErrorCode.STALE_MEMBER_EPOCH else error
+        if error is ErrorCode.STALE_MEMBER_EPOCH and not knows_epochs:
+            return ErrorCode.ILLEGAL_GENERATION
+        return error
 
     def may_fetch(self, member_id: str | None, epoch: int) -> ErrorCode:
         """Validate the sender of an OffsetFetch. A request without a member id always passes."""

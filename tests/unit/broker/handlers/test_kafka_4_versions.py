@@ -1,5 +1,7 @@
 """The API versions and feature levels that Kafka 4 added."""
 
+from copy import copy
+
 import pytest
 
 from kavka.broker.embed import EmbeddedBroker
@@ -10,17 +12,21 @@ from kavka.protocol.messages import k00_produce as k00
 from kavka.protocol.messages import k02_list_offsets as k02
 from kavka.protocol.messages import k08_offset_commit as k08
 from kavka.protocol.messages import k09_offset_fetch as k09
+from kavka.protocol.messages import k28_txn_offset_commit as k28
 from kavka.protocol.messages import k57_update_features as k57
 from kavka.protocol.messages.k03_metadata import MetadataRequest
 from kavka.protocol.messages.k15_describe_groups import DescribeGroupsRequest
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest
 from kavka.protocol.messages.k20_delete_topics import DeleteTopicsRequest
 from kavka.protocol.messages.k22_init_producer_id import InitProducerIdRequest
+from kavka.protocol.messages.k42_delete_groups import DeleteGroupsRequest
 from kavka.protocol.messages.k66_list_transactions import ListTransactionsRequest
+from kavka.protocol.messages.k68_consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.protocol.schema import ZERO_UUID
+from tests.support.broker_process import wait_for
 from tests.support.wire import WireClient
-from tests.support.wire_producer import TransactionClient, serving
+from tests.support.wire_producer import TransactionalProducer, TransactionClient, serving
 
 SETTINGS = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
 UNKNOWN_ID = b"unknown-topic-id"
@@ -31,6 +37,13 @@ API_VERSIONS = ApiVersionsRequest(client_software_name="test", client_software_v
 def client():
     with serving(SETTINGS) as port, TransactionClient(port) as connection:
         connection.find_coordinators()
+        yield connection
+
+
+@pytest.fixture(scope="module")
+def other_client():
+    """Connect to a second broker, whose transactions do not show up in ``client``'s listings."""
+    with serving(SETTINGS) as port, TransactionClient(port) as connection:
         yield connection
 
 
@@ -88,6 +101,78 @@ def test_offsets_are_committed_and_fetched_by_topic_id(client):
     assert fetch_offsets(client, "g") == committed
     unknown = {UNKNOWN_ID: (ErrorCode.UNKNOWN_TOPIC_ID, -1)}
     assert fetch_offsets(client, "g", by_id, UNKNOWN_ID, by_name) == committed | unknown
+
+
+def commit_in_transaction(producer, version, name, topic_id, **member):
+    partitions = [k28.TxnOffsetCommitRequestPartition(committed_offset=5)]
+    topic = k28.TxnOffsetCommitRequestTopic(name=name, topic_id=topic_id, partitions=partitions)
+    request = k28.TxnOffsetCommitRequest(
+        transactional_id=producer.name,
+        group_id=producer.name,
+        producer_id=producer.producer_id,
+        producer_epoch=producer.epoch,
+        topics=[topic],
+        **member,
+    )
+    (result,) = call(producer.connection, request, version).topics
+    assert (result.name, result.topic_id) == (("", topic_id) if version >= 6 else (name, ZERO_UUID))
+    return result.partitions[0].error_code
+
+
+def test_offsets_are_committed_in_a_transaction_by_topic_id(other_client):
+    client = other_client
+    topic_id = create_topic(client, "input")
+    producer = TransactionalProducer(client, "copier").init()
+    for unknown in (UNKNOWN_ID, ZERO_UUID):
+        assert commit_in_transaction(producer, 6, "input", unknown) == ErrorCode.UNKNOWN_TOPIC_ID
+    assert commit_in_transaction(producer, 6, "input", topic_id) == ErrorCode.NONE
+    assert producer.end(True, 5) is ErrorCode.NONE
+    wait_for("the marker", lambda: fetch_offsets(client, "copier") == {topic_id: (0, 5)})
+
+
+@pytest.mark.parametrize(
+    ("version", "no_group", "stale"),
+    [
+        (5, ErrorCode.ILLEGAL_GENERATION, ErrorCode.ILLEGAL_GENERATION),
+        (6, ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.STALE_MEMBER_EPOCH),
+    ],
+)
+def test_a_stale_member_cannot_commit_in_a_transaction(other_client, version, no_group, stale):
+    client, name = other_client, f"stale-{version}"
+    topic = name, create_topic(client, name)
+    producer = TransactionalProducer(client, name).init()
+    member = {"member_id": "m", "generation_id": 1}
+    assert commit_in_transaction(producer, version, *topic, **member) == no_group
+    join = ConsumerGroupHeartbeatRequest(
+        group_id=name,
+        member_id="m",
+        rebalance_timeout_ms=1_000,
+        subscribed_topic_names=[name],
+        topic_partitions=[],
+    )
+    assert call(client, join, 1).member_epoch == 2
+    assert commit_in_transaction(producer, version, *topic, **member) == stale
+
+
+def test_a_client_that_expects_another_cluster_or_node_must_rebootstrap(client):
+    metadata = call(client, MetadataRequest(topics=[]), 13)
+    cluster, node = metadata.cluster_id, metadata.brokers[0].node_id
+
+    def code(cluster_id, node_id):
+        request = copy(API_VERSIONS)
+        request.cluster_id, request.node_id = cluster_id, node_id
+        response = call(client, request, 5)
+        assert bool(response.api_keys) != bool(response.error_code)
+        return response.error_code
+
+    assert code(cluster, node) == code(None, -1) == ErrorCode.NONE
+    assert code("other", node) == code(cluster, node + 1) == ErrorCode.REBOOTSTRAP_REQUIRED
+    assert code(cluster, -1) == code(None, node) == ErrorCode.INVALID_REQUEST
+
+
+def test_a_failed_group_deletion_has_no_message(client):
+    (result,) = call(client, DeleteGroupsRequest(groups_names=["none"]), 3).results
+    assert (result.error_code, result.error_message) == (ErrorCode.GROUP_ID_NOT_FOUND, None)
 
 
 def test_a_stored_offset_does_not_apply_to_a_new_topic_of_the_same_name(tmp_path, monkeypatch):
@@ -164,7 +249,7 @@ def test_topic_ids_are_not_required_while_the_inter_broker_protocol_is_fixed():
         WireClient(port) as client,
     ):
         newest = {each.api_key: each.max_version for each in call(client, API_VERSIONS, 4).api_keys}
-        assert [newest[key] for key in (0, 8, 9)] == [12, 9, 9]
+        assert [newest[key] for key in (0, 8, 9, 28)] == [12, 9, 9, 5]
         with pytest.raises(ConnectionError):
             commit(client, "g", 1, topic_id=UNKNOWN_ID)
 

@@ -127,7 +127,7 @@ def test_api_versions_offers_what_is_handled(version: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("compatibility", "version", "newest"), [("latest", 5, 4), ("latest", 99, 4), ("2.3.0", 3, 2)]
+    ("compatibility", "version", "newest"), [("latest", 6, 5), ("latest", 99, 5), ("2.3.0", 3, 2)]
 )
 def test_an_unknown_api_versions_version_gets_a_v0_response(compatibility, version, newest):
     frame = bytearray(struct.pack(">hhih", 18, version, 77, 2) + b"me" + b"\xff\xfe nonsense")

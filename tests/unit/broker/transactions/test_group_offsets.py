@@ -30,7 +30,7 @@ def start_commit(
     results: list[PartitionErrors] = []
     value = CommittedOffset(offset, commit_timestamp=harness.clock.wall_ms())
     harness.groups.offsets.commit(
-        CommitParams(group, member_id, None, generation, [(partition, value)], producer),
+        CommitParams(group, member_id, None, generation, [(partition, value)], producer, False),
         results.append,
     )
     return results

@@ -24,7 +24,7 @@ def commit(harness, epoch, *partitions, member="a", transactional=False):
     producer = TransactionalProducer(1, 0) if transactional else None
     results = []
     harness.groups.offsets.commit(
-        CommitParams("g", member, None, epoch, offsets, producer), results.append
+        CommitParams("g", member, None, epoch, offsets, producer, not transactional), results.append
     )
     (code,) = set(results[0].values())
     return code
