@@ -202,7 +202,7 @@ class ConsumerGroup:
         regex = kept.regex if beat.regex is None else beat.regex or None
         updated = known._replace(
             instance_id=beat.instance_id or known.instance_id,
-            rack_id=beat.rack_id or kept.rack_id,
+            rack_id=beat.rack_id or known.rack_id,
             client_id=beat.client_id,
             client_host=beat.client_host,
             names=names,
