@@ -1,4 +1,4 @@
-"""Rates over a sliding window of samples, as Kafka measures them for quotas and throttles.
+"""Rates over a sliding window of samples, as Kafka measures them for quotas.
 
 The window has ``*quota.window.num`` samples of ``*quota.window.size.seconds`` each. A sample starts
 with the first event after the previous sample ended, and expires ``num * size`` after its start.

@@ -4,13 +4,17 @@ A topic's ``leader.replication.throttled.replicas`` and ``follower.replication.t
 list the replicas that are throttled on the sending and the fetching side. The broker's
 ``*.replication.throttled.rate`` limits their combined bytes per second. In-sync replicas are not
 throttled. Without a rate, callers skip the throttle entirely.
+
+Each transfer is paid for with a pause of its size divided by the rate, so the data moves evenly.
+Unused time counts for at most ``replication.quota.window.size.seconds``, and a pause lasts at most
+``replication.quota.window.num`` times as long, after which Kafka has forgotten a transfer too.
 """
 
+import math
 from typing import Final, Literal
 
 from kavka.config.broker import BrokerConfig
 from kavka.replication.partition import Partition
-from kavka.replication.rate import Rate
 from kavka.runtime.clock import Clock
 
 UNLIMITED: Final = 2**63 - 1
@@ -26,7 +30,18 @@ class ReplicationThrottle:
     fetches as follower.
     """
 
-    __slots__ = ("_clock", "_name", "_node_id", "_rate", "_settings", "_side", "is_on", "limit")
+    __slots__ = (
+        "_clock",
+        "_credit",
+        "_longest",
+        "_name",
+        "_node_id",
+        "_resume_at",
+        "_settings",
+        "_side",
+        "is_on",
+        "limit",
+    )
 
     def __init__(self, side: Side, settings: BrokerConfig, node_id: int, clock: Clock) -> None:
         self._side = side
@@ -34,11 +49,8 @@ class ReplicationThrottle:
         self._settings = settings
         self._node_id = node_id
         self._clock = clock
-        self._rate = Rate(
-            settings.get_int("replication.quota.window.num"),
-            settings.get_int("replication.quota.window.size.seconds"),
-            clock.monotonic(),
-        )
+        self._credit = settings.get_int("replication.quota.window.size.seconds")
+        self._longest = self._credit * settings.get_int("replication.quota.window.num")
         self.limit = 0
         self.is_on = False
         """Whether a rate is configured."""
@@ -48,6 +60,7 @@ class ReplicationThrottle:
     def _read_limit(self) -> None:
         self.limit = self._settings.get_int(self._name)
         self.is_on = self.limit < UNLIMITED
+        self._resume_at = -math.inf  # a pause at the old rate ends
 
     def covers(self, partition: Partition) -> bool:
         """Return whether this broker's replica of the partition is listed as throttled."""
@@ -65,14 +78,16 @@ class ReplicationThrottle:
 
     def record(self, size: int) -> None:
         """Record bytes sent or fetched for a throttled replica."""
-        self._rate.record(size, self._clock.monotonic())
+        now = self._clock.monotonic()
+        paid_at = max(self._resume_at, now - self._credit) + size / max(self.limit, 1)
+        self._resume_at = min(paid_at, now + self._longest)
 
     @property
     def is_exceeded(self) -> bool:
         """Whether the rate is above the limit, so that throttled replicas must wait."""
-        return self._rate.value(self._clock.monotonic()) > self.limit
+        return self._resume_at > self._clock.monotonic()
 
     @property
     def wait(self) -> float:
-        """The estimated number of seconds until the rate is back within the limit."""
-        return self._rate.excess(self.limit, self._clock.monotonic())
+        """The number of seconds until the rate is back within the limit."""
+        return max(self._resume_at - self._clock.monotonic(), 0.0)
