@@ -46,7 +46,7 @@ def address():
         ("kafka-transactions --bootstrap-server {address} list", 0, "TransactionalId"),
         ("kafka-cluster cluster-id -b {address}", 0, "Cluster ID: ours\n"),
         ("kafka-metadata-quorum --bootstrap-server {address} describe --status", 0, "LeaderId:"),
-        ("kafka-broker-api-versions --bootstrap-server {address}", 0, "\tApiVersions(18): 0 to 4 "),
+        ("kafka-broker-api-versions --bootstrap-server {address}", 0, "\tApiVersions(18): 0 to 5 "),
         ("cub kafka-ready -b {address} 1 20", 0, ""),
         ("cub kafka-ready -b {address} 2 3", 1, "Expected 2 brokers but found only 1"),
         ("kafka-configs --zookeeper z --alter --user a --add-config SCRAM-1=x", 1, "SCRAM cred"),
