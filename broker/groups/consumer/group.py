@@ -489,7 +489,7 @@ class ConsumerGroup:
         *,
         knows_epochs: bool = False,
     ) -> ErrorCode:
-        """Validate a TxnOffsetCommit. Before v6, a stale epoch is reported as ILLEGAL_GENERATION."""
+        """Validate a TxnOffsetCommit. Before v6, a stale epoch gets ILLEGAL_GENERATION."""
         if not self.dead and epoch == -1 and not member_id and instance_id is None:
             return ErrorCode.NONE  # a client from before KIP-447
         error = self.may_commit(member_id, epoch, partitions)
