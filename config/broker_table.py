@@ -526,6 +526,9 @@ _THROTTLE_ROWS: Final[tuple[_Row, ...]] = (
 )
 
 _OWN_ROWS: Final[tuple[_Row, ...]] = (
+    ("broker.machine", STRING, None, None, MEDIUM, FIXED,
+     "Name of the machine that this broker runs on. If unset, it is the advertised host of the "
+     "inter-broker listener. The replicas of a partition are spread across machines."),
     ("cluster.id", STRING, None, CLUSTER_IDS, LOW, FIXED,
      "ID for a new cluster. If unset, a random ID is generated. An existing cluster keeps its ID."),
     ("fast.failover.enable", BOOLEAN, True, None, MEDIUM, FIXED,

@@ -8,8 +8,11 @@ one broker's partitions over all other brokers.
 With racks, the brokers are first ordered so that racks alternate, and each replica of a partition
 goes to an unused rack for as long as there is one. Brokers without a rack count as one rack.
 
-As in Kafka 4, a broker that is down gets a replica if there are too few live brokers or its rack
-has none. It never becomes the preferred leader.
+If brokers share machines, those alternate too, and among equally used racks a replica goes to the
+least used machine. Kafka has no such rule.
+
+As in Kafka 4, a broker that is down gets a replica if there are too few live brokers, or its rack
+or machine has none. It never becomes the preferred leader.
 """
 
 from collections import Counter
@@ -18,6 +21,7 @@ from typing import NamedTuple
 
 from kavka.config.limits import PARTITIONS_PER_TOPIC_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.machines import Units, are_shared, failure_units
 
 
 class CandidateBroker(NamedTuple):
@@ -26,6 +30,7 @@ class CandidateBroker(NamedTuple):
     broker_id: int
     rack: str | None = None
     alive: bool = True
+    machine: str | None = None
 
 
 def assign_replicas(
@@ -45,8 +50,8 @@ def assign_replicas(
     distance from a leader to its followers. The caller picks both numbers at random from [0, number
     of brokers), or uses ``extension_start`` when adding partitions to a topic.
 
-    Without racks, ``brokers`` are used in the given order. ``loads`` maps each broker to its
-    current number of replicas. If ``loads`` is given, the round-robin begins at the first
+    Without racks and shared machines, ``brokers`` are used in the given order. ``loads`` maps each
+    broker to its current number of replicas. If it is given, the round-robin begins at the first
     least-loaded broker at or after ``start_index``.
 
     Raises KafkaError: INVALID_PARTITIONS, INVALID_REPLICATION_FACTOR.
@@ -71,17 +76,17 @@ def assign_replicas(
             f"Replication factor: {replication_factor} larger than available brokers: "
             f"{len(brokers)}.",
         )
-    live = [broker for broker in brokers if broker.alive]
     down = [broker.broker_id for broker in brokers if not broker.alive]
-    if not live:
+    if len(down) == len(brokers):
         raise KafkaError(
             ErrorCode.INVALID_REPLICATION_FACTOR, "All brokers are down or shutting down."
         )
     racks = {broker.broker_id: broker.rack or "" for broker in brokers}
     rack_aware = any(racks.values())
-    ordered = [broker.broker_id for broker in live]
-    if rack_aware:
-        ordered = rack_alternated({broker: racks[broker] for broker in ordered})
+    units = _units(brokers)
+    shared = are_shared(units)
+    ordered = _leader_order(brokers)
+    followed: Counter[int] = Counter()
     start_index %= len(ordered)
     if loads is not None:
         after = ordered[start_index:] + ordered[:start_index]
@@ -92,14 +97,17 @@ def assign_replicas(
             shift += 1
         first = (partition + start_index) % len(ordered)
         followers = replication_factor - 1
-        if down:
+        if down or shared:
             others = [
                 ordered[_follower_index(first, shift, j, len(ordered))]
                 for j in range(len(ordered) - 1)
             ]
-            turn = (partition + start_index) % len(down)
+            if shared:  # the shift alone is uneven if machines differ in size
+                others.sort(key=followed.__getitem__)
+            turn = (partition + start_index) % (len(down) or 1)
             others += down[turn:] + down[:turn]
-            replicas = _by_least_used_rack(ordered[first], others, racks, followers)
+            replicas = _by_least_used(ordered[first], others, racks, units, followers)
+            followed.update(replicas[1:])
         elif rack_aware:
             replicas = _over_racks(ordered, racks, first, shift, followers)
         else:
@@ -110,17 +118,32 @@ def assign_replicas(
     return assignment
 
 
+def _units(brokers: Sequence[CandidateBroker]) -> Units:
+    return failure_units({broker.broker_id: broker.machine for broker in brokers})
+
+
+def _leader_order(brokers: Sequence[CandidateBroker]) -> list[int]:
+    """Return the live brokers in the order in which they become preferred leaders."""
+    racks = {broker.broker_id: broker.rack or "" for broker in brokers}
+    ordered = [broker.broker_id for broker in brokers if broker.alive]
+    if are_shared(units := _units(brokers)):
+        ordered = rack_alternated({broker: str(units[broker]) for broker in ordered})
+    elif any(racks.values()):
+        ordered.sort()
+    return rack_alternated({broker: racks[broker] for broker in ordered})
+
+
 def rack_alternated(racks: Mapping[int, str]) -> list[int]:
     """Return the broker ids, ordered by taking one broker from each rack in turn.
 
     ``racks`` maps each broker id to its rack. Racks take turns in name order, and the brokers of a
-    rack are taken in id order.
+    rack are taken in the given order.
     """
     by_rack: dict[str, list[int]] = {}
-    for broker_id in sorted(racks):
+    for broker_id in racks:
         by_rack.setdefault(racks[broker_id], []).append(broker_id)
     queues = [by_rack[rack] for rack in sorted(by_rack)]
-    longest = max(map(len, queues))
+    longest = max(map(len, queues), default=0)
     return [queue[turn] for turn in range(longest) for queue in queues if turn < len(queue)]
 
 
@@ -147,21 +170,22 @@ def _over_racks(
     return replicas
 
 
-def _by_least_used_rack(
-    leader: int, others: Sequence[int], racks: Mapping[int, str], followers: int
+def _by_least_used(
+    leader: int, others: Sequence[int], racks: Mapping[int, str], units: Units, followers: int
 ) -> list[int]:
     """Return a replica list: the broker ``leader``, and then its followers.
 
     ``followers`` is the number of brokers to pick from ``others``. Each follower is picked from the
-    rack that has the fewest replicas in the list so far.
+    rack that has the fewest replicas in the list so far, and then from the machine with the fewest.
     """
     replicas, left = [leader], list(others)
-    used = Counter((racks[leader],))
+    in_rack, in_unit = dict.fromkeys(racks.values(), 0), dict.fromkeys(units.values(), 0)
     for _ in range(followers):
-        broker = min(left, key=lambda each: used[racks[each]])
+        in_rack[racks[replicas[-1]]] += 1
+        in_unit[units[replicas[-1]]] += 1
+        broker = min(left, key=lambda each: (in_rack[racks[each]], in_unit[units[each]]))
         left.remove(broker)
         replicas.append(broker)
-        used[racks[broker]] += 1
     return replicas
 
 
@@ -202,11 +226,13 @@ def extension_start(brokers: Sequence[CandidateBroker], first_replicas: Sequence
     """Return the ``start_index`` and ``shift`` (one number) for adding partitions to a topic.
 
     ``first_replicas`` are the replicas of the topic's partition 0. The result is the position of
-    that partition's preferred leader in ``brokers``, which must be sorted by id. If the preferred
-    leader is not in ``brokers``, the position of the broker with the next higher id is returned.
+    that partition's preferred leader among the live ``brokers``, which must be sorted by id. If the
+    preferred leader is not among them, it is the position of the broker with the next higher id.
     """
     first = first_replicas[0] if first_replicas else 0
-    for index, broker in enumerate(brokers):
+    if are_shared(_units(brokers)) and first in (ordered := _leader_order(brokers)):
+        return ordered.index(first)
+    for index, broker in enumerate(each for each in brokers if each.alive):
         if broker.broker_id >= first:
             return index
     return 0

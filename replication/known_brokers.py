@@ -3,6 +3,8 @@
 A registration under ``/brokers/ids`` ends with its broker's session. The controller keeps a
 persistent copy of each, the counterpart of a fenced broker's registration in KRaft. New partitions
 may get replicas on such a broker until UnregisterBroker removes the copy.
+
+A controller of 0.7.0 or later names the broker's machine in every copy.
 """
 
 from kavka.protocol.errors import ErrorCode, KafkaError

@@ -231,13 +231,19 @@ def decode_controller(data: bytes) -> int:
 
 
 class Registration(NamedTuple):
-    """A broker's registration: its advertised endpoints and its rack."""
+    """A broker's registration: its advertised endpoints, its rack and its machine."""
 
     endpoints: tuple[Endpoint, ...]
     rack: str | None = None
     encrypts: bool = False  # the broker has an encryption key; Kafka ignores this field
     adopts_isr: bool = False  # as a leader, it accepts a new ISR within the same leader epoch
+    machine: str | None = None  # broker.machine; Kafka and releases before 0.7.0 have none
     dead_letters: bool = False  # it supports dead-letter queues
+
+    def find_machine(self, inter_broker_listener: str) -> str | None:
+        """Return the broker's machine: the one that it names, or else its inter-broker host."""
+        hosts = (each.host.lower() for each in self.endpoints if each.name == inter_broker_listener)
+        return self.machine or next(hosts, None)
 
 
 def encode_registration(registration: Registration, now_ms: int) -> bytes:
@@ -259,6 +265,8 @@ def encode_registration(registration: Registration, now_ms: int) -> bytes:
         body["adopts_isr"] = True
     if registration.dead_letters:
         body["dead_letters"] = True
+    if registration.machine:
+        body["machine"] = registration.machine
     return dump_body(body)
 
 
@@ -277,8 +285,9 @@ def decode_registration(path: str, data: bytes) -> Registration:
             host = host.removeprefix("[").removesuffix("]")
             endpoints.append(Endpoint(name, protocols.get(name, name), host, int(port)))
         encrypts, adopts_isr = body.get("encryption") is True, body.get("adopts_isr") is True
+        rack, machine = body.get("rack"), body.get("machine")
         dead_letters = body.get("dead_letters") is True
-        return Registration(tuple(endpoints), body.get("rack"), encrypts, adopts_isr, dead_letters)
+        return Registration(tuple(endpoints), rack, encrypts, adopts_isr, machine, dead_letters)
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise BadNode(f"{path} does not describe a broker: {error!r}") from None
 

@@ -84,8 +84,15 @@ class ListenerRegistration:
         """The connection limits and counts."""
         return self._network.admission
 
+    @property
+    def machine(self) -> str | None:
+        """This broker's machine, as the other brokers see it."""
+        named = self._config.get_optional_str("broker.machine")
+        own = Registration(tuple(self.advertised), machine=named)
+        return own.find_machine(self._config.inter_broker_listener)
+
     def registration(self) -> Registration:
-        """Return this broker's registration: its addresses, rack and encryption key status.
+        """Return this broker's registration: its addresses, rack, machine and key status.
 
         The first call also marks the broker as registered. From then on, this object writes every
         change of the registration to the metadata store.
@@ -93,8 +100,9 @@ class ListenerRegistration:
         self._registered = True
         rack = self._config.get_optional_str("broker.rack")
         adopts_isr = not self._config.has_fixed_protocol
+        machine = self._config.get_optional_str("broker.machine")
         return Registration(
-            tuple(self.advertised), rack, self._has_key(), adopts_isr, dead_letters=True
+            tuple(self.advertised), rack, self._has_key(), adopts_isr, machine, dead_letters=True
         )
 
     def track_brokers(self, metadata: "MetadataCache") -> None:

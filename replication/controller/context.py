@@ -105,6 +105,7 @@ class ControllerTopic:
 class ControllerContext:
     """All brokers and partitions known to the controller (Kafka's ``ControllerContext``).
 
+    * ``machines``: the machine of each broker that this controller has seen alive.
     * ``shutting_down``: brokers in controlled shutdown, which are alive but must not be elected.
     * ``isolated``: brokers that are cut off from the others, and must not be elected either.
     * ``deleting``: topics marked for deletion.
@@ -115,6 +116,7 @@ class ControllerContext:
 
     def __init__(self) -> None:
         self.brokers: dict[int, LiveBroker] = {}
+        self.machines: dict[int, str | None] = {}
         self.shutting_down: set[int] = set()
         self.isolated: set[int] = set()
         self.topics: dict[str, ControllerTopic] = {}
@@ -156,6 +158,17 @@ class ControllerContext:
         if not self.lost_heads:
             return replicas
         return sorted(replicas, key=lambda each: self.lost_heads.get((each, partition), 0))
+
+    def successors(self, partition: TopicPartition) -> Sequence[int]:
+        """Return the replicas in the order in which they should replace the leader.
+
+        Those on the leader's machine come late, because they probably stop or fail with it.
+        """
+        found, machines = self.get(partition), self.machines
+        replicas: Sequence[int] = found.replicas
+        if (machine := machines.get(found.leader)) is not None:
+            replicas = sorted(replicas, key=lambda each: machines.get(each) == machine)
+        return self.ranked(partition, replicas)
 
     def find(self, partition: TopicPartition) -> ControllerPartition | None:
         topic = self.topics.get(partition.topic)

@@ -151,6 +151,9 @@ class EventHandlers:
                     error,
                 )
                 continue
+            machine = registration.find_machine(self._controller.config.inter_broker_listener)
+            self.cluster.machines[broker_id] = machine
+            registration = registration._replace(machine=machine)
             brokers[broker_id] = LiveBroker(broker_id, stat.czxid, registration)
         return brokers
 

@@ -144,9 +144,8 @@ class LeaderElector:
 
     def _clean(self, tp: TopicPartition) -> ElectionResult | None:
         partition, usable = self._cluster.get(tp), self._cluster.usable(tp)
-        ranked = self._cluster.ranked(tp, partition.replicas)
         return elections.elect_offline(
-            ranked, partition.isr, usable, partition.eligible, unclean=False
+            self._cluster.successors(tp), partition.isr, usable, partition.eligible, unclean=False
         )
 
     def _best(self, tp: TopicPartition, ends: Mapping[int, LogEnd]) -> ElectionResult | None:
@@ -350,7 +349,7 @@ class LeaderElector:
             if partition.leader != broker_id:
                 return None
             return elections.elect_for_shutdown(
-                self._cluster.ranked(tp, partition.replicas),
+                self._cluster.successors(tp),
                 partition.isr,
                 self._cluster.usable(tp),
                 self._cluster.shutting_down,

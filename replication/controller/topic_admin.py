@@ -150,9 +150,14 @@ class TopicAdmin:
         Brokers that are down are included. Raises StoreError.
         """
         known = await known_brokers.read(self._store)
-        found = {id_: CandidateBroker(id_, each.rack, alive=False) for id_, each in known.items()}
+        listener = self._config.inter_broker_listener
+        found = {
+            id_: CandidateBroker(id_, each.rack, alive=False, machine=each.find_machine(listener))
+            for id_, each in known.items()
+        }
         for id_, live in self._metadata.brokers.items():
-            found[id_] = CandidateBroker(id_, live.rack, alive=id_ not in shutting_down)
+            machine = found[id_].machine if id_ in found else None
+            found[id_] = CandidateBroker(id_, live.rack, id_ not in shutting_down, machine)
         return [found[id_] for id_ in sorted(found)]
 
     # -- creation -----------------------------------------------------------------------------
@@ -407,7 +412,7 @@ class TopicAdmin:
         leaving = topic.removing.get(0, ())  # during a reassignment, its target counts
         first_replicas = [each for each in topic.partitions.get(0, ()) if each not in leaving]
         if request.assignments is None:
-            start = extension_start([each for each in brokers if each.alive], first_replicas)
+            start = extension_start(brokers, first_replicas)
             return assign_replicas(
                 brokers,
                 request.total - have,

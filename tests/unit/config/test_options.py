@@ -81,6 +81,7 @@ NARROWER = {
 LATER_OR_OWN = {
     "allow.everyone.if.no.acl.found",
     "allowed.principals",
+    "broker.machine",
     "cluster.id",
     "compatibility",
     "errors.deadletterqueue.auto.create.topics.enable",
