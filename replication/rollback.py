@@ -12,7 +12,8 @@ nothing from that ZooKeeper, and registers as a *witness* under ``/kavka/witness
 A witness keeps stopped brokers from starting, because one that was down during the lost changes
 cannot notice them. But a running broker *overrules* it by emptying its znode, which leaves only the
 witness out, until ``kavka cluster rejoin``. Running brokers stop only if several witnesses
-outnumber them; those then create ``/kavka/recovery``. ``kavka cluster recover`` removes it.
+outnumber them; those then create ``/kavka/recovery``. ``kavka cluster recover`` removes it. The
+brokers of a machine count as one, because they share their configuration and its mistakes.
 """
 
 import asyncio
@@ -20,8 +21,9 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
+from kavka.protocol.machines import failure_units
 from kavka.protocol.schema import ZERO_UUID
-from kavka.replication import znodes
+from kavka.replication import known_brokers, znodes
 from kavka.replication.controller.channels import BrokerChannel, ControlRequest, ControlResponse
 from kavka.replication.registration import RegistrationError
 from kavka.replication.store.base import (
@@ -141,7 +143,11 @@ async def _report_rollback(store: MetadataStore, broker_id: int, evidence: str) 
             await store.create(path, data)
     witnesses = await _witnesses(store)
     others = set(map(int, await store.children(znodes.BROKER_IDS))) - witnesses.keys()
-    if len(witnesses) > max(1, len(others)):
+    machines: dict[int, str | None] = dict.fromkeys((*witnesses, *others))
+    with suppress(NoNode):
+        machines |= {id_: each.machine for id_, each in (await known_brokers.read(store)).items()}
+    units = failure_units(machines)
+    if len({units[each] for each in witnesses}) > max(1, len({units[each] for each in others})):
         await demand_recovery(store, reason)
         return f"{reason}. {_WAY_BACK}"
     return f"{reason}. {_WAY_BACK}. {_REJOIN}"

@@ -9,6 +9,7 @@ from kavka.protocol.messages.k07_controlled_shutdown import (
     ControlledShutdownRequest,
     ControlledShutdownResponse,
 )
+from kavka.protocol.topics import TopicPartition
 from kavka.replication.controller.network_channel import newest_versions
 from kavka.replication.store.base import SessionEvent, StoreError
 from kavka.runtime.loggers import get_logger
@@ -66,6 +67,7 @@ class ControlledShutdown:
         self._connected = asyncio.Event()  # set while ZooKeeper is connected
         self._connected.set()
         self._outage: asyncio.Timeout | None = None  # ends the attempts if ZooKeeper stays away
+        self._successors: set[int] | None = None  # the replicas of what this broker still leads
         store.on_session_event(self._on_session)
 
     def _on_session(self, event: SessionEvent) -> None:
@@ -102,7 +104,8 @@ class ControlledShutdown:
     async def _request_with_retries(self) -> None:
         config = self._config
         tries = 1 + config.get_int(_RETRIES)
-        for number in range(tries):
+        number, replaced = 0, set[int]()
+        while number < tries:
             await self._connected.wait()  # the controller needs ZooKeeper to move leaderships
             controller_id = self._metadata.controller_id
             try:
@@ -124,18 +127,29 @@ class ControlledShutdown:
                     "attempt=%d max_attempts=%d partitions=%d",
                     number + 1,
                     tries,
-                    remaining,
+                    len(remaining),
                 )
+                self._note_successors(remaining)
             if self._alone:
                 break
             if number + 1 < tries and self._connected.is_set():
                 await self._before_next_try(controller_id)
+            # When a machine stops, each of its brokers may be the controller for a moment.
+            if self._metadata.controller_id != controller_id and controller_id not in replaced:
+                replaced.add(controller_id)
+            else:
+                number += 1
         log.warning("Controlled shutdown failed to move all leaderships, stopping anyway")
+
+    def _note_successors(self, remaining: list[TopicPartition]) -> None:
+        states = (self._metadata.partition(*tp) for tp in remaining)
+        self._successors = {each for state in states if state for each in state.replicas} or None
 
     @property
     def _alone(self) -> bool:
-        """Whether no other broker is alive."""
-        return not self._metadata.brokers.keys() - {self._node_id}
+        """Whether no broker that could take over is alive. Those of the last machine rarely can."""
+        others = self._metadata.brokers.keys() - {self._node_id}
+        return others.isdisjoint(self._successors or others)
 
     @property
     def _backoff(self) -> float:
@@ -152,14 +166,14 @@ class ControlledShutdown:
         return _OUTAGE_SECONDS
 
     async def _before_next_try(self, controller_id: int) -> None:
-        """Wait for the backoff, or until the controller changes or no other broker is alive."""
+        """Wait for the backoff, or until the controller changes or this broker is alone."""
         metadata = self._metadata
         await metadata.wait_until(
             lambda: metadata.controller_id != controller_id or self._alone, self._backoff
         )
 
-    async def _request_shutdown(self) -> int:
-        """Send a ControlledShutdown request; return how many partitions this broker still leads."""
+    async def _request_shutdown(self) -> list[TopicPartition]:
+        """Send a ControlledShutdown request; return the partitions that this broker still leads."""
         controller_id, epoch = self._metadata.controller_id, self._fence.broker_epoch
         if self._controller.active:
             remaining = await self._controller.controlled_shutdown(self._node_id, epoch)
@@ -168,7 +182,7 @@ class ControlledShutdown:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_PROPAGATION_SECONDS):
                     await self._controller.wait_for_responses()
-            return len(remaining)
+            return remaining
         address = self._peers.address(self._metadata, controller_id)
         if address is None:
             raise BrokerUnavailable(f"the address of controller {controller_id} is unknown")
@@ -181,4 +195,7 @@ class ControlledShutdown:
             client.close()
         if response.error_code != ErrorCode.NONE:
             raise KafkaError(ErrorCode(response.error_code), "the controller rejected the request")
-        return len(response.remaining_partitions)
+        return [
+            TopicPartition(each.topic_name, each.partition_index)
+            for each in response.remaining_partitions
+        ]

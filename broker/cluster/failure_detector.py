@@ -57,6 +57,8 @@ class FailureDetector:
         silent one has ``timeout_seconds`` in all. ``on_silent`` is called when ``silent`` or
         ``silent_but_alive`` may have changed.
         """
+        self.machines: dict[int, str | None] = {}
+        """The machine of each of the other registered brokers."""
         self._loop = loop
         self._node_id = node_id
         self._store = store
@@ -126,6 +128,8 @@ class FailureDetector:
             except StoreError:
                 await asyncio.sleep(_RETRY_SECONDS)
                 continue
+            listener = self._peers.listener
+            self.machines = {each.id: each.registration.find_machine(listener) for each in members}
             for member in [each for each in self._monitors if each not in members]:
                 self._stop_monitoring(member)
             for member in members:

@@ -13,6 +13,9 @@ partitions that no other broker can lead.
 A broker whose disk is stalled steps back in the same way. It reports a broken link to itself, which
 older releases ignore.
 
+These rules count machines, because a machine's brokers share its network and usually its disk, and
+still reach each other when it is cut off. On a cluster's only machine, each broker counts as one.
+
 Only the isolated broker writes its mark. One that is dead, frozen or of an older release is never
 marked, and is left to the rules of eviction.
 """
@@ -22,6 +25,7 @@ import contextlib
 from collections.abc import Callable, Set
 from typing import TYPE_CHECKING, Final
 
+from kavka.protocol.machines import Units, failure_units
 from kavka.replication import znodes
 from kavka.replication.store.base import (
     Check,
@@ -64,28 +68,34 @@ def linked_to(broker: int, brokers: Set[int], broken: Set[Link]) -> set[int]:
 
 
 def should_be_isolated(
-    broker: int, brokers: Set[int], broken: Set[Link], alive: Set[int], isolated: Set[int]
+    broker: int, units: Units, broken: Set[Link], alive: Set[int], isolated: Set[int]
 ) -> bool:
-    """Return whether ``broker`` should leave its partitions to the other registered ``brokers``.
+    """Return whether ``broker`` should leave its partitions to the other registered brokers.
 
-    It must have no link left, and most brokers must be known to be ``alive`` and have a link to
-    another such broker. Once it is among the ``isolated`` brokers, it stays so until it has a link
-    again, or until no other broker is left to be the controller.
+    It must have no link to another machine left, and most machines must have a broker that is known
+    to be ``alive`` and has a link to such a broker on another one. Once it is among the
+    ``isolated`` brokers, it stays so until it has such a link again, or until no other machine is
+    left for the controller.
     """
-    others = brokers - {broker}
-    if others <= isolated or linked_to(broker, brokers, broken):
+
+    def elsewhere(one: int) -> set[int]:
+        return {other for other in units if units[other] != units[one]}
+
+    if elsewhere(broker) <= isolated or linked_to(broker, elsewhere(broker), broken):
         return False
-    connected = [each for each in others & alive if linked_to(each, others & alive, broken)]
-    return broker in isolated or 2 * len(connected) > len(others) + 1
+    # Brokers that still respond to this one need no other proof of life.
+    others = (units.keys() & alive | linked_to(broker, units.keys(), broken)) - {broker}
+    connected = {units[one] for one in others if linked_to(one, others & elsewhere(one), broken)}
+    return broker in isolated or 2 * len(connected) > len(set(units.values()))
 
 
-def should_hand_over(broker: int, brokers: Set[int], broken: Set[Link], isolated: Set[int]) -> bool:
-    """Return whether ``broker`` has a stalled disk, and at least half of the brokers are healthy.
+def should_hand_over(broker: int, units: Units, broken: Set[Link], isolated: Set[int]) -> bool:
+    """Return whether ``broker`` has a stalled disk, and at least half of the machines are healthy.
 
-    If more disks stall, they probably share the cause, and moving partitions would not help.
+    If disks stall on more, they probably share the cause, and moving partitions would not help.
     """
-    healthy = [each for each in brokers - isolated if (each, each) not in broken]
-    return (broker, broker) in broken and 2 * len(healthy) >= len(brokers)
+    unhealthy = {unit for each, unit in units.items() if each in isolated or (each, each) in broken}
+    return (broker, broker) in broken and 2 * len(unhealthy) <= len(set(units.values()))
 
 
 class Isolation:
@@ -102,10 +112,11 @@ class Isolation:
         detector: "FailureDetector",
         controller: "Controller",
         *,
+        machine: Callable[[], str | None],
         timeout_seconds: float,
         on_unreached: Callable[[bool], None],
     ) -> None:
-        """Create the task.
+        """Create the task. ``machine`` returns this broker's machine.
 
         After each check, ``on_unreached`` is told whether this broker may be missing the
         controller's requests.
@@ -115,6 +126,7 @@ class Isolation:
         self._store = store
         self._detector = detector
         self._controller = controller
+        self._machine = machine
         self._interval = timeout_seconds / _CHECKS_PER_TIMEOUT
         self._on_unreached = on_unreached
         self._is_isolated = False
@@ -164,7 +176,8 @@ class Isolation:
     async def _check(self) -> None:
         broken = await self._exchange_reports()
         names = await self._store.children(znodes.BROKER_IDS, self.check_soon)
-        brokers = {int(name) for name in names if name.isdecimal()}
+        machines = {int(n): self._detector.machines.get(int(n)) for n in names if n.isdecimal()}
+        units = failure_units(machines | {self._node_id: self._machine()})
         # A broker proves that it is alive by a report of its own, or by responding to a challenge.
         alive = {reporter for reporter, _ in broken} | self._detector.silent_but_alive
         marks = await self._children(znodes.ISOLATED)
@@ -172,8 +185,8 @@ class Isolation:
         if self._is_isolated:
             isolated.add(self._node_id)
         self._settle(
-            should_be_isolated(self._node_id, brokers, broken, alive, isolated)
-            or should_hand_over(self._node_id, brokers, broken, isolated)
+            should_be_isolated(self._node_id, units, broken, alive, isolated)
+            or should_hand_over(self._node_id, units, broken, isolated)
         )
         own = {str(self._node_id)}
         await self._update(znodes.ISOLATED, own & marks, own if self._is_isolated else set())

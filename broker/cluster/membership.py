@@ -108,6 +108,7 @@ class Membership:
             store,
             self._detector,
             controller,
+            machine=lambda: registered().find_machine(peers.listener),
             timeout_seconds=timeout_seconds,
             on_unreached=self._catch_up.poll_store,
         )

@@ -365,7 +365,8 @@ def test_an_isolated_broker_abstains_from_the_controller_election(start) -> None
     ],
 )
 def test_the_rule_of_isolation(brokers, broken, alive, marked, expected: bool) -> None:
-    assert should_be_isolated(1, brokers, broken, alive, marked) == expected
+    units = {each: each for each in brokers}
+    assert should_be_isolated(1, units, broken, alive, marked) == expected
 
 
 def test_invariants_hold_while_brokers_are_cut_off() -> None:
