@@ -74,6 +74,7 @@ async def handle(
         slow_directories=slow,
         capacity_rejections=broker.capacity.rejection_reasons(),
         version=__version__,
+        machine=broker.listeners.machine or "",
         has_console=broker.is_console_running,
         configured_factors=[
             ConfiguredFactor(topic=topic, replication_factor=broker.config.get_int(setting))

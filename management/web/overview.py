@@ -13,6 +13,7 @@ from kavka.client.admin.statistics import has_all_coordinators
 from kavka.client.admin.topics import Topic
 from kavka.client.diagnostics.health import Health, assess
 from kavka.client.diagnostics.health_checks import Facts, HealthCheck
+from kavka.client.diagnostics.spread import check_spread
 from kavka.config.profiles import REPLICATION
 from kavka.management.api.alarms import alarms
 from kavka.management.api.brokers import versions, with_liveness
@@ -80,6 +81,7 @@ async def home(call: Call) -> Response:
         cluster=cluster,
         health=found,
         causes=_causes(found),
+        remarks=check_spread({e.id: e.rack for e in cluster.brokers}, facts.reports, topics),
         links=_links(found, cluster, viewer=viewer),
         responding=len(facts.reports),
         standalone=call.app.config.embedded,

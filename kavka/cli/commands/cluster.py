@@ -17,7 +17,7 @@ from typing import Final
 import click
 
 from kavka.cli.commands.cluster_recover import recover, rejoin
-from kavka.cli.commands.cluster_replicate import replicate
+from kavka.cli.commands.cluster_replicate import replicate, spread
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.options import JSON
 from kavka.cli.output import or_dash, print_json, print_table, sanitize
@@ -175,6 +175,7 @@ def cluster() -> None:
 cluster.add_command(recover)
 cluster.add_command(rejoin)
 cluster.add_command(replicate)
+cluster.add_command(spread)
 
 
 @cluster.command()

@@ -1,8 +1,9 @@
-"""The ``kavka cluster replicate`` command, which raises the replication factor of topics."""
+"""The commands ``kavka cluster replicate`` and ``spread``, which add and move replicas."""
 
 import asyncio
 import signal
-from typing import TYPE_CHECKING
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Final
 
 import click
 
@@ -14,6 +15,16 @@ if TYPE_CHECKING:
     from kavka.client.admin.reassignment import Progress
     from kavka.client.admin.replication_factor import Expansion
     from kavka.client.connection import ClusterClient
+
+_THROTTLE: Final = click.option(
+    "--throttle",
+    type=click.IntRange(min=1),
+    metavar="BYTES",
+    help="Limit the copying to this many bytes per second on each broker.",
+)
+_DRY_RUN: Final = click.option(
+    "--dry-run", is_flag=True, help="Show the size of the change without making it."
+)
 
 
 @click.command()
@@ -30,13 +41,8 @@ if TYPE_CHECKING:
 )
 @click.option("--internal", is_flag=True, help="Change the internal topics and _schemas.")
 @click.option("--all", "all_", is_flag=True, help="Change all topics, including internal ones.")
-@click.option(
-    "--throttle",
-    type=click.IntRange(min=1),
-    metavar="BYTES",
-    help="Limit the copying to this many bytes per second on each broker.",
-)
-@click.option("--dry-run", is_flag=True, help="Show the size of the change without making it.")
+@_THROTTLE
+@_DRY_RUN
 @connection_options
 def replicate(
     connection: ConnectionOptions,
@@ -74,6 +80,50 @@ def replicate(
             await _expand(cluster, expansion, throttle)
         click.echo(f"The replication factor of the selected topics is at least {factor}")
 
+    return _run(connection, run)
+
+
+@click.command()
+@click.option(
+    "--topic",
+    "topics",
+    multiple=True,
+    metavar="TOPIC",
+    help="Topic to spread. Can be repeated. By default, all topics, including internal ones.",
+)
+@_THROTTLE
+@_DRY_RUN
+@connection_options
+def spread(
+    connection: ConnectionOptions, topics: tuple[str, ...], throttle: int | None, dry_run: bool
+) -> int:
+    """Spread partitions over racks, machines and brokers.
+
+    Moves replicas until the running brokers have equal shares, waits until they are in sync, and
+    elects their preferred leaders. If the command is interrupted, unfinished partitions return to
+    their previous replicas.
+    """
+    from kavka.client.admin.elections import Election, elect_leaders
+    from kavka.client.admin.reassignment import review_plan
+    from kavka.client.admin.replication_factor import Expansion, plan_spread
+    from kavka.client.admin.topics import list_topics
+
+    async def run(cluster: "ClusterClient") -> None:
+        names = topics or [each.name for each in await list_topics(cluster)]
+        if plan := await plan_spread(cluster, names):
+            size = (await review_plan(cluster, plan)).bytes
+            click.echo(f"Partitions to reassign: {len(plan)}, with {size} bytes to copy")
+            if dry_run:
+                return
+            await _expand(cluster, Expansion(plan, {}), throttle)
+            # A partition whose election fails keeps its leader until the automatic rebalance.
+            await elect_leaders(cluster, Election.PREFERRED, list(plan))
+        click.echo("The partitions are spread over the running brokers")
+
+    return _run(connection, run)
+
+
+def _run(connection: ConnectionOptions, run: "Callable[[ClusterClient], Awaitable[None]]") -> int:
     try:
         connection.run(run)
     except asyncio.CancelledError:

@@ -1,6 +1,7 @@
 """Describes the cluster, its brokers (including offline ones) and their log directories."""
 
 import asyncio
+from contextlib import suppress
 
 import msgspec
 
@@ -18,6 +19,10 @@ from kavka.protocol.messages.k35_describe_log_dirs import (
 from kavka.protocol.messages.k64_unregister_broker import (
     UnregisterBrokerRequest,
     UnregisterBrokerResponse,
+)
+from kavka.protocol.messages.k30007_describe_health import (
+    DescribeHealthRequest,
+    DescribeHealthResponse,
 )
 from kavka.wire_client import BrokerUnavailable
 
@@ -124,6 +129,20 @@ def _description(response: MetadataResponse) -> ClusterDescription:
         without_leader=sum(each.leader_id < 0 for each in partitions),
         under_replicated=sum(len(each.isr_nodes) < len(each.replica_nodes) for each in partitions),
     )
+
+
+async def find_machines(cluster: ClusterClient, brokers: list[Broker]) -> dict[int, str | None]:
+    """Return each broker's machine. For Kafka and releases before 0.7.0, that is its host."""
+
+    async def find(broker: Broker) -> str | None:
+        request = DescribeHealthRequest(skip_disks=True)
+        with suppress(KafkaError, BrokerUnavailable):
+            if machine := (await cluster.send(request, DescribeHealthResponse, broker.id)).machine:
+                return machine
+        return broker.host and broker.host.lower()
+
+    machines = await asyncio.gather(*map(find, brokers))
+    return {broker.id: machine for broker, machine in zip(brokers, machines, strict=True)}
 
 
 async def unregister_broker(cluster: ClusterClient, broker_id: int) -> None:

@@ -1,4 +1,4 @@
-"""Rack-aware replica placement that balances brokers with as few moves as possible.
+"""Replica placement over racks and machines that balances brokers with as few moves as possible.
 
 Each topic is balanced separately, because the partitions of one topic tend to have similar load. If
 a topic's replicas do not divide evenly among the brokers, the extra replicas go to the brokers with
@@ -9,6 +9,7 @@ verify a plan by hand.
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
+from kavka.protocol.machines import are_shared, failure_units
 from kavka.runtime.texts import tr
 
 Replicas = Mapping[int, Sequence[int]]
@@ -18,9 +19,13 @@ Replicas = Mapping[int, Sequence[int]]
 class ReplicaPlacer:
     """Places topics on a set of brokers, one topic at a time."""
 
-    def __init__(self, brokers: Mapping[int, str | None]) -> None:
+    def __init__(
+        self, brokers: Mapping[int, str | None], machines: Mapping[int, str | None] | None = None
+    ) -> None:
         """Create a placer. ``brokers`` maps each broker id to its rack, or to None if unknown."""
         self._racks = brokers
+        self._units = failure_units({each: (machines or {}).get(each) for each in brokers})
+        self._shares_machines = are_shared(self._units)
         self._load = Counter(dict.fromkeys(brokers, 0))  # replica count over all topics
         self._leads = Counter(dict.fromkeys(brokers, 0))  # preferred leader count
 
@@ -54,31 +59,48 @@ class ReplicaPlacer:
                 chosen.append(broker)
                 topic_load[broker] += 1
                 self._load[broker] += 1
+            while (crowded := self.find_crowded(chosen)) is not None:
+                better = self._best([each for each in chosen if each != crowded], topic_load)
+                self._move(chosen, crowded, better, topic_load)
         self._balance_replicas(placed, topic_load)
         self._balance_leaders(placed)
         return placed
 
+    def find_crowded(self, replicas: Sequence[int]) -> int | None:
+        """Return a replica that could move to a less used rack or machine, or None.
+
+        Unless brokers share machines, an existing spread is taken to be intended.
+        """
+        for broker in reversed(replicas) if self._shares_machines else ():
+            others = [each for each in replicas if each != broker]
+            now = self._crowding(others, broker)
+            free = (each for each in self._racks if each not in replicas)
+            if any(now) and any(self._crowding(others, each) < now for each in free):
+                return broker
+        return None
+
     def _best(self, chosen: Sequence[int], topic_load: Counter[int]) -> int:
         """Choose the broker for an additional replica of a partition.
 
-        ``chosen`` lists the brokers that already have a replica. Prefer the rack that contains the
-        fewest of these brokers, and then the least loaded broker.
+        ``chosen`` lists the brokers that already have a replica. Prefer the rack and then the
+        machine that contains the fewest of these brokers, and then the least loaded broker.
         """
         others = (broker for broker in self._racks if broker not in chosen)
         return min(
             others,
             key=lambda each: (
-                self._same_rack_count(chosen, each),
+                self._crowding(chosen, each),
                 topic_load[each],
                 self._load[each],
                 each,
             ),
         )
 
-    def _same_rack_count(self, chosen: Sequence[int], broker: int) -> int:
-        """Return how many of the chosen brokers are in the same rack as ``broker``."""
-        rack = self._racks[broker]
-        return 0 if rack is None else sum(self._racks[each] == rack for each in chosen)
+    def _crowding(self, chosen: Sequence[int], broker: int) -> tuple[int, int]:
+        """Return how many of the chosen brokers share the rack of ``broker``, and its machine."""
+        rack, unit = self._racks[broker], self._units[broker]
+        in_rack = 0 if rack is None else sum(self._racks[each] == rack for each in chosen)
+        return in_rack, sum(self._units[each] == unit for each in chosen)
 
     def _balance_replicas(self, placed: dict[int, list[int]], topic_load: Counter[int]) -> None:
         """Move replicas from more loaded to less loaded brokers while that improves the balance."""
@@ -89,12 +111,15 @@ class ReplicaPlacer:
             for full, empty in self._pairs(topic_load):
                 chosen = search.find(full, empty)
                 if chosen is not None:
-                    chosen[chosen.index(full)] = empty
-                    for load in (topic_load, self._load):
-                        load[full] -= 1
-                        load[empty] += 1
+                    self._move(chosen, full, empty, topic_load)
                     moved = True
                     break
+
+    def _move(self, chosen: list[int], source: int, target: int, topic_load: Counter[int]) -> None:
+        chosen[chosen.index(source)] = target
+        for load in (topic_load, self._load):
+            load[source] -= 1
+            load[target] += 1
 
     def _pairs(self, topic_load: Counter[int]) -> Iterator[tuple[int, int]]:
         """Yield (source, destination) broker pairs between which to move a replica, best first.
@@ -113,12 +138,12 @@ class ReplicaPlacer:
 
         ``full`` is the source broker, ``empty`` is the destination broker, and ``chosen`` lists the
         partition's current replicas. The move must not spread the replicas less evenly over the
-        racks.
+        racks and machines.
         """
         if full not in chosen or empty in chosen:
             return False
         others = [broker for broker in chosen if broker != full]
-        return self._same_rack_count(others, empty) <= self._same_rack_count(others, full)
+        return self._crowding(others, empty) <= self._crowding(others, full)
 
     def _balance_leaders(self, placed: dict[int, list[int]]) -> None:
         """Reorder the replica lists to balance the preferred leaders."""

@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from kavka.client.admin.brokers import describe_cluster, log_directories
+from kavka.client.admin.brokers import describe_cluster, find_machines, log_directories
 from kavka.client.admin.configs import Change, ConfigResource, Operation, alter_configs
 from kavka.client.admin.placement import ReplicaPlacer
 from kavka.client.admin.topics import describe_topics
@@ -194,7 +194,7 @@ async def generate_plan(
     by_topic: defaultdict[str, dict[int, list[int]]] = defaultdict(dict)
     for tp, replicas in current.items():
         by_topic[tp.topic][tp.partition] = replicas
-    placer = ReplicaPlacer(racks)
+    placer = ReplicaPlacer(racks, await find_machines(cluster, [alive[each] for each in targets]))
     plan: dict[TopicPartition, list[int]] = {}
     for topic, partitions in by_topic.items():
         try:

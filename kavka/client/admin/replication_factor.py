@@ -1,4 +1,4 @@
-"""Raising the replication factor of topics while they are in use."""
+"""Raising the replication factor of topics, and spreading their replicas, while they are in use."""
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -37,22 +37,36 @@ async def configured_values(
     return {topic: int(text) for topic, name in settings.items() if (text := values.get(name))}
 
 
-async def plan_expansion(cluster: ClusterClient, topics: Collection[str], factor: int) -> Expansion:
-    """Plan ``factor`` replicas for each partition that has fewer. Raises KafkaError."""
+async def _require_settled(cluster: ClusterClient, current: reassignment.Plan) -> None:
+    """Raise KafkaError if a reassignment is in progress, or one of these replicas is down."""
     if await reassignment.list_reassignments(cluster):
         raise KafkaError(
             ErrorCode.REASSIGNMENT_IN_PROGRESS,
             "A reassignment is in progress. Wait until kavka reassign --list shows none",
         )
-    current = await reassignment.current_replicas(cluster, topics)
-    short = {tp: replicas for tp, replicas in current.items() if len(replicas) < factor}
     alive = await cluster.with_retries(cluster.brokers)
-    for tp, replicas in short.items():
+    for tp, replicas in current.items():
         if down := set(replicas).difference(alive):
             raise KafkaError(
                 ErrorCode.BROKER_NOT_AVAILABLE,
                 f"Broker {min(down)} has a replica of {tp} and is down. Start it first",
             )
+
+
+async def plan_spread(cluster: ClusterClient, topics: Collection[str]) -> reassignment.Plan:
+    """Plan the moves that spread topics evenly over all running brokers. Raises KafkaError."""
+    current = await reassignment.current_replicas(cluster, topics)
+    await _require_settled(cluster, current)
+    plan = await reassignment.generate_plan(cluster, topics)
+    return {tp: replicas for tp, replicas in plan.items() if replicas != current.get(tp)}
+
+
+async def plan_expansion(cluster: ClusterClient, topics: Collection[str], factor: int) -> Expansion:
+    """Plan ``factor`` replicas for each partition that has fewer. Raises KafkaError."""
+    current = await reassignment.current_replicas(cluster, topics)
+    short = {tp: replicas for tp, replicas in current.items() if len(replicas) < factor}
+    await _require_settled(cluster, short)
+    alive = await cluster.with_retries(cluster.brokers)
     names = sorted({tp.topic for tp in short})
     plan = await reassignment.generate_plan(cluster, names, replication_factor=factor)
     internal = [name for name in names if name in _MIN_ISR_SETTINGS]
@@ -94,7 +108,7 @@ async def expand(
                 break
             on_progress(statuses)
     for each in statuses:
-        if len(each.replicas) < len(each.target):
+        if not set(each.target) <= set(each.replicas):
             raise KafkaError(
                 ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
                 f"The reassignment of {each.topic}-{each.partition} was cancelled",

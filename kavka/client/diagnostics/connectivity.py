@@ -11,6 +11,7 @@ from contextlib import AsyncExitStack, closing, suppress
 from functools import partial
 from typing import Final, NamedTuple
 
+from kavka.client.admin.topics import topics_of
 from kavka.client.connection import (
     ClusterClient,
     describe_connection_error,
@@ -32,6 +33,7 @@ from kavka.client.diagnostics.risks import (
     check_internal_topics,
     check_oldest_segments,
 )
+from kavka.client.diagnostics.spread import check_spread
 from kavka.client.settings import (
     ClientSettings,
     connector,
@@ -125,10 +127,12 @@ async def diagnose(settings: ClientSettings) -> AsyncIterator[Finding]:
         cluster, metadata, _ = sessions[0]
         identities = [each.identity for each in sessions] + [each.identity for each in visits]
         visited = [each for each, visit in zip(addresses, visits, strict=True) if not visit.failure]
+        racks = {each.node_id: each.rack for each in metadata.brokers}
         others = [
             *check_clocks(identities),
             *check_certificates(reports, await _certificates(settings, reports, visited)),
             *check_oldest_segments(reports),
+            *check_spread(racks, reports, topics_of(metadata)),
             *await check_internal_topics(cluster, metadata, reports),
         ]
         health = await check_health(cluster, metadata, reports)
