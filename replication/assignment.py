@@ -86,7 +86,8 @@ def assign_replicas(
     units = _units(brokers)
     shared = are_shared(units)
     ordered = _leader_order(brokers)
-    followed: Counter[int] = Counter()
+    followed: Counter[int] = Counter()  # partitions that each broker follows
+    seconds: Counter[tuple[int, str | int]] = Counter()  # second replicas, by leader and machine
     start_index %= len(ordered)
     if loads is not None:
         after = ordered[start_index:] + ordered[:start_index]
@@ -107,7 +108,10 @@ def assign_replicas(
             turn = (partition + start_index) % (len(down) or 1)
             others += down[turn:] + down[:turn]
             replicas = _by_least_used(ordered[first], others, racks, units, followers)
-            followed.update(replicas[1:])
+            if shared:  # so that all other machines take over from one that fails
+                followed.update(replicas[1:])
+                replicas[1:] = sorted(replicas[1:], key=lambda each: seconds[first, units[each]])
+                seconds.update((first, units[each]) for each in replicas[1:2])
         elif rack_aware:
             replicas = _over_racks(ordered, racks, first, shift, followers)
         else:

@@ -104,8 +104,7 @@ class ControlledShutdown:
     async def _request_with_retries(self) -> None:
         config = self._config
         tries = 1 + config.get_int(_RETRIES)
-        number, replaced = 0, set[int]()
-        while number < tries:
+        for number in range(tries):
             await self._connected.wait()  # the controller needs ZooKeeper to move leaderships
             controller_id = self._metadata.controller_id
             try:
@@ -134,11 +133,6 @@ class ControlledShutdown:
                 break
             if number + 1 < tries and self._connected.is_set():
                 await self._before_next_try(controller_id)
-            # When a machine stops, each of its brokers may be the controller for a moment.
-            if self._metadata.controller_id != controller_id and controller_id not in replaced:
-                replaced.add(controller_id)
-            else:
-                number += 1
         log.warning("Controlled shutdown failed to move all leaderships, stopping anyway")
 
     def _note_successors(self, remaining: list[TopicPartition]) -> None:
@@ -147,7 +141,10 @@ class ControlledShutdown:
 
     @property
     def _alone(self) -> bool:
-        """Whether no broker that could take over is alive. Those of the last machine rarely can."""
+        """Whether no broker that could take over is alive.
+
+        The brokers of the last running machine usually share no partitions, so none need wait.
+        """
         others = self._metadata.brokers.keys() - {self._node_id}
         return others.isdisjoint(self._successors or others)
 

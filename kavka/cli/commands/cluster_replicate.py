@@ -104,7 +104,7 @@ def spread(
     their previous replicas.
     """
     from kavka.client.admin.elections import Election, elect_leaders
-    from kavka.client.admin.reassignment import review_plan
+    from kavka.client.admin.reassignment import current_replicas, review_plan
     from kavka.client.admin.replication_factor import Expansion, plan_spread
     from kavka.client.admin.topics import list_topics
 
@@ -116,8 +116,9 @@ def spread(
             if dry_run:
                 return
             await _expand(cluster, Expansion(plan, {}), throttle)
+        if not dry_run and (partitions := list(await current_replicas(cluster, names))):
             # A partition whose election fails keeps its leader until the automatic rebalance.
-            await elect_leaders(cluster, Election.PREFERRED, list(plan))
+            await elect_leaders(cluster, Election.PREFERRED, partitions)
         click.echo("The partitions are spread over the running brokers")
 
     return _run(connection, run)
