@@ -32,9 +32,14 @@ CLIENT = 1000
 
 
 class Cluster:
-    """Brokers 1, 2 and 3 without a nemesis. Broker 1 is the preferred leader of all partitions."""
+    """Brokers 1, 2 and 3 without a nemesis. Broker 1 is the preferred leader of all partitions.
 
-    def __init__(self, partitions: int = 1, *, seed: int = 1, **settings: str) -> None:
+    ``machines`` has one letter for each broker, which names its machine. It can add brokers.
+    """
+
+    def __init__(
+        self, partitions: int = 1, *, seed: int = 1, machines: str = "", **settings: str
+    ) -> None:
         self.world = World(seed)
         self.network = Network(self.world)
         self.outside = NetworkLoop(self.network, CLIENT, "outside")
@@ -42,8 +47,10 @@ class Cluster:
         given = {name.replace("_", "."): value for name, value in settings.items()}
         self.nodes = {
             number: Node(self.world, number, self.network, self.zookeeper, given)
-            for number in (1, 2, 3)
+            for number in range(1, max(3, len(machines)) + 1)
         }
+        for number, name in enumerate(machines, start=1):
+            self.nodes[number].settings["broker.machine"] = name
         self.tps = [TopicPartition("t", index) for index in range(partitions)]
         for node in self.nodes.values():
             node.start()
@@ -51,7 +58,7 @@ class Cluster:
         self.run(self._create())
         self.wait(lambda: all(self.isr(tp) == {1, 2, 3} for tp in self.tps))
         self.wait(lambda: all(self.leads(1, tp) for tp in self.tps))
-        self.wait(lambda: all(node.partition(self.tps[-1]) for node in self.nodes.values()))
+        self.wait(lambda: all(self.nodes[n].partition(self.tps[-1]) for n in (1, 2, 3)))
 
     async def _create(self) -> None:
         store = SimStore(self.zookeeper, 0, self.outside)

@@ -1,6 +1,7 @@
 """Replica assignment: Kafka's test vectors, and properties of every broker layout."""
 
 from collections import Counter
+from itertools import chain
 
 import pytest
 from hypothesis import given, settings
@@ -158,3 +159,66 @@ def test_a_new_broker_gets_new_topics_first() -> None:
         assert made == {0: [4]}
     even = [assign_replicas(PLAIN, 1, 1, start_index=at, shift=0, loads={})[0] for at in range(3)]
     assert even == [[PLAIN[at].broker_id] for at in range(3)]  # ties are broken by start_index
+
+
+def on_machines(machines, racks=None, down=()):
+    """Return one broker for each letter, which names its machine."""
+    return [
+        CandidateBroker(broker, racks and racks[broker], broker not in down, machine)
+        for broker, machine in enumerate(machines)
+    ]
+
+
+@pytest.mark.parametrize("machines", ["aaabbbccc", "abcabcabc", "abccc", "aabb", "aabbccdd"])
+@pytest.mark.parametrize("start", range(3))
+def test_replicas_are_on_different_machines_and_even_within_each(machines, start) -> None:
+    placed = assign_replicas(on_machines(machines), 360, 3, start_index=start, shift=start).values()
+    assert {len({machines[b] for b in each}) for each in placed} == {min(3, len(set(machines)))}
+    assert len(set(Counter(each[0] for each in placed).values())) == 1
+    loads = Counter(chain.from_iterable(placed))
+    for machine in set(machines):
+        shares = [loads[broker] for broker, each in enumerate(machines) if each == machine]
+        assert max(shares) - min(shares) <= 2
+
+
+def test_the_partitions_of_a_failed_broker_go_to_many_others() -> None:
+    placed = assign_replicas(on_machines("aaabbbccc"), 90, 3, start_index=0, shift=0).values()
+    for leader in range(9):
+        successors = [each[1] for each in placed if each[0] == leader]
+        assert len(set(successors)) >= 4
+        assert list(Counter(each // 3 for each in successors).values()) == [5, 5]
+
+
+def test_racks_come_before_machines() -> None:
+    machines, racks = "aaabbccdd", "xxxyyyyyy"
+    placed = assign_replicas(on_machines(machines, racks), 18, 4, start_index=0, shift=0)
+    for replicas in placed.values():
+        assert sorted(racks[each] for each in replicas) == list("xxyy")
+        assert len({machines[each] for each in replicas}) == 3
+
+
+def test_a_machine_that_is_down_gets_a_follower() -> None:
+    brokers = on_machines("aabbcc", down=(0, 1, 2))
+    for replicas in assign_replicas(brokers, 12, 3, start_index=0, shift=0).values():
+        assert replicas[0] > 2 and 3 in replicas
+        assert sorted(each // 2 for each in replicas) == [0, 1, 2]
+
+
+def test_added_partitions_continue_the_round_of_leaders() -> None:
+    brokers = on_machines("aaabbbccc")
+    first = assign_replicas(brokers, 3, 3, start_index=1, shift=0)
+    assert {each[0] // 3 for each in first.values()} == {0, 1, 2}
+    start = extension_start(brokers, first[0])
+    added = assign_replicas(brokers, 6, 3, start_index=start, shift=start, start_partition=3)
+    assert len({each[0] for each in (first | added).values()}) == 9
+
+
+@pytest.mark.parametrize("machines", ["aaaaaa", "fedcba"])
+@pytest.mark.parametrize("racks", [None, "xxyyzz"])
+@pytest.mark.parametrize("down", [(), (1,)])
+def test_one_machine_or_one_broker_on_each_changes_nothing(machines, racks, down) -> None:
+    named, unnamed = (
+        assign_replicas(on_machines(each, racks, down), 20, 3, start_index=2, shift=1)
+        for each in (machines, [None] * 6)
+    )
+    assert named == unnamed

@@ -65,3 +65,46 @@ def test_the_range_assignor_matches_kafka() -> None:
         "b": {"t": [3, 4], "u": [0]},
         "c": {"t": [5, 6]},
     }
+
+
+def placer_for(machines, racks=None):
+    """Return a placer with one broker for each letter, which names its machine."""
+    brokers = {broker: racks and racks[broker] for broker in range(len(machines))}
+    return ReplicaPlacer(brokers, dict(enumerate(machines)))
+
+
+@settings(max_examples=scaled(50))
+@given(st.text("abcd", min_size=3, max_size=9), st.integers(1, 30), st.integers(1, 3), st.randoms())
+def test_replicas_move_to_different_machines(machines, partitions, factor, random) -> None:
+    old = {index: random.sample(range(len(machines)), 2) for index in range(partitions)}
+    for chosen in placer_for(machines).place(old, factor).values():
+        assert len(set(chosen)) == factor
+        assert len({machines[each] for each in chosen}) == min(factor, len(set(machines)))
+        assert placer_for(machines).find_crowded(chosen) is None
+
+
+def test_new_brokers_on_the_same_machines_get_equal_shares() -> None:
+    old = {index: [(index + each) % 3 for each in range(3)] for index in range(90)}
+    machines = "abcaabbcc"
+    placed = placer_for(machines).place(old)
+    assert all(len({machines[each] for each in chosen}) == 3 for chosen in placed.values())
+    assert set(Counter(each for chosen in placed.values() for each in chosen).values()) == {30}
+    leads = Counter(chosen[0] for chosen in placed.values())
+    assert len(leads) == 9 and max(leads.values()) - min(leads.values()) <= 2
+    assert placer_for(machines).place(placed) == placed
+
+
+@pytest.mark.parametrize(
+    ("machines", "racks", "replicas", "crowded"),
+    [
+        ("aabc", None, [0, 1, 2], 1),
+        ("aabb", None, [0, 1, 2], None),  # two machines allow no better
+        ("aaab", None, [0, 1, 2], 2),
+        ("aabbcc", "xxxxyy", [0, 2], 2),
+        ("aabcd", "xxyyy", [0, 1, 2, 3], None),  # the free machine is in the fuller rack
+        ("aaaa", "xxyy", [0, 1], None),
+        ("abcd", "xxyy", [0, 1], None),
+    ],
+)
+def test_which_replica_is_crowded(machines, racks, replicas, crowded) -> None:
+    assert placer_for(machines, racks).find_crowded(replicas) == crowded
