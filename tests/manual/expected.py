@@ -167,6 +167,7 @@ EXPECTED = {
             " /brokers/topics/orders/partitions/0/state": "is a tool of Apache Kafka",
             "kavka elect --election-type unclean --topic orders --partition 0": CLUSTER,
             "kavka cluster replicate --all --replication-factor 3 --throttle 50000000": ROUTINE,
+            "kavka cluster spread --throttle 50000000": "tests/cluster/test_machines.py does it",
             "kavka cluster up --brokers 3": "tests/cluster/test_cli.py does it",
             "kavka cluster recover --brokers 1,2,3"
             " --config server.properties": "tests/cluster/test_restore.py does it",
