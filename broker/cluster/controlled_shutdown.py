@@ -5,11 +5,13 @@ import contextlib
 from typing import TYPE_CHECKING, Final
 
 from kavka.protocol.errors import ErrorCode, KafkaError, MalformedFrame
+from kavka.protocol.machines import failure_units
 from kavka.protocol.messages.k07_controlled_shutdown import (
     ControlledShutdownRequest,
     ControlledShutdownResponse,
 )
 from kavka.protocol.topics import TopicPartition
+from kavka.replication import known_brokers
 from kavka.replication.controller.network_channel import newest_versions
 from kavka.replication.store.base import SessionEvent, StoreError
 from kavka.runtime.loggers import get_logger
@@ -59,6 +61,7 @@ class ControlledShutdown:
         """Prepare the shutdown. ``fence`` supplies the broker epoch."""
         self._config = config
         self._node_id = node_id
+        self._store = store
         self._metadata = metadata
         self._replicas = replicas
         self._controller = controller
@@ -67,7 +70,7 @@ class ControlledShutdown:
         self._connected = asyncio.Event()  # set while ZooKeeper is connected
         self._connected.set()
         self._outage: asyncio.Timeout | None = None  # ends the attempts if ZooKeeper stays away
-        self._successors: set[int] | None = None  # the replicas of what this broker still leads
+        self._bystanders: set[int] = set()  # brokers that are no reason to wait
         store.on_session_event(self._on_session)
 
     def _on_session(self, event: SessionEvent) -> None:
@@ -128,25 +131,29 @@ class ControlledShutdown:
                     tries,
                     len(remaining),
                 )
-                self._note_successors(remaining)
+                with contextlib.suppress(StoreError):
+                    self._bystanders = await self._find_bystanders(remaining)
             if self._alone:
                 break
             if number + 1 < tries and self._connected.is_set():
                 await self._before_next_try(controller_id)
         log.warning("Controlled shutdown failed to move all leaderships, stopping anyway")
 
-    def _note_successors(self, remaining: list[TopicPartition]) -> None:
+    async def _find_bystanders(self, remaining: list[TopicPartition]) -> set[int]:
+        """Return the brokers of this machine that have no replica of these partitions.
+
+        While other machines run, a replica that is down is probably restarting, and worth the wait.
+        """
+        known = await known_brokers.read(self._store)
+        units = failure_units({broker: each.machine for broker, each in known.items()})
         states = (self._metadata.partition(*tp) for tp in remaining)
-        self._successors = {each for state in states if state for each in state.replicas} or None
+        replicas = {each for state in states if state for each in state.replicas}
+        return {each for each in units if units[each] == units.get(self._node_id)} - replicas
 
     @property
     def _alone(self) -> bool:
-        """Whether no broker that could take over is alive.
-
-        The brokers of the last running machine usually share no partitions, so none need wait.
-        """
-        others = self._metadata.brokers.keys() - {self._node_id}
-        return others.isdisjoint(self._successors or others)
+        """Whether no other broker is alive, except for bystanders."""
+        return not self._metadata.brokers.keys() - {self._node_id} - self._bystanders
 
     @property
     def _backoff(self) -> float:

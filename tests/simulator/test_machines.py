@@ -15,7 +15,11 @@ from tests.simulator.store import SimStore
 
 pytestmark = pytest.mark.simulator
 
-DEFAULTS = {"replica_lag_time_max_ms": "30000", "controlled_shutdown_retry_backoff_ms": "5000"}
+DEFAULTS = {
+    "replica_lag_time_max_ms": "30000",
+    "controlled_shutdown_max_retries": "3",
+    "controlled_shutdown_retry_backoff_ms": "5000",
+}
 
 
 def stop(cluster, *numbers):
@@ -73,6 +77,16 @@ def test_the_last_machine_does_not_wait_for_brokers_that_cannot_take_over() -> N
     cluster = Cluster(machines="abca", **DEFAULTS)
     stop(cluster, 2, 3)
     assert stop(cluster, 1) < 5
+
+
+@pytest.mark.parametrize("machines", ["abcd", "aaaa", "abcb"])
+def test_a_stopping_leader_waits_for_a_replica_that_is_restarting(machines) -> None:
+    cluster = Cluster(machines=machines, **DEFAULTS)
+    stop(cluster, 2, 3)
+    cluster.nodes[1].process.loop.start(cluster.nodes[1].process.stop())
+    pass_time(cluster, 2)
+    cluster.nodes[2].start()
+    cluster.wait(lambda: cluster.leads(2))
 
 
 @pytest.mark.parametrize("machines", ["abcabc", "abcaaa"])
