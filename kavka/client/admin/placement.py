@@ -99,8 +99,10 @@ class ReplicaPlacer:
     def _crowding(self, chosen: Sequence[int], broker: int) -> tuple[int, int]:
         """Return how many of the chosen brokers share the rack of ``broker``, and its machine."""
         rack, unit = self._racks[broker], self._units[broker]
-        in_rack = 0 if rack is None else sum(self._racks[each] == rack for each in chosen)
-        return in_rack, sum(self._units[each] == unit for each in chosen)
+        in_unit = sum(self._units[each] == unit for each in chosen)
+        if rack is None:  # whichever rack it is in, so is the rest of its machine
+            return in_unit, in_unit
+        return sum(self._racks[each] == rack for each in chosen), in_unit
 
     def _balance_replicas(self, placed: dict[int, list[int]], topic_load: Counter[int]) -> None:
         """Move replicas from more loaded to less loaded brokers while that improves the balance."""

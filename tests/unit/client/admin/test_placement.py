@@ -102,6 +102,8 @@ def test_new_brokers_on_the_same_machines_get_equal_shares() -> None:
         ("aaab", None, [0, 1, 2], 2),
         ("aabbcc", "xxxxyy", [0, 2], 2),
         ("aabcd", "xxyyy", [0, 1, 2, 3], None),  # the free machine is in the fuller rack
+        ("aabc", [None, None, "x", "x"], [0, 2, 3], None),  # a has no rack, but is in only one
+        ("aabc", [None, None, "x", "x"], [0, 1, 2], 1),
         ("aaaa", "xxyy", [0, 1], None),
         ("abcd", "xxyy", [0, 1], None),
     ],
