@@ -1,7 +1,14 @@
 """Several brokers on a machine: placement, the advice, and ``kavka cluster spread``."""
 
+import asyncio
+
 import pytest
 
+from kavka.client.admin.replication_factor import plan_spread
+from kavka.client.connection import ClusterClient
+from kavka.client.settings import ClientSettings, connector
+from kavka.protocol.errors import KafkaError
+from kavka.wire_client import BrokerUnavailable
 from tests.cluster.kafka_cluster import LASTING_SESSIONS, Cluster
 from tests.console.conftest import ANYWHERE
 from tests.support.broker_process import wait_for
@@ -32,6 +39,19 @@ def replicas(cluster, topic):
     return [each.replicas for each in partitions.values()]
 
 
+async def plan_behind_firewall(cluster, blocked):
+    """Plan to spread the topic ``old`` with a client that cannot reach one broker."""
+    servers = (("127.0.0.1", cluster[1].port),)
+
+    async def connect(address):
+        if address.port == cluster[blocked].port:
+            raise BrokerUnavailable("blocked")
+        return await connector(ClientSettings(servers, "PLAINTEXT", "", None, {}))(address)
+
+    async with ClusterClient(servers, connect, timeout=2) as client:
+        return await plan_spread(client, ["old"])
+
+
 def test_new_topics_are_spread_and_the_advised_command_spreads_old_ones(cluster) -> None:
     broker, browser = cluster[1], Browser(cluster[1].console)
     cluster.create("new", 6, 2)
@@ -41,6 +61,8 @@ def test_new_topics_are_spread_and_the_advised_command_spreads_old_ones(cluster)
     assert report.returncode == 0 and ADVICE in report.stdout
     page = browser.get("/").text
     assert ADVICE in page and "Healthy" in page
+    with pytest.raises(KafkaError, match="cannot be reached"):
+        asyncio.run(plan_behind_firewall(cluster, 3 if cluster.controller() != 3 else 2))
     assert "Partitions to reassign" in kavka(broker, "cluster spread --dry-run").stdout
     assert replicas(cluster, "old")[0] == [1, 2]
     assert kavka(broker, report.stdout.rpartition("Run: kavka ")[2]).returncode == 0

@@ -10,7 +10,9 @@ from kavka.client.admin.configs import Change, ConfigResource, alter_configs, de
 from kavka.client.connection import ClusterClient
 from kavka.client.errors import unwrap
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages.k03_metadata import MetadataRequest
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC, TopicPartition
+from kavka.wire_client import BrokerUnavailable
 
 _MIN_ISR_SETTINGS: Final = {
     TRANSACTION_STATE_TOPIC: "transaction.state.log.min.isr",
@@ -57,6 +59,13 @@ async def plan_spread(cluster: ClusterClient, topics: Collection[str]) -> reassi
     """Plan the moves that spread topics evenly over all running brokers. Raises KafkaError."""
     current = await reassignment.current_replicas(cluster, topics)
     await _require_settled(cluster, current)
+    # A broker that cannot name its machine would be taken for another one.
+    for broker in list(await cluster.brokers()):
+        try:
+            await cluster.version(MetadataRequest, broker)
+        except BrokerUnavailable as error:
+            reason = f"Broker {broker} cannot be reached: {error}"
+            raise KafkaError(ErrorCode.BROKER_NOT_AVAILABLE, reason) from None
     plan = await reassignment.generate_plan(cluster, topics)
     return {tp: replicas for tp, replicas in plan.items() if replicas != current.get(tp)}
 
