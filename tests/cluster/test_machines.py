@@ -4,10 +4,12 @@ import asyncio
 
 import pytest
 
+from kavka.client.admin.reassignment import clear_throttles, throttle_moves
 from kavka.client.admin.replication_factor import plan_spread
 from kavka.client.connection import ClusterClient
 from kavka.client.settings import ClientSettings, connector
 from kavka.protocol.errors import KafkaError
+from kavka.protocol.topics import TopicPartition
 from kavka.wire_client import BrokerUnavailable
 from tests.cluster.kafka_cluster import LASTING_SESSIONS, Cluster
 from tests.console.conftest import ANYWHERE
@@ -39,8 +41,8 @@ def replicas(cluster, topic):
     return [each.replicas for each in partitions.values()]
 
 
-async def plan_behind_firewall(cluster, blocked):
-    """Plan to spread the topic ``old`` with a client that cannot reach one broker."""
+def behind_firewall(cluster, blocked, operation, *arguments):
+    """Run an operation with a client that cannot reach one broker."""
     servers = (("127.0.0.1", cluster[1].port),)
 
     async def connect(address):
@@ -48,8 +50,26 @@ async def plan_behind_firewall(cluster, blocked):
             raise BrokerUnavailable("blocked")
         return await connector(ClientSettings(servers, "PLAINTEXT", "", None, {}))(address)
 
-    async with ClusterClient(servers, connect, timeout=2) as client:
-        return await plan_spread(client, ["old"])
+    async def run():
+        async with ClusterClient(servers, connect, timeout=10) as client:
+            client.retry_timeout = 0
+            await operation(client, *arguments)
+
+    asyncio.run(run())
+
+
+def test_an_unreachable_broker_leaves_no_throttle_on_the_others(cluster) -> None:
+    def throttled():
+        entities = ("topics --entity-name t", "brokers --entity-name 3")
+        found = (kavka(cluster[3], f"configs --describe --entity-type {e}") for e in entities)
+        return ["throttled" in each.stdout for each in found]
+
+    cluster.create("t", replica_assignment=[[1]])
+    behind_firewall(cluster, 2, throttle_moves, {TopicPartition("t", 0): ([1], [3])}, 1000)
+    wait_for("the throttles", lambda: all(throttled()))
+    with pytest.raises(BrokerUnavailable):
+        behind_firewall(cluster, 2, clear_throttles, ["t"], [1, 2, 3])
+    wait_for("the throttles to end", lambda: not any(throttled()))
 
 
 def test_new_topics_are_spread_and_the_advised_command_spreads_old_ones(cluster) -> None:
@@ -62,7 +82,7 @@ def test_new_topics_are_spread_and_the_advised_command_spreads_old_ones(cluster)
     page = browser.get("/").text
     assert ADVICE in page and "Healthy" in page
     with pytest.raises(KafkaError, match="cannot be reached"):
-        asyncio.run(plan_behind_firewall(cluster, 3 if cluster.controller() != 3 else 2))
+        behind_firewall(cluster, 3 if cluster.controller() != 3 else 2, plan_spread, ["old"])
     assert "Partitions to reassign" in kavka(broker, "cluster spread --dry-run").stdout
     assert replicas(cluster, "old")[0] == [1, 2]
     assert kavka(broker, report.stdout.rpartition("Run: kavka ")[2]).returncode == 0

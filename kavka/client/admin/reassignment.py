@@ -6,6 +6,7 @@ Also sets and clears the replication throttles of a reassignment (KIP-73).
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import AsyncExitStack
 from typing import Final
 
 import msgspec
@@ -85,10 +86,12 @@ async def clear_throttles(
     """Remove the replication throttles from topics and brokers. Raises KafkaError."""
     rates = [Change(name, operation=Operation.DELETE) for name in (*RATES, DIRECTORY_RATE)]
     replicas = [Change(name, operation=Operation.DELETE) for name in _REPLICAS]
-    await _alter_throttles(
-        cluster, ConfigResource.BROKER, {str(broker): rates for broker in sorted(brokers)}
-    )
-    await _alter_throttles(cluster, ConfigResource.TOPIC, dict.fromkeys(topics, replicas))
+    of_topics = dict.fromkeys(topics, replicas)
+    async with AsyncExitStack() as steps:  # so that a broker that is down stops no other step
+        steps.push_async_callback(_alter_throttles, cluster, ConfigResource.TOPIC, of_topics)
+        for broker in sorted(brokers):
+            of_broker = {str(broker): rates}
+            steps.push_async_callback(_alter_throttles, cluster, ConfigResource.BROKER, of_broker)
 
 
 async def _alter_throttles(
