@@ -242,8 +242,10 @@ class FollowedPartitions:
         throttle = self._context.throttle
         if throttle is None or not throttle.is_on or not throttle.covers(state.partition):
             return False
-        if state.partition.log.log_end_offset >= state.leader_end_offset >= 0:
-            return False  # throttling an in-sync replica would delay acknowledgements
+        # Throttling an in-sync replica would delay acknowledgements. Only a first response from
+        # this leader can show that the replica is behind.
+        if state.partition.log.log_end_offset >= state.leader_end_offset:
+            return False
         if not throttle.is_exceeded:
             return False
         self.throttled[state] = None

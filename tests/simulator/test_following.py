@@ -218,6 +218,16 @@ def test_a_paused_follower_leaves_the_isr_and_rejoins_it() -> None:
     cluster.wait(cluster.replicas_match)
 
 
+def throttle(cluster: Cluster, side: str) -> None:
+    for node in cluster.nodes.values():
+        process = node.process
+        assert process is not None
+        config = process.broker.config
+        config.set_dynamic_broker({f"{side}.replication.throttled.rate": "5000"})
+        throttled = topic_settings.resolve({f"{side}.replication.throttled.replicas": "*"}, config)
+        process.broker.replicas.update_topic_config("t", throttled)
+
+
 @pytest.mark.parametrize("side", ["leader", "follower"])
 def test_a_replica_is_throttled_only_until_it_joins_the_isr(side: str) -> None:
     cluster = Cluster(
@@ -233,13 +243,7 @@ def test_a_replica_is_throttled_only_until_it_joins_the_isr(side: str) -> None:
     while cluster.nodes[3].partition(TP) is None:  # in steps too short for several fetches
         cluster.world.run(cluster.world.now + 0.001)
     size = cluster.log(1).size
-    for node in cluster.nodes.values():
-        process = node.process
-        assert process is not None
-        config = process.broker.config
-        config.set_dynamic_broker({f"{side}.replication.throttled.rate": "5000"})
-        throttled = topic_settings.resolve({f"{side}.replication.throttled.replicas": "*"}, config)
-        process.broker.replicas.update_topic_config("t", throttled)
+    throttle(cluster, side)
     left = size - cluster.log(3).size
     seconds = cluster.wait(lambda: cluster.isr() == {1, 2, 3}, 60)
     assert left > 150_000
@@ -248,6 +252,17 @@ def test_a_replica_is_throttled_only_until_it_joins_the_isr(side: str) -> None:
     for _ in range(5):
         assert cluster.produce(b"y" * 4000) is ErrorCode.NONE
     assert cluster.world.now - began < 1, "a replica in sync is not throttled"
+
+
+def test_a_replica_in_sync_follows_a_new_leader_without_waiting_for_the_throttle() -> None:
+    cluster = Cluster(log_segment_bytes="1000000")
+    throttle(cluster, "follower")
+    for _ in range(20):
+        assert cluster.produce(b"y" * 4000) is ErrorCode.NONE
+    cluster.nodes[1].kill(power=False)
+    cluster.wait(lambda: cluster.leads(2))
+    assert cluster.produce(b"z", to=2) is ErrorCode.NONE
+    assert cluster.isr() == {2, 3}
 
 
 def test_a_new_leader_is_followed_at_once_while_another_fetch_is_delayed() -> None:
