@@ -6,8 +6,9 @@ list the replicas that are throttled on the sending and the fetching side. The b
 throttled. Without a rate, callers skip the throttle entirely.
 
 Each transfer is paid for with a pause of its size divided by the rate, so the data moves evenly.
-Unused time counts for at most ``replication.quota.window.size.seconds``, and a pause lasts at most
-``replication.quota.window.num`` times as long, after which Kafka has forgotten a transfer too.
+Unused time counts for at most one window (``replication.quota.window.size.seconds``) or one fetch
+wait. A pause lasts at most ``replication.quota.window.num`` windows, after which Kafka has
+forgotten a transfer too.
 """
 
 import math
@@ -49,8 +50,10 @@ class ReplicationThrottle:
         self._settings = settings
         self._node_id = node_id
         self._clock = clock
-        self._credit = settings.get_int("replication.quota.window.size.seconds")
-        self._longest = self._credit * settings.get_int("replication.quota.window.num")
+        window = settings.get_int("replication.quota.window.size.seconds")
+        # A follower that got nothing asks again only after its fetch wait, and must not lose it.
+        self._credit = max(window, settings.get_int("replica.fetch.wait.max.ms") / 1000)
+        self._longest = window * settings.get_int("replication.quota.window.num")
         self.limit = 0
         self.is_on = False
         """Whether a rate is configured."""

@@ -47,3 +47,16 @@ def test_a_higher_rate_applies_at_once():
     assert throttle.is_exceeded
     config.set_dynamic_broker({RATE: str(100 * MB)})
     assert not throttle.is_exceeded
+
+
+def test_a_follower_with_a_long_fetch_wait_gets_the_whole_rate():
+    clock, config = ManualClock(), BrokerConfig({"replica.fetch.wait.max.ms": "5000"})
+    throttle = ReplicationThrottle("leader", config, 1, clock)
+    config.set_dynamic_broker({"leader.replication.throttled.rate": str(2 * MB)})
+    moved = 0
+    for _ in range(12):
+        while not throttle.is_exceeded:
+            throttle.record(MB)
+            moved += MB
+        clock.advance(5)  # the leader holds the fetch that found nothing to send
+    assert moved == pytest.approx(60 * 2 * MB, abs=MB)
