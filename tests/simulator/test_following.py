@@ -231,6 +231,7 @@ def throttle(cluster: Cluster, side: str) -> None:
 @pytest.mark.parametrize("side", ["leader", "follower"])
 def test_a_replica_is_throttled_only_until_it_joins_the_isr(side: str) -> None:
     cluster = Cluster(
+        log_retention_ms="-1",  # or the replica catches up when the records expire
         log_segment_bytes="1000000",
         replica_fetch_max_bytes="5000",
         replica_fetch_response_max_bytes="5000",
@@ -247,7 +248,7 @@ def test_a_replica_is_throttled_only_until_it_joins_the_isr(side: str) -> None:
     left = size - cluster.log(3).size
     seconds = cluster.wait(lambda: cluster.isr() == {1, 2, 3}, 60)
     assert left > 150_000
-    assert 10 < seconds < left / 5000  # the first ten seconds of quota may be used in a burst
+    assert 0.85 < seconds / (left / 5000) < 1.3
     began = cluster.world.now
     for _ in range(5):
         assert cluster.produce(b"y" * 4000) is ErrorCode.NONE
