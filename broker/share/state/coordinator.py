@@ -246,9 +246,8 @@ class ShareCoordinator:
             # would deliver acknowledged records again.
             start_offset, completed = stored.start_offset, stored.completed
         elif start_offset == stored.start_offset:
-            completed = max(
-                completed, stored.completed
-            )  # it falls only when the start offset rises
+            # The count falls only when the start offset rises, so a lower one is outdated.
+            completed = max(completed, stored.completed)
         update = ShareState(UNKNOWN, leader_epoch, start_offset, completed, batches)
         self._store_update(owned, key, stored, update, respond)
 
