@@ -450,9 +450,9 @@ _ROWS: Final[tuple[_Row, ...]] = (
     ("quota.window.size.seconds", INT, 1, AT_LEAST_1, LOW, FIXED,
      "Duration of each sample for client quotas."),
     ("replication.quota.window.num", INT, 11, AT_LEAST_1, LOW, FIXED,
-     "Number of samples over which replication quotas are measured."),
+     "Longest pause of a throttled replica, in replication quota windows."),
     ("replication.quota.window.size.seconds", INT, 1, AT_LEAST_1, LOW, FIXED,
-     "Duration of each sample for replication quotas."),
+     "Duration of a replication quota window, for which unused rate is saved up."),
 
     # Plugins and metrics
     ("authorizer.class.name", STRING, "", AUTHORIZERS, LOW, FIXED,
