@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
+from kavka.config import jaas
 from kavka.runtime.clock import real_wall_ms
 
 PLAINTEXT: Final = "PLAINTEXT"
@@ -81,9 +82,10 @@ def broker_settings(
 
 def sasl_settings(protocol: str, users: Mapping[str, str], also_at: str) -> dict[str, str]:
     """Return the JAAS settings that let ``users`` authenticate with SASL/PLAIN."""
-    names = " ".join(f'user_{name}="{_quoted(password)}"' for name, password in users.items())
+    options = {f"user_{name}": password for name, password in users.items()}
+    entry = jaas.render(jaas.JaasEntry(jaas.LOGIN_MODULES["PLAIN"], "required", options))
     return {
-        f"listener.name.{listener.lower()}.plain.sasl.jaas.config": f"{_PLAIN} {names};"
+        f"listener.name.{listener.lower()}.plain.sasl.jaas.config": entry
         for listener in ((protocol, ELSEWHERE) if also_at else (protocol,))
     }
 
@@ -157,4 +159,4 @@ class ConnectionInfo(NamedTuple):
 
 
 def _quoted(text: str) -> str:
-    return text.replace("\\", "\\\\").replace('"', '\\"')
+    return text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n").replace("\r", "\\r")
