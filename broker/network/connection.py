@@ -549,6 +549,8 @@ class Connection(Pausable):
         if reason is not None:
             source = {"source": (self.address[0], reason)}
             log.log(level, "Closed connection: %s %s", reason, self.log_fields(), extra=source)
+            if level >= logging.WARNING:
+                self.note_rejection(f"Closed a connection: {reason}")
         self._stop_reading()
         self._stop_writing()
         self.socket.close()
@@ -563,6 +565,11 @@ class Connection(Pausable):
             on_close(self)
         if self.close_listener is not None:
             self.close_listener(self)
+
+    def note_rejection(self, text: str) -> None:
+        """Pass the reason why this client is turned away to the observer, if there is one."""
+        if self._context.on_rejection is not None:
+            self._context.on_rejection(self, text)
 
     def lost(self, error: OSError) -> None:
         """Close after a socket or TLS error. An ordinary disconnect is logged only at DEBUG."""

@@ -72,6 +72,8 @@ class ConnectionContext(Generic[ChannelT, ServiceT]):
         """The monotonic time, updated only every few seconds to save a clock call per request."""
         self.tls_ports: Callable[[], list[int]] = list
         """Returns the ports to suggest to a TLS client that has reached a plaintext listener."""
+        self.on_rejection: Callable[[ChannelT, str], None] | None = None
+        """Gets the reason for each failed login, and each connection closed with a warning."""
         self._registered = 0
         self._to_flush: list[ChannelT] = []
 

@@ -82,7 +82,12 @@ class Interceptor:
         The broker calls this method through its ``World.between`` hook.
         """
         self.faults.broker_ids.add(broker.node_id)
+        broker.network.manager.on_rejection = self._record_rejection
         return _InterceptedService(self, broker, service)
+
+    def _record_rejection(self, connection: "Connection", text: str) -> None:
+        if connection.listener != INTER_BROKER_LISTENER:
+            self.requests.add_rejection(text)
 
     def set_chaos(self, chaos: "ChaosRun | None") -> None:
         """End the running chaos, and start another if one is given."""

@@ -60,7 +60,7 @@ class RequestLog:
 
     def __init__(self) -> None:
         self._frames: deque[_Frame] = deque()
-        self._responses: deque[tuple[int, int, bytes]] = deque(maxlen=_RESPONSES_KEPT)
+        self._responses: deque[tuple[int, int, bytes] | str] = deque(maxlen=_RESPONSES_KEPT)
         self._bytes = 0
         self._topic_names: dict[bytes, str] = {}  # by id, including deleted topics
         self._known_topics: dict[int, object] = {}  # the metadata last seen, by broker
@@ -94,12 +94,21 @@ class RequestLog:
         with self._lock:
             self._responses.append((key, version, frame))
 
+    def add_rejection(self, text: str) -> None:
+        """Record why a login failed or a connection was closed, which a response may not say."""
+        with self._lock:
+            self._responses.append(text)
+
     def errors(self) -> list[str]:
-        """Describe the errors in the recorded responses, newest first."""
+        """Describe the rejections and the errors in the recorded responses, newest first."""
         with self._lock:
             responses, names = list(self._responses), dict(self._topic_names)
         counts: Counter[str] = Counter()
-        for key, version, frame in reversed(responses):
+        for response in reversed(responses):
+            if isinstance(response, str):
+                counts[response] += 1
+                continue
+            key, version, frame = response
             api = keys.api_name(key)
             with suppress(KeyError, ValueError, MalformedFrame, AssertionError):  # as in _decode
                 for code, target in errors_in(decode_response(key, version, frame), names.get):

@@ -373,6 +373,7 @@ class SaslAuthenticator:
         self._exchange.fail()
         connection.traffic.failed_logins += 1
         audit_login(connection, self._exchange.mechanism, f"authentication failed: {reason}")
+        connection.note_rejection(f"{self._exchange.mechanism or 'SASL'} login failed: {reason}")
         if pending is None:
             pending = Pending(exclusive=True)
         context = self._context
