@@ -168,7 +168,11 @@ class Assembly:
     def _authentication(self) -> Authentication:
         config = self.config
         authentication = Authentication(
-            config, self.clock, asyncio.get_running_loop(), client_versions(config)
+            config,
+            self.clock,
+            asyncio.get_running_loop(),
+            client_versions(config),
+            self.world.unchecked_token_user,
         )
         self._teardown.callback(authentication.close)
         for endpoint in config.listeners:

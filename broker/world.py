@@ -88,3 +88,8 @@ class World(NamedTuple):
     """
     mount_id: Callable[[str], str] = _mount_id
     """A function that identifies the mounted file system of a path, or returns "" if unknown."""
+    unchecked_token_user: Callable[[str], str] | None = None
+    """For test fixtures: a function that returns the user name for any OAUTHBEARER token.
+
+    Listeners without a configured validator then accept every token. No setting leads here.
+    """

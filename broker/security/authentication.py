@@ -36,11 +36,13 @@ class Authentication:
         clock: "Clock",
         loop: "asyncio.AbstractEventLoop",
         offered_versions: Mapping[int, tuple[int, int]],
+        unchecked_token_user: Callable[[str], str] | None = None,
     ) -> None:
         self._config = config
         self._clock = clock
         self._loop = loop
         self._offered_versions = offered_versions
+        self._unchecked_token_user = unchecked_token_user
         self._nodes: dict[str, Mapping[str, str]] | None = {}  # user configs, until first parsed
         self._users: CredentialCache | None = None
         self._factory: AuthenticatorFactory | None = None
@@ -137,6 +139,7 @@ class Authentication:
                 self._offered_versions,
                 self.users,
                 self._known_tokens,
+                self._unchecked_token_user,
             )
         return self._factory
 

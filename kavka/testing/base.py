@@ -9,11 +9,12 @@ from typing import TYPE_CHECKING, Any, Final, Literal, overload
 from kavka.broker.controlled_time import total_seconds
 from kavka.config import kafka_defaults
 from kavka.runtime.unpatched import green_library, shielded
-from kavka.testing import waiting
+from kavka.testing import patches, waiting
 from kavka.testing.event_api import EventMethods
 from kavka.testing.faults import Faults
 from kavka.testing.records import DecodedRecord, Record, Seed, encode_seeds
 from kavka.testing.report import as_text
+from kavka.testing.security import authority_file
 
 if TYPE_CHECKING:
     from kavka.testing.control import Control
@@ -167,10 +168,28 @@ class BrokerFixture(EventMethods):
         assert self.access.also_at is not None, "the broker was started without also_at"
         return self.access.also_at
 
+    @property
+    def ca_file(self) -> str:
+        """The path of the CA certificate, for ``ssl.ca.location``. Requires TLS."""
+        assert self.access.authority is not None, "the broker was started without TLS"
+        with patches.real_files(), shielded():
+            return authority_file(self.access.authority)
+
+    @property
+    def token_url(self) -> str:
+        """The URL of an OAuth token endpoint. Requires ``"OAUTHBEARER"`` in ``mechanisms``.
+
+        It accepts any client id and secret, and the client id becomes the user name.
+        """
+        assert self.access.token_url is not None, "the broker was started without OAUTHBEARER"
+        return self.access.token_url
+
     def client_config(
         self, library: str = "confluent-kafka", user: str | None = None
     ) -> dict[str, Any]:
         """Return the settings that a client needs to connect, including TLS and SASL.
+
+        For OAUTHBEARER, add your application's source of tokens.
 
         Args:
             library: ``"confluent-kafka"``, ``"aiokafka"``, ``"kafka-python"`` or ``"java"``.

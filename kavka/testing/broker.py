@@ -13,7 +13,7 @@ from kavka.runtime.unpatched import shielded
 from kavka.testing import patches
 from kavka.testing.base import BrokerFixture, fixture_settings, settings_as_text
 from kavka.testing.records import Seed
-from kavka.testing.security import PLAINTEXT, USERS, ConnectionInfo
+from kavka.testing.security import OAUTHBEARER, PLAINTEXT, USERS, ConnectionInfo, parse_mechanisms
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -33,7 +33,10 @@ class Kavka(BrokerFixture):
             the data is kept in memory. Not available on Windows.
         security: ``"PLAINTEXT"``, ``"SSL"``, ``"SASL_PLAINTEXT"`` or ``"SASL_SSL"``. Certificates
             are generated for you; :meth:`client_config` returns the matching client settings.
-        users: SASL/PLAIN passwords by user name. The default users are ``alice`` and ``bob``.
+        users: SASL passwords by user name. The default users are ``alice`` and ``bob``.
+        mechanisms: The only SASL mechanisms to accept: one or more of ``"PLAIN"``,
+            ``"SCRAM-SHA-256"``, ``"SCRAM-SHA-512"`` and ``"OAUTHBEARER"``, which accepts any token.
+            :meth:`client_config` uses the first. By default, ``users`` work only with PLAIN.
         process: Run the broker in a child process instead of a thread. This is automatic
             under gevent, eventlet and pyfakefs.
         seed: Records to write at startup, as for :meth:`seed`.
@@ -57,6 +60,7 @@ class Kavka(BrokerFixture):
         folder: str | os.PathLike[str] | None = None,
         security: str = PLAINTEXT,
         users: Mapping[str, str] = USERS,
+        mechanisms: str | Iterable[str] = (),
         process: bool = False,
         seed: Mapping[str, Iterable[Seed]] | None = None,
         also_at: str = "",
@@ -66,6 +70,7 @@ class Kavka(BrokerFixture):
         self._folder = None if folder is None else os.fspath(folder)
         self._security = security
         self._users = dict(users)
+        self._mechanisms = parse_mechanisms(security, mechanisms)
         self._seed = seed
         self._also_at = also_at
         self._use_process = process
@@ -130,8 +135,9 @@ class Kavka(BrokerFixture):
         from kavka.testing.remote import BrokerProcess
 
         folder = {} if self._folder is None else {"log.dirs": self._folder}
+        settings = {**self._settings, **folder}
         process = BrokerProcess(
-            {**self._settings, **folder}, self._security, self._users, self._also_at
+            settings, self._security, self._users, self._also_at, self._mechanisms
         )
         self._cleanup.callback(process.stop)
         self._control, self._access = process.control, process.access
@@ -150,10 +156,15 @@ class Kavka(BrokerFixture):
         world = World(clock, disk, between=interceptor.wrap, new_event_loop=clock.new_event_loop)
         if self._folder is None:
             world = environment.with_metadata_in_memory(world, self._cleanup)
+        if OAUTHBEARER in self._mechanisms:
+            from kavka.testing.logins import token_user
+
+            world = world._replace(unchecked_token_user=token_user)
+        port = self._settings.get("port", "0")
         settings = {
             **fixture_settings(self._settings),
             **security.broker_settings(
-                self._security, self._users, self._settings.get("port", "0"), self._also_at
+                self._security, self._users, port, self._also_at, self._mechanisms
             ),
             **self._settings,
         }
@@ -179,6 +190,10 @@ class Kavka(BrokerFixture):
             authority=security.certificates(self._also_at).authority if encrypted else None,
             also_at=broker.addresses.get(security.ELSEWHERE),
         )
+        if self._mechanisms:
+            from kavka.testing.logins import set_up
+
+            self._access = set_up(self._control, self._access, self._mechanisms, self._cleanup)
 
     def __enter__(self) -> Self:
         return self.start()

@@ -10,6 +10,7 @@ import os
 import threading
 import time
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import ExitStack
 from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Final, Self, overload
@@ -28,7 +29,15 @@ from kavka.testing.interceptor import INTER_BROKER_LISTENER, Interceptor
 from kavka.testing.patches import require_threads
 from kavka.testing.records import Seed
 from kavka.testing.registry import FixtureRegistry
-from kavka.testing.security import PLAINTEXT, USERS, ConnectionInfo, broker_settings, certificates
+from kavka.testing.security import (
+    OAUTHBEARER,
+    PLAINTEXT,
+    USERS,
+    ConnectionInfo,
+    broker_settings,
+    certificates,
+    parse_mechanisms,
+)
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -136,7 +145,8 @@ class KavkaCluster(BrokerFixture):
         brokers: The number of brokers, from 1 to 20. Topics have up to three replicas by default.
         settings: Settings for every broker, named as in ``server.properties``.
         security: The security protocol for clients, as for :class:`Kavka`.
-        users: SASL/PLAIN passwords by user name.
+        users: SASL passwords by user name.
+        mechanisms: The SASL mechanisms to accept, as for :class:`Kavka`.
         seed: Records to write at startup, as for :meth:`seed`.
 
     Example::
@@ -153,6 +163,7 @@ class KavkaCluster(BrokerFixture):
         *,
         security: str = PLAINTEXT,
         users: Mapping[str, str] = USERS,
+        mechanisms: str | Iterable[str] = (),
         seed: Mapping[str, Iterable[Seed]] | None = None,
     ) -> None:
         super().__init__()
@@ -164,6 +175,8 @@ class KavkaCluster(BrokerFixture):
             raise ValueError("broker ids are assigned automatically: remove broker.id and node.id")
         self._security = security
         self._users = dict(users)
+        self._mechanisms = parse_mechanisms(security, mechanisms)
+        self._cleanup = ExitStack()
         self._seed = seed
         self._nodes: dict[int, _Node] = {}
         self._in_outage: list[_Node] = []
@@ -206,6 +219,10 @@ class KavkaCluster(BrokerFixture):
                 begin_outage=self._begin_outage,
                 end_outage=self._end_outage,
             )
+            if self._mechanisms:
+                from kavka.testing.logins import set_up
+
+                self._access = set_up(self._control, self._access, self._mechanisms, self._cleanup)
             if self._seed is not None:
                 self.seed(self._seed)
         except BaseException:
@@ -218,6 +235,7 @@ class KavkaCluster(BrokerFixture):
         self._control = self._access = self._faults = None
         if self._nodes and self._why_out_of_reach() is not None:
             return
+        self._cleanup.close()
         if self._registry is not None:
             self._registry.close()
         self._kill(self._running_nodes())  # controlled shutdowns would only move leaders around
@@ -401,7 +419,7 @@ class KavkaCluster(BrokerFixture):
 
     def _settings(self, broker_id: int) -> dict[str, str]:
         replicas = str(min(3, self._count))
-        for_clients = broker_settings(self._security, self._users)
+        for_clients = broker_settings(self._security, self._users, mechanisms=self._mechanisms)
         return {
             **fixture_settings(self._overrides),
             **for_clients,
@@ -436,6 +454,10 @@ class KavkaCluster(BrokerFixture):
             between=self._interceptor.wrap,
             new_event_loop=partial(self._links.new_loop, clock, node.id),
         )
+        if OAUTHBEARER in self._mechanisms:
+            from kavka.testing.logins import token_user
+
+            world = world._replace(unchecked_token_user=token_user)
         node.running = EmbeddedBroker(node.settings, data_dir=MEMORY_DIRECTORY, world=world).start()
         addresses = node.running.addresses
         node.settings["listeners"] = ",".join(f"{name}://{at}" for name, at in addresses.items())

@@ -6,12 +6,13 @@ process does.
 
 import gc
 import json
+import os
 import select
 import signal
 import socket
 import sys
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import TYPE_CHECKING, Final
 
@@ -19,6 +20,7 @@ from kavka.config.listeners import SCHEMA_REGISTRY_SETTING
 from kavka.runtime import platform
 from kavka.testing.broker import Kavka
 from kavka.testing.report import as_text
+from kavka.testing.security import USERS, USERS_VARIABLE
 
 if TYPE_CHECKING:
     from kavka.testing.chaos_plan import Selection
@@ -37,6 +39,7 @@ def serve(
     also_at: str,
     readiness: Readiness | None = None,
     *,
+    mechanisms: Sequence[str] = (),
     chaos: bool = False,
     seed: int | None = None,
     selection: "Selection | None" = None,
@@ -50,7 +53,15 @@ def serve(
     for number in platform.STOP_SIGNALS:
         signal.signal(number, lambda *_: stop.set())
     folder = settings.get("log.dirs")
-    with Kavka(settings, folder=folder, security=security, also_at=also_at) as broker:
+    users = json.loads(os.environ[USERS_VARIABLE]) if USERS_VARIABLE in os.environ else USERS
+    with Kavka(
+        settings,
+        folder=folder,
+        security=security,
+        users=users,
+        mechanisms=mechanisms,
+        also_at=also_at,
+    ) as broker:
         control = broker.control
         selected = selection._asdict() if selection else {}
         seed = control.start_chaos(seed, **selected) if chaos else None

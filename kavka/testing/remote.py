@@ -34,10 +34,15 @@ class BrokerProcess:
     """A child process that runs ``kavka serve --ephemeral``."""
 
     def __init__(
-        self, settings: Mapping[str, str], protocol: str, users: Mapping[str, str], also_at: str
+        self,
+        settings: Mapping[str, str],
+        protocol: str,
+        users: Mapping[str, str],
+        also_at: str,
+        mechanisms: Sequence[str] = (),
     ) -> None:
         """Start the process and wait until it is ready. Raises RuntimeError if it exits."""
-        if protocol.startswith("SASL"):
+        if protocol.startswith("SASL") and not mechanisms:
             settings = {**settings, **security.sasl_settings(protocol, users, also_at)}
         # Settings can contain secrets, and other users can read a process's arguments.
         environment = {**os.environ, **{_variable(name): settings[name] for name in settings}}
@@ -45,6 +50,9 @@ class BrokerProcess:
         command = [sys.executable, "-m", "kavka", "serve", "--ephemeral", "--security", protocol]
         if also_at:
             command += ["--also-at", also_at]
+        if mechanisms:
+            command += ["--mechanisms", ",".join(mechanisms)]
+            environment[security.USERS_VARIABLE] = json.dumps(dict(users))
         # gevent disables the original class.
         popen = sys.modules["subprocess"].Popen if green_library() else subprocess.Popen
         self._process: subprocess.Popen[bytes] = popen(
@@ -66,6 +74,8 @@ class BrokerProcess:
             users,
             ready.get("ca"),
             ready.get("also_at"),
+            mechanisms[0] if mechanisms else "PLAIN",
+            ready.get("token_url"),
         )
 
     def stop(self) -> None:

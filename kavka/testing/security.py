@@ -1,24 +1,28 @@
 """TLS and SASL for test brokers: a throwaway CA, users, and matching client settings."""
 
+import atexit
+import os
 import ssl
-from collections.abc import Mapping
-from functools import lru_cache
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import cache, lru_cache
 from typing import Any, Final, NamedTuple
 
-from kavka.config import jaas
 from kavka.runtime.clock import real_wall_ms
 
 PLAINTEXT: Final = "PLAINTEXT"
 PROTOCOLS: Final = (PLAINTEXT, "SSL", "SASL_PLAINTEXT", "SASL_SSL")
+OAUTHBEARER: Final = "OAUTHBEARER"
 USERS: Final = {"alice": "alice-secret", "bob": "bob-secret"}
+USERS_VARIABLE: Final = "KAVKA_FIXTURE_USERS"  # passes ``users`` to a child process, as JSON
 LIBRARIES: Final = ("confluent-kafka", "aiokafka", "kafka-python", "java")
 
 ELSEWHERE: Final = "ELSEWHERE"
 """The listener for clients on another network, such as containers."""
 
+_MECHANISMS: Final = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", OAUTHBEARER)
 _HOSTS: Final = ("localhost", "127.0.0.1")
 _VALID_DAYS: Final = 7305  # a test may advance the clock by years
-_PLAIN: Final = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 
 
 class Certificates(NamedTuple):
@@ -35,7 +39,6 @@ def certificates(also_at: str) -> Certificates:
 
     The certificates are generated only once per process.
     """
-    import os
     from datetime import UTC, datetime
 
     from kavka.security.tls.generate import (
@@ -59,8 +62,43 @@ def certificates(also_at: str) -> Certificates:
     )
 
 
+@cache
+def authority_file(authority: str) -> str:
+    """Return the path of a file with this CA certificate, which lasts until the process exits."""
+    import tempfile
+
+    descriptor, path = tempfile.mkstemp(".pem", "kavka-ca-")
+    with open(descriptor, "w", encoding="ascii") as file:
+        file.write(authority)
+    os.chmod(path, 0o644)  # a container that mounts it may run as another user
+    atexit.register(_remove, path, os.getpid())
+    return path
+
+
+def _remove(path: str, owner: int) -> None:
+    if os.getpid() == owner:  # a forked child inherits the exit handlers
+        with suppress(OSError):
+            os.remove(path)
+
+
+def parse_mechanisms(protocol: str, mechanisms: str | Iterable[str]) -> tuple[str, ...]:
+    """Return the SASL mechanisms in a list or in comma-separated text. Raises ValueError."""
+    given = mechanisms.split(",") if isinstance(mechanisms, str) else mechanisms
+    names = tuple(dict.fromkeys(each.strip() for each in given))
+    for name in names:
+        if name not in _MECHANISMS:
+            raise ValueError(f"mechanisms must be among {', '.join(_MECHANISMS)}, not {name!r}")
+    if names and not protocol.startswith("SASL"):
+        raise ValueError(f"mechanisms need security SASL_PLAINTEXT or SASL_SSL, not {protocol}")
+    return names
+
+
 def broker_settings(
-    protocol: str, users: Mapping[str, str], port: str = "0", also_at: str = ""
+    protocol: str,
+    users: Mapping[str, str],
+    port: str = "0",
+    also_at: str = "",
+    mechanisms: Sequence[str] = (),
 ) -> dict[str, str]:
     """Return the listener and security settings for ``protocol``. Raises ValueError."""
     if protocol not in PROTOCOLS:
@@ -75,13 +113,17 @@ def broker_settings(
         generated = certificates(also_at)
         settings["ssl.keystore.key"] = generated.key
         settings["ssl.keystore.certificate.chain"] = generated.certificate
-    if protocol.startswith("SASL"):
+    if protocol.startswith("SASL") and (not mechanisms or "PLAIN" in mechanisms):
         settings.update(sasl_settings(protocol, users, also_at))
+    if mechanisms:
+        settings["sasl.enabled.mechanisms"] = ",".join(mechanisms)
     return settings
 
 
 def sasl_settings(protocol: str, users: Mapping[str, str], also_at: str) -> dict[str, str]:
     """Return the JAAS settings that let ``users`` authenticate with SASL/PLAIN."""
+    from kavka.config import jaas
+
     options = {f"user_{name}": password for name, password in users.items()}
     entry = jaas.render(jaas.JaasEntry(jaas.LOGIN_MODULES["PLAIN"], "required", options))
     return {
@@ -98,6 +140,8 @@ class ConnectionInfo(NamedTuple):
     users: Mapping[str, str] = {}
     authority: str | None = None  # the CA certificate, in PEM format
     also_at: str | None = None  # host:port for clients on another network
+    mechanism: str = "PLAIN"
+    token_url: str | None = None
 
     def to_json(self) -> dict[str, object]:
         """Return the fields that ``kavka serve --ephemeral`` prints."""
@@ -110,6 +154,8 @@ class ConnectionInfo(NamedTuple):
             fields["ca"] = self.authority
         if self.also_at is not None:
             fields["also_at"] = self.also_at
+        if self.token_url is not None:
+            fields["token_url"] = self.token_url
         return fields
 
     def client_config(self, library: str, user: str | None) -> dict[str, Any]:
@@ -124,8 +170,9 @@ class ConnectionInfo(NamedTuple):
             config["security_protocol"] = self.protocol
         if self.authority is not None:
             config["ssl_context"] = ssl.create_default_context(cadata=self.authority)
+        if self.protocol.startswith("SASL"):
+            config["sasl_mechanism"] = self.mechanism
         if name:
-            config["sasl_mechanism"] = "PLAIN"
             config["sasl_plain_username"] = name
             config["sasl_plain_password"] = password
         return config
@@ -139,11 +186,13 @@ class ConnectionInfo(NamedTuple):
             config["ssl.truststore.certificates"] = self.authority
         elif self.authority is not None:
             config["ssl.ca.pem"] = self.authority
-        if name:
-            config["sasl.mechanism"] = "PLAIN"
+        if self.protocol.startswith("SASL"):
+            config["sasl.mechanism"] = self.mechanism
         if name and java:
+            from kavka.config import jaas
+
             login = f'username="{_quoted(name)}" password="{_quoted(password)}"'
-            config["sasl.jaas.config"] = f"{_PLAIN} {login};"
+            config["sasl.jaas.config"] = f"{jaas.LOGIN_MODULES[self.mechanism]} required {login};"
         elif name:
             config["sasl.username"] = name
             config["sasl.password"] = password
@@ -151,6 +200,10 @@ class ConnectionInfo(NamedTuple):
 
     def _credentials(self, user: str | None) -> tuple[str, str]:
         if not self.protocol.startswith("SASL"):
+            return "", ""
+        if self.mechanism == OAUTHBEARER:
+            if user is not None:
+                raise ValueError("user does not apply to OAUTHBEARER, whose token names the user")
             return "", ""
         name = next(iter(self.users)) if user is None else user
         if name not in self.users:

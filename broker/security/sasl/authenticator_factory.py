@@ -56,16 +56,18 @@ class AuthenticatorFactory:
         offered_versions: Mapping[int, tuple[int, int]],
         users: "CredentialCache",
         tokens: "Callable[[], DelegationTokenCache | None]",
+        unchecked_token_user: Callable[[str], str] | None = None,
     ) -> None:
         """Create the factory.
 
         ``tokens`` is a function that returns the delegation tokens, or None while they are
-        disabled.
+        disabled. ``unchecked_token_user`` is that of the broker's ``World``.
         """
         self._config = config
         self._clock = clock
         self._users = users
         self._tokens = tokens
+        self._unchecked_token_user = unchecked_token_user
         self._policies: dict[str, ListenerPolicy] = {}
         self._console_users: dict[str, str] | None = None  # read on first use
         self._jwks_caches: dict[tuple[str, Options | None], JwksCache] = {}
@@ -206,8 +208,13 @@ class AuthenticatorFactory:
         return partial(ScramServer, mechanism, self._users, self._tokens, new_nonce)
 
     def _oauth_factory(self, listener: str) -> Callable[[], Mechanism]:
-        from kavka.broker.security.sasl import jwks, oauthbearer
+        from kavka.broker.security.sasl import jwks, jwt, oauthbearer
 
+        user = self._unchecked_token_user
+        if user is not None and not settings.has_token_validator(self._config, listener):
+            return partial(
+                oauthbearer.OAuthBearerMechanism, lambda text: jwt.ValidatedToken(user(text), None)
+            )
         oauth = settings.token_settings(self._config, listener)
         if oauth.jwks_url is None:
             log.warning(

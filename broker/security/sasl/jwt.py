@@ -63,7 +63,7 @@ class ValidatedToken(NamedTuple):
     """The principal name and expiry time of an accepted token."""
 
     name: str
-    expires_ms: int
+    expires_ms: int | None
 
 
 # -- parsing ----------------------------------------------------------------------------------

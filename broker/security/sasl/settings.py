@@ -49,6 +49,12 @@ class TokenSettings(NamedTuple):
     """TLS options for an HTTPS ``jwks_url``; None for the defaults."""
 
 
+def has_token_validator(config: "BrokerConfig", listener: str) -> bool:
+    """Return whether the listener's settings say how OAUTHBEARER tokens are validated."""
+    names = ("sasl.oauthbearer.jwks.endpoint.url", "sasl.server.callback.handler.class")
+    return any(config.listener_value(listener, name, OAUTHBEARER) for name in names)
+
+
 def token_settings(config: "BrokerConfig", listener: str) -> TokenSettings:
     """Return the listener's OAUTHBEARER settings.
 

@@ -67,6 +67,12 @@ def _expand_abbreviation(token: str) -> str:
     help="Security protocol for clients; the JSON includes the credentials. Requires --ephemeral.",
 )
 @click.option(
+    "--mechanisms",
+    metavar="NAME,...",
+    help="Accept only these SASL mechanisms: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, or OAUTHBEARER "
+    "with any token. Requires --ephemeral.",
+)
+@click.option(
     "--also-at",
     metavar="HOST",
     help="Add a listener that advertises HOST, for clients in containers; the JSON includes its "
@@ -107,6 +113,7 @@ def serve(
     schema_registry: bool,
     ephemeral: bool,
     security: str | None,
+    mechanisms: str | None,
     also_at: str | None,
     chaos: bool,
     chaos_seed: int | None,
@@ -123,7 +130,8 @@ def serve(
     for assignment in assignments:
         if "=" not in assignment:
             raise click.UsageError(f"--set {assignment} must have the form KEY=VALUE")
-    for option, value in (("--security", security), ("--also-at", also_at)):
+    for_tests = {"--security": security, "--mechanisms": mechanisms, "--also-at": also_at}
+    for option, value in for_tests.items():
         if value is not None and not ephemeral:
             raise click.UsageError(
                 f"{option} requires --ephemeral. For a regular broker, "
@@ -171,6 +179,7 @@ def serve(
         return _serve_ephemeral(
             settings,
             security or "PLAINTEXT",
+            mechanisms,
             also_at or "",
             ready_file,
             chaos,
@@ -203,6 +212,7 @@ def _chaos_selection(lists: dict[str, tuple[str, ...]], ephemeral: bool) -> "Sel
 def _serve_ephemeral(
     settings: Mapping[str, str],
     security: str,
+    mechanisms: str | None,
     also_at: str,
     ready_file: str | None,
     chaos: bool,
@@ -211,7 +221,12 @@ def _serve_ephemeral(
 ) -> int:
     from kavka.broker.server import StartupError
     from kavka.testing import ephemeral
+    from kavka.testing.security import parse_mechanisms
 
+    try:
+        names = parse_mechanisms(security, () if mechanisms is None else mechanisms)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
     readiness = None
     if ready_file is not None:
         from kavka.cli import serving
@@ -219,7 +234,14 @@ def _serve_ephemeral(
         readiness = partial(serving.readiness, ready_file)
     try:
         return ephemeral.serve(
-            settings, security, also_at, readiness, chaos=chaos, seed=seed, selection=selection
+            settings,
+            security,
+            also_at,
+            readiness,
+            mechanisms=names,
+            chaos=chaos,
+            seed=seed,
+            selection=selection,
         )
     except StartupError as error:
         _print_errors([str(error)])
