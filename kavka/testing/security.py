@@ -6,6 +6,7 @@ import ssl
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, lru_cache
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from kavka.runtime.clock import real_wall_ms
@@ -70,7 +71,7 @@ def authority_file(authority: str) -> str:
     descriptor, path = tempfile.mkstemp(".pem", "kavka-ca-")
     with open(descriptor, "w", encoding="ascii") as file:
         file.write(authority)
-    os.chmod(path, 0o644)  # a container that mounts it may run as another user
+    Path(path).chmod(0o644)  # a container that mounts it may run as another user
     atexit.register(_remove, path, os.getpid())
     return path
 
@@ -78,7 +79,7 @@ def authority_file(authority: str) -> str:
 def _remove(path: str, owner: int) -> None:
     if os.getpid() == owner:  # a forked child inherits the exit handlers
         with suppress(OSError):
-            os.remove(path)
+            Path(path).unlink()
 
 
 def parse_mechanisms(protocol: str, mechanisms: str | Iterable[str]) -> tuple[str, ...]:

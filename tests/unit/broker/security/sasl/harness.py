@@ -178,6 +178,9 @@ class FakeConnection:
     def flush(self) -> None:
         assert not self.closed
 
+    def note_rejection(self, text: str) -> None:
+        pass
+
     def close(self, reason: str | None = None) -> None:
         self.closed = True
 
