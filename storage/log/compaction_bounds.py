@@ -42,12 +42,18 @@ class StoredBounds:
             self.value = Bounds(end_offset, end_offset)
             self.try_save()
 
+    def truncate_to(self, offset: int) -> None:
+        """Lower the bounds to the log's new end, because other records may follow it."""
+        if max(self.value) > offset:
+            self.value = Bounds(*(min(each, offset) for each in self.value))
+            self.try_save()
+
     def save(self, *, sync: bool = True) -> None:
         """Write the file. Thread-safe. *Blocks.* Raises OSError."""
         with self._saving:
             self._fs.atomic_write(self._path, b"%d %d\n" % self.value, sync=sync)
 
     def try_save(self) -> None:
-        """Write the file of a log that has none. If that fails, a peer may copy needlessly."""
+        """Write the file without a sync, and ignore errors."""
         with suppress(OSError):
             self.save(sync=False)

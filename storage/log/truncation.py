@@ -97,6 +97,7 @@ def truncate(log: Log, offset: int) -> bool:
         log.savepoints.truncate_to(offset)
         offset = log.files.truncate_to(offset, now_ms)
         log.end_at(offset)
+        log.bounds.truncate_to(offset)
         log.savepoints.truncate_to(offset)  # which damage may have lowered
         start = log.savepoints.find(log.segments, offset)
         rebuild_producers(

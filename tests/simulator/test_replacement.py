@@ -252,6 +252,18 @@ def test_a_missed_tombstone_is_noticed_whatever_the_leader_has_been_through(lead
     assert_converges(cluster, 1, 3)
 
 
+def test_a_tombstone_is_not_missed_at_offsets_that_an_unclean_election_reused():
+    cluster = compacted(unclean_leader_election_enable="true")
+    kill(cluster, 3, 2)
+    churn(cluster, 16)
+    kill(cluster, 1)
+    start(cluster, 2)
+    cluster.wait(lambda: cluster.leads(2), 120)
+    miss_tombstone(cluster)
+    start(cluster, 1)
+    assert_converges(cluster, 1, 2)
+
+
 # -- slow copies ----------------------------------------------------------------------------------
 
 
