@@ -24,7 +24,7 @@ def encode_bounds(log: Log) -> list[AbortedTxn] | None:
     Replicas fetch with the version of Kafka 2.3, which has no tagged fields.
     """
     bounds = log.bounds.value
-    if not (log.config.compact or bounds.clean_to):
+    if not (log.config.compact or any(bounds)):
         return None
     return [AbortedTxn(*each, 0, 0) for each in zip(_NO_PRODUCERS, bounds, strict=True)]
 
@@ -42,7 +42,7 @@ def admit(log: Log, records: memoryview, source: Bounds) -> bool:
     Raises KafkaError.
     """
     end, bounds = log.log_end_offset, log.bounds.value
-    if not log.size:
+    if not log.size or source == bounds:  # a copy begins, or its source has not changed
         bounds = source
     elif _has_gap(records, end, max(end, bounds.clean_to), source.purged_to):
         return False

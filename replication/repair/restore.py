@@ -208,7 +208,7 @@ class Restore:
         log, damage = self._log, [found for _, found in self._damage()]
         end, offset = log.segments.last.base_offset, log.log_start_offset
         bounds = [log.bounds.value, *(each.bounds for each in self._peers)]
-        was_compacted = log.config.compact or any(each.clean_to for each in bounds)
+        was_compacted = log.config.compact or any(map(any, bounds))
         if self._replace_from is not None or (
             was_compacted and any(each.base_offset not in self._exact for each in damage)
         ):

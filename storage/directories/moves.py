@@ -307,7 +307,7 @@ class LogDirMover:
         home = logs.directory_of(topic_partition)
         assert home is not None
         self._catch_up(move)
-        if future.bounds.value.clean_to or current.config.compact:
+        if any(future.bounds.value) or current.config.compact:
             future.bounds.save()
         future.restore_high_watermark(current.high_watermark)
         future.leader_epochs.merge(current.leader_epochs)  # they confirm the start offset

@@ -35,11 +35,11 @@ class StoredBounds:
         """Read the file, or else assume that any gap hides a deletion. Raises OSError."""
         with suppress(FileNotFoundError, ValueError):
             purged_to, clean_to = map(int, self._fs.read_bytes(self._path).split())
-            if 0 <= purged_to <= clean_to >= cleaned_to:  # or an older release has cleaned since
+            if purged_to >= 0 and clean_to >= cleaned_to:  # or an older release has cleaned since
                 self.value = Bounds(purged_to, clean_to)
                 return
         if end_offset and (is_compacted or cleaned_to):
-            self.value = Bounds(end_offset, end_offset)
+            self.value = Bounds(end_offset, min(cleaned_to, end_offset))
             self.try_save()
 
     def truncate_to(self, offset: int) -> None:

@@ -428,7 +428,7 @@ class Log:
                 files.active.create()
                 self.unsynced.mark_new_entry()
                 write_topic_id(self.fs, self.directory, self.topic_id)
-                if self.config.compact and not self.bounds.value.clean_to:
+                if self.config.compact and not any(self.bounds.value):
                     self.bounds.try_save()
             is_due = files.should_roll(size, timestamp, last, now_ms)
         segment = self.roll(now_ms, first) if is_due else files.active
@@ -706,7 +706,7 @@ class Log:
 
     def update_config(self, config: TopicConfig) -> None:
         """Apply a changed topic configuration."""
-        if config.compact and not (self.config.compact or self.bounds.value.clean_to) and self.size:
+        if config.compact and not (self.config.compact or any(self.bounds.value)) and self.size:
             self.bounds.try_save()
         self.config = config
         self.files.configure(config)

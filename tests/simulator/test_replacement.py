@@ -299,10 +299,39 @@ def test_a_copy_that_outlasts_delete_retention_ms_revives_no_key(event, monkeypa
     assert b"gone" not in stored(cluster, 2)
 
 
-def test_a_copy_does_not_continue_from_a_leader_whose_cleaner_was_further():
+def upgrade(cluster, number):
+    """Restart a broker without its compaction bounds, and let it lead."""
+    kill(cluster, number)
+    cluster.nodes[number].fs.unlink(f"{HOME}/compaction-bounds")
+    cluster.nodes[number].settings["log.cleaner.enable"] = "false"
+    start(cluster, number)
+    cluster.wait(lambda: cluster.isr() == {1, 2, 3})
+    assert cluster.zookeeper.elect(cluster.tps)
+    cluster.wait(lambda: cluster.leads(number))
+
+
+def test_an_upgraded_leader_with_gaps_that_it_never_cleaned_is_copied_once():
+    cluster = compacted(fast_failover_enable="false", zookeeper_session_timeout_ms="2000")
+    delete_key(cluster)
+    kill(cluster, 1)
+    cluster.nodes[1].replace_disk()
+    cluster.nodes[1].settings["log.cleaner.enable"] = "false"
+    start(cluster, 1)
+    upgrade(cluster, 1)
+    copy_slowly(cluster)
+    restart(cluster, 3)
+    cluster.network.heal_all()
+    assert_converges(cluster, 1, 2, 3)
+    assert not was_replaced(cluster, 3)
+
+
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_a_copy_does_not_continue_from_a_leader_whose_cleaner_was_further(is_upgraded):
     cluster = compacted(fast_failover_enable="false", zookeeper_session_timeout_ms="2000")
     cluster.nodes[1].process.broker.logs.cleaner.uncleanable[TP] = "it is busy"
     delete_key(cluster)
+    if is_upgraded:
+        upgrade(cluster, 1)
     copy_slowly(cluster)
     assert b"<deleted>" in stored(cluster, 3) and b"gone" not in stored(cluster, 2)
     kill(cluster, 1)
