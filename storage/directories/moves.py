@@ -31,6 +31,7 @@ from kavka.storage.directories.log_directories import DirectoryLogManager
 from kavka.storage.directories.log_directory import LogDirectory
 from kavka.storage.encryption.batches import OVERHEAD
 from kavka.storage.fs import FileSystem, storage_error
+from kavka.storage.loading.losses import deny_start
 from kavka.storage.log.fetch_slice import EncryptedSlice, FetchSlice
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment import Segment
@@ -312,6 +313,10 @@ class LogDirMover:
         future.restore_high_watermark(current.high_watermark)
         future.leader_epochs.merge(current.leader_epochs)  # they confirm the start offset
         future.leader_epochs.truncate_from_start(current.deleted_before)
+        first, earliest = future.segments.first.base_offset, future.leader_epochs.earliest
+        if current.deleted_before < min(first, earliest.start_offset if earliest else first):
+            future.leader_epochs.truncate_from_start(first)
+            deny_start(future, first, current.deleted_before)
         future.close()
         if target is not home and current.log_start_offset > future.log_start_offset:
             future.start_at(current.log_start_offset)

@@ -108,13 +108,18 @@ def apply_start_offset(log: Log, checkpointed: int, confirmed: int, evidence: Ev
 def restart_after_lost_head(log: Log, offset: int, deleted_before: int) -> None:
     """Empty a follower's log, and start it at an offset that its leader has merely inferred.
 
-    The leader epochs would confirm that offset, so a marker denies it. Raises KafkaError.
+    Raises KafkaError.
     """
     with log.health.during("truncate"):
-        path = os.path.join(log.directory, segment_file(offset, ABSENT_SUFFIX))
-        log.fs.atomic_write(path, b"%d" % deleted_before)
+        deny_start(log, offset, deleted_before)
     truncate_fully(log, offset)
     log.deleted_before = deleted_before
+
+
+def deny_start(log: Log, offset: int, deleted_before: int) -> None:
+    """Write a marker that keeps the leader epochs from confirming ``offset``. Raises OSError."""
+    path = os.path.join(log.directory, segment_file(offset, ABSENT_SUFFIX))
+    log.fs.atomic_write(path, b"%d" % deleted_before)
 
 
 def accept_lost_head(log: Log, *, is_certain: bool = True) -> None:

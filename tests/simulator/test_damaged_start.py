@@ -1,5 +1,7 @@
 """A replica that starts with less than it had does not make the others lose the same."""
 
+import asyncio
+
 import pytest
 
 from tests.simulator.cluster import Cluster
@@ -102,6 +104,23 @@ def test_a_trimmed_leader_gives_way_however_balanced_the_cluster_is():
     produce(cluster, 30)
     trim(cluster, while_running=True)
     cluster.wait(lambda: cluster.leads(2))
+
+
+def test_a_copy_of_a_trimmed_leader_does_not_confirm_its_start_once_it_is_moved(cluster):
+    trim(cluster, while_running=True)
+    node = cluster.nodes[2]
+    kill(cluster, 2)
+    node.replace_disk()
+    start(cluster, 2)
+    cluster.wait(lambda: cluster.isr() == {1, 2, 3})
+    mover, before = node.process.broker.logs.mover, cluster.log(2)
+    node.process.loop.start(mover.rebuild(before, lambda _: asyncio.sleep(0), lambda _: None))
+    cluster.wait(lambda: cluster.log(2) is not before)
+    kill(cluster, 3, 1)
+    start(cluster, 3)
+    assert cluster.leads(2)
+    produce(cluster, 1)
+    assert [cluster.log(number).log_start_offset for number in (2, 3)] == [30, 0]
 
 
 def test_a_follower_that_copies_a_trimmed_leader_does_not_confirm_its_start(cluster):
