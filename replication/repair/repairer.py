@@ -6,7 +6,6 @@ whose repair is not done within seconds hands over to a replica that has the rec
 """
 
 import asyncio
-import errno
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 from itertools import count
@@ -182,12 +181,7 @@ class Repairer:
     async def _replace(self, repair: _Repair, restore: Restore) -> None:
         partition = repair.partition
         try:
-            try:
-                await self._rebuild(repair, restore)
-            except OSError as error:
-                if error.errno != errno.ENOSPC:
-                    raise
-                await restore.drop()
+            await self._rebuild(repair, restore)
             partition.replace_from = None
             log.warning("Replaced an outdated log partition=%s", partition.topic_partition)
         finally:  # after a failure, the leader's next response shows what is needed now

@@ -173,12 +173,17 @@ class Restore:
     async def rebuild(self) -> None:
         """Replace the log with a verified copy. For damage, call :meth:`patch` first."""
         log = self._log
-        self._require_room(log.size)
-        if log.segments.last.damage:
-            log.roll()
-        await self._logs.mover.rebuild(log, self._fill, self._approve)
+        try:
+            self._require_room(log.size)
+            if log.segments.last.damage:
+                log.roll()
+            await self._logs.mover.rebuild(log, self._fill, self._approve)
+        except OSError as error:
+            if error.errno != errno.ENOSPC or self._replace_from is None:
+                raise
+            await self._drop()
 
-    async def drop(self) -> None:
+    async def _drop(self) -> None:
         """Empty a log that has no room for its replacement, once a peer has served all of that."""
         offset = self._replace_from or 0
         peer = await self._source(offset)

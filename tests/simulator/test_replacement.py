@@ -1,5 +1,6 @@
 """Compacted replicas that were away, copied or damaged keep live keys, and revive no others."""
 
+import asyncio
 import errno
 
 import pytest
@@ -9,6 +10,7 @@ from kavka.protocol.messages.k30007_describe_health import (
     DescribeHealthResponse,
 )
 from kavka.protocol.records.batch import Record, build_batch
+from kavka.replication.repair.peer_reader import NoIntactCopy
 from kavka.replication.repair.restore import Restore
 from tests.simulator.cleaning import cleaning_in_steps
 from tests.simulator.cluster import TP, Cluster
@@ -194,6 +196,23 @@ def test_a_follower_without_room_drops_its_log_once_a_peer_has_served_all_of_it(
     monkeypatch.setattr(Restore, "_require_room", no_room)
     start(cluster, 3)
     assert_converges(cluster, 1, 2, 3)
+
+
+def test_a_follower_without_room_does_not_keep_reading_a_log_that_fails_late(monkeypatch):
+    cluster = compacted()
+    miss_tombstone(cluster, 3)
+    attempts = []
+
+    async def fail_late(_):
+        attempts.append(cluster.world.now)
+        await asyncio.sleep(5)
+        raise NoIntactCopy("it is damaged near its end")
+
+    monkeypatch.setattr(Restore, "_require_room", no_room)
+    monkeypatch.setattr(Restore, "_drop", fail_late)
+    start(cluster, 3)
+    cluster.wait(lambda: len(attempts) == 8, 400)
+    assert attempts[-1] - attempts[-2] > 30
 
 
 @pytest.mark.parametrize("event", ["kill", "power loss", "leader dies", "elected"])
