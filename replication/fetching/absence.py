@@ -51,8 +51,8 @@ def admit(log: Log, records: memoryview, source: Bounds) -> bool:
         bounds = Bounds(min(max(bounds.purged_to, source.purged_to), clean_to), clean_to)
     if bounds != log.bounds.value:
         before, log.bounds.value = log.bounds.value, bounds
-        try:
-            log.bounds.save()
+        try:  # A new disk starts many copies at once. Without the file, loading assumes the worst.
+            log.bounds.save(sync=log.segments.last.exists or not log.config.compact)
         except OSError as error:
             log.bounds.value = before
             raise log.health.handle_error(error, "store the compaction bounds of") from error

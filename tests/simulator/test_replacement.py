@@ -12,6 +12,7 @@ from kavka.protocol.messages.k30007_describe_health import (
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.replication.repair.peer_reader import NoIntactCopy
 from kavka.replication.repair.restore import Restore
+from kavka.storage.log.compaction_bounds import StoredBounds
 from tests.simulator.cleaning import cleaning_in_steps
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.damage import overwrite, segment_files
@@ -316,6 +317,23 @@ def test_a_copy_that_outlasts_delete_retention_ms_revives_no_key(event, monkeypa
     assert was_replaced(cluster, 3) is (event == "hold ends")
     churn(cluster)
     assert b"gone" not in stored(cluster, 2)
+
+
+def test_a_new_copy_does_not_sync_its_bounds_on_the_event_loop(monkeypatch):
+    cluster = compacted(fast_failover_enable="false", zookeeper_session_timeout_ms="2000")
+    delete_key(cluster)
+    save, syncs = StoredBounds.save, []
+
+    def record(bounds, *, sync=True):
+        if bounds is cluster.log(3).bounds:
+            syncs.append(sync)
+        save(bounds, sync=sync)
+
+    cluster.nodes[3].settings["log.cleaner.enable"] = "false"
+    pass_time(cluster, 5)  # the cleaners finish
+    monkeypatch.setattr(StoredBounds, "save", record)
+    copy_slowly(cluster)
+    assert syncs == [False]
 
 
 def upgrade(cluster, number):
