@@ -33,11 +33,15 @@ _BATCHES_SAMPLED: Final = 64  # of each segment that does not border the gap
 def is_half_deleted(base_offset: int, names: Collection[str]) -> bool:
     """Return whether a crash came between renaming a segment's file and renaming its indexes."""
     index = segment_file(base_offset, INDEX_SUFFIX)
+    if segment_file(base_offset, LOG_SUFFIX + DELETED_SUFFIX) not in names:
+        return False
     # Compaction leaves the deleted files of a segment beside those of its successor.
-    has_successor = index in names and index + DELETED_SUFFIX in names
-    return segment_file(base_offset, LOG_SUFFIX + DELETED_SUFFIX) in names and (
-        not has_successor or any(each.endswith(SWAP_SUFFIX) for each in names)
-    )
+    if index not in names or index + DELETED_SUFFIX not in names:
+        return True
+    # A swap renames its old segments in order, so none is left between it and this one.
+    logs = (each for each in names if each.endswith((LOG_SUFFIX, LOG_SUFFIX + SWAP_SUFFIX)))
+    previous = max((each for each in logs if each < index), default="")
+    return previous.endswith(SWAP_SUFFIX) and previous.removesuffix(SWAP_SUFFIX) not in names
 
 
 class Witnesses:

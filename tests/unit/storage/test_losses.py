@@ -12,6 +12,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.directories.log_directories import DataLoss
 from kavka.storage.fs import DiskSpace
 from kavka.storage.inspect.check import check_directory
+from kavka.storage.loading.witnesses import is_half_deleted
 from kavka.storage.log import verification
 from kavka.storage.log.deletion import delete_oldest, old_segments
 from kavka.storage.log.log import Log
@@ -479,3 +480,19 @@ async def test_deleted_files_explain_only_their_own_indexes(cell, is_compacted_l
     assert [each[2:4] for each in cell.log.segments.first.damage] == [
         (0, lost[-1])
     ] * is_compacted_lately
+
+
+@pytest.mark.parametrize(
+    ("others", "is_explained"),
+    [
+        (["10.log.swap"], True),
+        (["10.log", "30.log", "30.log.swap"], False),
+        (["10.log", "10.log.swap"], False),
+        (["00.log.swap", "10.log"], False),
+    ],
+)
+def test_a_swap_explains_only_the_indexes_of_a_segment_that_it_may_replace(others, is_explained):
+    names = {
+        "0" * 18 + each for each in ("20.index", "20.index.deleted", "20.log.deleted", *others)
+    }
+    assert is_half_deleted(20, names) is is_explained
