@@ -84,6 +84,8 @@ class DeadLetterWriter:
                 failed[-1].last_offset,
             )
             return failed[-1].last_offset
+        if topic == source.topic_partition.topic:
+            return failed[-1].last_offset  # their letters would fail too, and so on without end
         try:
             async with self._slots:
                 letters, is_secret = dead_letters.first_letters(failed), False

@@ -264,6 +264,20 @@ def test_a_waiting_letter_outlives_its_record(queue):
     wait_until_archived(queue, 6)
 
 
+def test_a_group_that_consumes_its_own_letters_writes_no_letters_about_them(queue):
+    name = with_topic(queue)
+    queue.produce(2)
+    reject_all(queue)
+    letters_in(queue.client, name, 2)
+    own = Queue(queue.port, name, start=None)
+    own.name = queue.name  # the same group
+    own.initialize(0)
+    reject_all(own)
+    wait_until_archived(own, 2)
+    own.close()
+    assert len(letters_in(queue.client, name)) == 2
+
+
 def test_removing_the_setting_archives_what_waits(queue):
     with_topic(queue, None)
     queue.produce(2)
