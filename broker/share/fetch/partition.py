@@ -217,15 +217,19 @@ class SharePartition:
                 raise summary
             return
         self._leader_epoch = max(known_epoch, current_epoch)
-        if (
-            summary.state_epoch != self._state_epoch
-            or summary.start_offset == UNKNOWN
-            or summary.leader_epoch > known_epoch
-        ):
+        if self._is_replaced(summary) or summary.leader_epoch > known_epoch:
             self.records, self._state_epoch = InFlightRecords(0), None
             await self._load()
         elif current_epoch > known_epoch:
             await persister.read(self.key, self._leader_epoch)  # fences the epochs in between
+
+    def _is_replaced(self, summary: ShareState) -> bool:
+        """Return whether the stored state has been reset or deleted since it was loaded.
+
+        A group that was created again may repeat the state epoch, but has no leader epoch yet.
+        """
+        is_new = UNKNOWN in (summary.start_offset, summary.leader_epoch)
+        return is_new or summary.state_epoch != self._state_epoch
 
     async def _load(self) -> None:
         broker, key, persister = self._broker, self.key, self._broker.share_persister
@@ -404,12 +408,20 @@ class SharePartition:
                     )
                 self.dead_letter_problem, failures = str(error), failures + 1
                 await asyncio.sleep(backoff(failures, _RETRY_SECONDS, _RETRY_SECONDS_MAX))
+                await self._close_if_replaced(records)
                 continue
             self.dead_letter_problem, failures = None, 0
             if self.check() is None and records is self.records:
                 self._write(records.archive(failed, last_offset), None)
         self.dead_letter_problem, self._is_writing_letters = None, False
         self._close_if_unused()
+
+    async def _close_if_replaced(self, records: InFlightRecords) -> None:
+        """Close after a reset or deletion, which the share coordinator does not announce."""
+        summary = (await self._broker.share_persister.read_summaries([self.key]))[self.key]
+        is_current = records is self.records  # otherwise the state has been loaded again since
+        if is_current and not isinstance(summary, KafkaError) and self._is_replaced(summary):
+            self._close(KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER))
 
 
 def surviving_end(log: Log, leader_epoch: int) -> int:

@@ -10,6 +10,7 @@ from kavka.broker.share.fetch.in_flight import ACCEPT, GAP, REJECT, RELEASE, Fai
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages import k21_delete_records as k21
 from kavka.protocol.messages import k44_incremental_alter_configs as k44
+from kavka.protocol.messages import k86_delete_share_group_state as k86
 from kavka.protocol.messages.k57_update_features import (
     FeatureUpdateKey,
     UpdateFeaturesRequest,
@@ -276,6 +277,37 @@ def test_a_group_that_consumes_its_own_letters_writes_no_letters_about_them(queu
     wait_until_archived(own, 2)
     own.close()
     assert len(letters_in(queue.client, name)) == 2
+
+
+def delete_state(queue):
+    topic = k86.DeleteStateData(topic_id=queue.topic_id, partitions=[k86.PartitionData()])
+    request = k86.DeleteShareGroupStateRequest(group_id=queue.name, topics=[topic])
+    queue.client.call(request, k86.DeleteShareGroupStateResponse, 0)
+
+
+@pytest.mark.parametrize("change", [delete_state, lambda queue: queue.initialize(0, state_epoch=2)])
+def test_letters_stop_waiting_after_a_deletion_or_reset(queue, change):
+    with_topic(queue, None)
+    queue.produce(2)
+    reject_all(queue).socket.close()
+    wait_for_problem(queue, "does not exist")
+    change(queue)
+    wait_for("the end of the problem", lambda: repr(queue.name) not in str(problems(queue.client)))
+
+
+@pytest.mark.parametrize("repaired", [True, False])
+def test_a_deleted_group_s_letters_make_its_successor_skip_nothing(queue, repaired):
+    name = with_topic(queue, {})
+    queue.produce(2)
+    reject_all(queue).socket.close()
+    wait_for_problem(queue, "needs")
+    delete_state(queue)
+    queue.initialize(0)  # a new group's state epochs start again
+    if repaired:
+        alter(queue.client, TOPIC, name, OPT_IN)
+        wait_for("the next attempt", lambda: repr(queue.name) not in str(problems(queue.client)))
+    assert queue.stored() == (0, 0)
+    assert queue.member().acquire(max_wait_ms=5000) == [(0, 1, 1)]
 
 
 def test_removing_the_setting_archives_what_waits(queue):
