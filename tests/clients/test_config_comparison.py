@@ -3,7 +3,16 @@
 import pytest
 
 from tests.support.broker_process import running_broker, wait_for
-from tests.support.config_client import APPEND, BROKER, DELETE, GROUP, SET, TOPIC, ConfigClient
+from tests.support.config_client import (
+    APPEND,
+    BROKER,
+    DELETE,
+    GROUP,
+    GROUP_CONFIGS_OF_4_4,
+    SET,
+    TOPIC,
+    ConfigClient,
+)
 from tests.support.kafka_node import KafkaNode
 
 pytestmark = [pytest.mark.java, pytest.mark.long]
@@ -109,7 +118,7 @@ def test_sources_and_flags_match_before_and_after_overrides(clients):
             {name: (each.value, each.config_type) for name, each in c.describe(GROUP, "g").items()}
             for c in clients
         )
-        assert ours == theirs
+        assert ours == theirs | {name: ours[name] for name in GROUP_CONFIGS_OF_4_4}
         assert clients[1].resources() == clients[0].resources()
 
 

@@ -19,6 +19,7 @@ from kavka.storage.inspect.dump import DumpOptions
 from kavka.storage.inspect.dump_log import LogDumpOptions
 from tests import java
 from tests.support.broker_process import BrokerProcess, wait_for
+from tests.support.config_client import GROUP_CONFIGS_OF_4_4
 from tests.support.dump_tools import assert_kafka_says_the_same, dump
 from tests.support.kafka_node import RELEASE, KafkaNode
 from tests.support.share_dialogue import ShareAdmin, dialogue
@@ -248,7 +249,7 @@ def test_configs_tool(servers):
             re.sub(r"^(streams\.\S+) .*", r"\1", each)
             for line in lines
             for each in tool(server, line)
-            if not each.startswith("consumer.assignment.interval.ms=")
+            if not each.startswith(("consumer.assignment.interval.ms=", *GROUP_CONFIGS_OF_4_4))
         ]
 
     assert any("share.delivery.count.limit=3" in each for each in same_on_both(servers, run))

@@ -11,6 +11,12 @@ from tests.support.wire import WireClient
 TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP = 2, 4, 8, 16, 32
 SET, DELETE, APPEND = range(3)
 GROUP_SOURCE = 8
+GROUP_CONFIGS_OF_4_4 = (
+    "errors.deadletterqueue.copy.record.enable",
+    "errors.deadletterqueue.topic.name",
+    "streams.assignor.name",
+    "streams.rack.aware.assignment.tags",
+)
 
 
 class ConfigClient(WireClient):
