@@ -396,6 +396,8 @@ class SharePartition:
         group_id, failures = self.key.group_id, 0
         while self.check() is None and (failed := self.records.failed(self._failure_rules()[0])):
             records = self.records
+            if failures:  # one letter is enough to find out whether the topic takes them again
+                failed = [failed[0]._replace(last_offset=failed[0].first_offset)]
             try:
                 last_offset = await self._dead_letters.write(group_id, self.partition.log, failed)
             except KafkaError as error:

@@ -167,6 +167,24 @@ def test_letters_wait_for_a_topic_that_rejects_them(queue, config, reason, repai
     wait_until_archived(queue, 2)
 
 
+def test_a_retry_builds_only_one_letter(queue, monkeypatch):
+    sizes, encode = [], dead_letters.encode
+
+    def counting(letters, group_id, *rest):
+        if group_id == queue.name:
+            sizes.append(len(letters))
+        return encode(letters, group_id, *rest)
+
+    monkeypatch.setattr(dead_letters, "encode", counting)
+    name = with_topic(queue, {})
+    queue.produce(10)
+    reject_all(queue)
+    wait_for("two retries", lambda: len(sizes) >= 3)
+    alter(queue.client, TOPIC, name, OPT_IN)
+    assert offsets(letters_in(queue.client, name, 10)) == list(range(10))
+    assert (sizes[0], set(sizes[1:-1]), sizes[-1]) == (10, {1}, 9)
+
+
 def test_the_broker_settings_restrict_names_and_create_topics(new_queue):
     queue = new_queue(encryption_enable="true")
     name, client = f"failed.{queue.name}", queue.client
