@@ -413,6 +413,7 @@ class SharePartition:
                 await self._close_if_replaced(records)
                 continue
             self.dead_letter_problem, failures = None, 0
+            await self._close_if_replaced(records)  # a new group would not fence the write below
             if self.check() is None and records is self.records:
                 self._write(records.archive(failed, last_offset), None)
         self.dead_letter_problem, self._is_writing_letters = None, False

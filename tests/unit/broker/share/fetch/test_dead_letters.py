@@ -42,7 +42,7 @@ from tests.support.dead_letters import (
     problems,
 )
 from tests.support.wire import WireClient
-from tests.support.wire_share_consumer import Queue, batch, port_of
+from tests.support.wire_share_consumer import Queue, batch, only, port_of
 
 TOPIC, BROKER, GROUP = 2, 4, 32
 NOT_COPIED = "__kavka.dlq.not.copied"
@@ -325,7 +325,27 @@ def test_a_deleted_group_s_letters_make_its_successor_skip_nothing(queue, repair
         alter(queue.client, TOPIC, name, OPT_IN)
         wait_for("the next attempt", lambda: repr(queue.name) not in str(problems(queue.client)))
     assert queue.stored() == (0, 0)
-    assert queue.member().acquire(max_wait_ms=5000) == [(0, 1, 1)]
+    member = queue.member()  # its first fetch may still find the old share partition, and fail
+    (ranges,) = wait_for("the records", lambda: only(member.share_fetch()).acquired_records)
+    assert (ranges.first_offset, ranges.last_offset, ranges.delivery_count) == (0, 1, 1)
+
+
+def test_a_slow_write_does_not_move_the_offsets_of_a_deleted_group_s_successor(queue, monkeypatch):
+    encode = dead_letters.encode
+
+    def slow(letters, group_id, *rest):
+        if group_id == queue.name:
+            delete_state(queue)
+            queue.initialize(0)
+        return encode(letters, group_id, *rest)
+
+    monkeypatch.setattr(dead_letters, "encode", slow)
+    name = with_topic(queue)
+    queue.produce(2)
+    member = reject_all(queue)
+    assert only(member.share_fetch()).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+    assert len(letters_in(queue.client, name)) == 2
+    assert queue.stored() == (0, 0)
 
 
 def test_removing_the_setting_archives_what_waits(queue):
