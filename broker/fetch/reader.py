@@ -157,6 +157,7 @@ def _read_recent(
         replica_id not in partition.remotes
         or replica_id not in partition.isr.members
         or has_stale_log_start(entry, log)
+        or offset < log.high_watermark  # it needs the compaction bounds
     ):
         return None
     bound = partition.fetch_bound(replica_id, options.isolation_level)
