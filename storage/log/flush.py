@@ -144,7 +144,7 @@ class FlushJob:
         :func:`sync_together`, ``is_volume_synced`` replaces its syncs by checks for lost writes.
         """
         work = (self._files, self._indexed, self._full, self._directories, self._wait)
-        if any(work) or self.savepoint:  # closing a flushed log runs an empty job
+        if any(work) or self._epochs or self.savepoint:  # closing a flushed log runs an empty job
             self._step(lambda: self._run(is_volume_synced))
 
     def write_unsynced(self) -> None:
