@@ -9,6 +9,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Final
 
 from kavka.config import load
+from kavka.config.option import ConfigError
 from kavka.runtime.loggers import get_logger
 
 if TYPE_CHECKING:
@@ -91,6 +92,8 @@ class EmbeddedBroker:
             directory = self._temporary = tempfile.mkdtemp(prefix="kavka-")
         try:
             loaded = load.from_mapping({"log.dirs": directory, **self._settings}, os.environ)
+            if loaded.config.get_str("brokers.per.machine") != "1":
+                raise ConfigError("brokers.per.machine", "brokers.per.machine needs kavka serve")
             for warning in loaded.warnings:
                 log.warning("%s", warning)
             self._ready.clear()

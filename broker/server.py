@@ -9,10 +9,11 @@ import contextlib
 import gc
 import os
 import signal
+import socket
 import sys
 import threading
-from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable, Coroutine, Sequence
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kavka.audit.files import BROKER_AUDIT_FILE, add_audit_file
 from kavka.broker.assembly import Assembly
@@ -194,17 +195,31 @@ WhileServing = Callable[[Server], Coroutine[Any, Any, None]]
 """A task that starts when the broker is ready, and is cancelled before it stops."""
 
 
-def run(config: "BrokerConfig", while_serving: WhileServing | None = None) -> int:
+class Supervised(NamedTuple):
+    """The link from one of several brokers of a machine to their supervisor."""
+
+    name: str = ""  # marks the broker's log lines
+    console: Sequence[socket.socket] = ()  # see hold_console
+    watch: Callable[[asyncio.Event], None] | None = None
+    """A function that arranges for the event to be set when the broker must stop."""
+
+
+def run(
+    config: "BrokerConfig",
+    while_serving: WhileServing | None = None,
+    link: Supervised | None = None,
+) -> int:
     """Run a broker until SIGTERM or SIGINT, and return the exit status."""
     gc.disable()  # until the long-lived objects have been created
     sys.setswitchinterval(_SWITCH_SECONDS)
-    log_format.set_up(config.get_str("log.level"))
+    link = link or Supervised()
+    log_format.set_up(config.get_str("log.level"), broker=link.name)
     platform.raise_open_file_limit()
     try:
         _require_supported(World().disk)
         add_audit_file(main_directory(config.log_dirs), BROKER_AUDIT_FILE)
         with asyncio.Runner(loop_factory=platform.new_event_loop) as runner:
-            return runner.run(_serve_supervised(config, while_serving))
+            return runner.run(_serve_supervised(config, while_serving, link))
     except StartupError as error:
         flush_log()
         print_line(f"kavka: {error}", sys.stderr)
@@ -213,14 +228,18 @@ def run(config: "BrokerConfig", while_serving: WhileServing | None = None) -> in
     return 1
 
 
-async def _serve_supervised(config: "BrokerConfig", while_serving: WhileServing | None) -> int:
+async def _serve_supervised(
+    config: "BrokerConfig", while_serving: WhileServing | None, link: Supervised
+) -> int:
     loop = asyncio.get_running_loop()
     stop = asyncio.Event()
     for number in platform.STOP_SIGNALS:
         platform.add_signal_handler(loop, number, _on_signal, loop, stop, number)
+    if link.watch is not None:
+        link.watch(stop)
     try:
         with handling_fatal_errors(_limit_shutdown):
-            return await _serve(config, while_serving, stop)
+            return await _serve(config, while_serving, stop, link.console)
     finally:  # the process may still wait for threads, such as those of a failed log recovery
         platform.remove_signal_handler(loop, signal.SIGTERM)
 
@@ -238,11 +257,14 @@ def _limit_shutdown(error: FatalError) -> None:
 
 
 async def _serve(
-    config: "BrokerConfig", while_serving: WhileServing | None, stop: asyncio.Event
+    config: "BrokerConfig",
+    while_serving: WhileServing | None,
+    stop: asyncio.Event,
+    held: Sequence[socket.socket],
 ) -> int:
     server = Server(config)
     try:
-        console = ManagementHost(config)
+        console = ManagementHost(config, held)
         await console.bind()
     except (ConfigError, ListenError) as error:
         raise StartupError(str(error)) from None

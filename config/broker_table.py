@@ -95,6 +95,9 @@ CLUSTER_IDS: Final = Pattern(
     "up to 249 letters, digits and ._+/=-",
     "it must be at most 249 letters, digits and ._+/=-, such as 4L6g3nShT-eMCtK--X86sw",
 )
+BROKER_COUNTS: Final = Pattern(
+    r"auto|[1-9]|[12][0-9]|3[0-2]", "1 to 32, or auto", "it must be a number from 1 to 32, or auto"
+)
 CODEC_IDS: Final = Range(0, 4)
 REPLICA_SELECTORS: Final = OneOf(
     "org.apache.kafka.common.replica.LeaderSelector",
@@ -531,6 +534,12 @@ _OWN_ROWS: Final[tuple[_Row, ...]] = (
      "inter-broker listener. The replicas of a partition are spread across machines."),
     ("cluster.id", STRING, None, CLUSTER_IDS, LOW, FIXED,
      "ID for a new cluster. If unset, a random ID is generated. An existing cluster keeps its ID."),
+    ("brokers.per.machine", STRING, "1", BROKER_COUNTS, HIGH, FIXED,
+     "Number of brokers that kavka serve runs from this configuration. auto runs three for every "
+     "four cores. Needs ZooKeeper."),
+    ("brokers.per.machine.step", INT, 100, Range(1, 65535), LOW, FIXED,
+     "Amount that each further broker of brokers.per.machine adds to broker.id and to every "
+     "port."),
     ("fast.failover.enable", BOOLEAN, True, None, MEDIUM, FIXED,
      "Remove a broker from the cluster as soon as it is gone or silent, instead of waiting for its "
      "ZooKeeper session to expire. If false, this broker neither evicts others nor is evicted."),

@@ -56,6 +56,12 @@ def _check_identity(config: BrokerValues) -> None:
         "broker.id",
         "broker.id must be equal or greater than 0 when broker.id.generation.enable is false",
     )
+    _require(
+        not config.embedded or config.get_str("brokers.per.machine") == "1",
+        "brokers.per.machine",
+        "brokers.per.machine needs ZooKeeper, because several brokers form a cluster: set "
+        "zookeeper.connect, or remove brokers.per.machine",
+    )
 
 
 def _check_log(config: BrokerValues) -> None:

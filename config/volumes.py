@@ -26,6 +26,11 @@ DATA_DIRECTORIES: Final = {
 # After the generated name, Docker and Podman add "/_data". containerd (Kubernetes) does not.
 _ANONYMOUS_VOLUME: Final = re.compile(r".*/[0-9a-f]{64}(/_data)?")
 STORE_FILE: Final = "metadata.db"
+SIBLINGS_DIRECTORY: Final = ".brokers"
+"""The parent of the further brokers' log directories, in each of the first broker's.
+
+No other place is certain to be writable and on the same volume. Kavka skips hidden directories.
+"""
 # A directory has only the second file if users were created before the first start.
 _DATA_FILES: Final = ("meta.properties", STORE_FILE)
 

@@ -14,6 +14,7 @@ The code for a running process is in :mod:`kavka.broker.console_host.child`.
 import asyncio
 import contextlib
 import socket
+from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -93,16 +94,36 @@ def address_of(config: "BrokerConfig", setting: str = SETTING) -> Endpoint | Non
     return Endpoint(MANAGEMENT, "PLAINTEXT", host.strip("[]"), int(port))
 
 
+async def hold_console(config: "BrokerConfig") -> list[socket.socket]:
+    """Bind the console's address for a broker in another process. Raises ListenError.
+
+    Connections then wait while that broker is restarted. If the default address is in use, it is
+    left to the broker.
+    """
+    address, taken = address_of(config), {each.port for each in config.listeners} - {0}
+    if address is not None and address.port not in taken:
+        try:
+            return await _bound_when_free(address, SETTING)
+        except ListenError:
+            if _is_explicit(config):
+                raise
+    return []
+
+
+def _is_explicit(config: "BrokerConfig") -> bool:
+    return config.is_set(SETTING) and SETTING not in config.image_defaults
+
+
 class ManagementHost:
     """The owner of the management process and its ports. Runs on the event loop.
 
     Call :meth:`bind`, then :meth:`start`, and finally :meth:`stop`.
     """
 
-    def __init__(self, config: "BrokerConfig") -> None:
+    def __init__(self, config: "BrokerConfig", held: Sequence[socket.socket] = ()) -> None:
         self._config = config
         self._address = address_of(config)
-        self._sockets: list[socket.socket] = []
+        self._sockets = list(held)
         self._registry_address = address_of(config, SCHEMA_REGISTRY_SETTING)
         self._registry_sockets: list[socket.socket] = []
         self._watched = False  # whether the broker is waiting for the first connection
@@ -146,8 +167,7 @@ class ManagementHost:
 
         Connections that arrive before :meth:`start` wait in the backlog, unless the start is slow.
         """
-        is_explicit = self._config.is_set(SETTING) and SETTING not in self._config.image_defaults
-        if self._address is not None and is_explicit:
+        if self._address is not None and not self._sockets and _is_explicit(self._config):
             self._sockets = await _bound_when_free(self._address, SETTING)
         if self._registry_address is not None:
             self._registry_sockets = await _bound_when_free(

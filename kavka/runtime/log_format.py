@@ -31,6 +31,11 @@ class LineFormatter(logging.Formatter):
     Example: ``2026-03-01 12:00:00.123 INFO  network: Text key=value``.
     """
 
+    def __init__(self, broker: str = "") -> None:
+        """Create the formatter. ``broker`` marks the lines of one that shares its output."""
+        super().__init__()
+        self._mark = f"[{broker}] " if broker else ""
+
     def format(self, record: logging.LogRecord) -> str:
         seconds = int(record.created)
         clock = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(seconds))
@@ -40,7 +45,7 @@ class LineFormatter(logging.Formatter):
         if not message.isprintable():
             # Escape newlines and terminal control characters, which client-supplied text may hold.
             message = "".join(map(_shown, message))
-        line = f"{clock}.{int(record.msecs):03} {level} {part}: {message}"
+        line = f"{clock}.{int(record.msecs):03} {level} {self._mark}{part}: {message}"
         if record.exc_info:
             line = f"{line}\n{self.formatException(record.exc_info)}"
         return line
@@ -52,7 +57,7 @@ def _shown(character: str) -> str:
     return character.encode("unicode_escape").decode()
 
 
-def set_up(level: str, stream: TextIO | None = None) -> None:
+def set_up(level: str, stream: TextIO | None = None, broker: str = "") -> None:
     """Send this process's log output to ``stream``, by default standard error.
 
     Only for Kavka's own processes. A program that embeds a broker configures logging itself.
@@ -62,7 +67,7 @@ def set_up(level: str, stream: TextIO | None = None) -> None:
         handler = QueuedOutput(stream or sys.stderr)
     except (AttributeError, OSError, RuntimeError):  # no stream, no descriptor, or no spare thread
         handler = logging.StreamHandler(stream or sys.stderr)
-    handler.setFormatter(LineFormatter())
+    handler.setFormatter(LineFormatter(broker))
     # Kavka's loggers apply the rate limit themselves; clients can also make asyncio or uvicorn log.
     handler.addFilter(lambda record: is_own(record) or RATE_LIMIT.filter(record))
     root = logging.getLogger()

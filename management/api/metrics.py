@@ -8,6 +8,7 @@ from typing import Final, Literal
 import msgspec
 from starlette.responses import Response
 
+from kavka.config.siblings import broker_ids
 from kavka.management.http.permissions import visibility
 from kavka.management.http.routes import Call, get
 from kavka.management.metrics.exposition import CONTENT_TYPE, exposition
@@ -45,7 +46,8 @@ async def metrics(call: Call, query: SchemeQuery) -> Response:
         )
     if query.groups is not None or query.exclude_groups:
         sample = sample._replace(values=_with_groups(sample.values, query))
-    text = exposition(sample, app.cluster_id, app.broker_id, time.time(), query.names)
+    siblings = broker_ids(app.config, app.broker_id)[1:]
+    text = exposition(sample, app.cluster_id, app.broker_id, time.time(), query.names, siblings)
     return Response(text, media_type=None, headers={"content-type": CONTENT_TYPE})
 
 

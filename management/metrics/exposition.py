@@ -6,12 +6,12 @@ It uses three naming schemes, so that existing dashboards work unchanged:
 * ``kafka_topic_*`` and ``kafka_consumergroup_*``: the names of kafka_exporter;
 * ``kafka_server_*``, ``kafka_log_*``, ``kafka_controller_*``: the names of Kafka's JMX metrics.
 
-Each console reports its local broker. Only the controller's console reports cluster-wide metrics
-such as consumer lag, so sums across brokers are correct. Topic and group names appear as label
-values, escaped but otherwise unchanged.
+Each console reports its local brokers, with a ``broker`` label if there are several. Only the
+controller's console reports cluster-wide metrics such as consumer lag, so sums across brokers are
+correct. Topic and group names appear as label values, escaped but otherwise unchanged.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from kavka.client.admin.statistics import Reading
@@ -39,10 +39,14 @@ def exposition(
     local_id: int,
     now: float,
     schemes: Iterable[str] | None = None,
+    siblings: Sequence[int] = (),
 ) -> str:
-    """Render ``sample`` in the Prometheus text format, for the endpoint of broker ``local_id``."""
-    reading = sample.reading
-    is_controller = reading.controller == local_id
+    """Render ``sample`` in the Prometheus text format, for the endpoint of broker ``local_id``.
+
+    ``siblings`` are the other brokers of its machine, which have no endpoint of their own.
+    """
+    reading, local_ids = sample.reading, (local_id, *siblings)
+    is_controller = reading.controller in local_ids
     writer = PrometheusWriter()
     writer.metric(
         "kavka_figures_age_seconds",
@@ -51,21 +55,26 @@ def exposition(
         (),
         [((), now - reading.at)],
     )
-    _health(writer, sample, local_id)
+    _health(writer, sample)
     selected = set(schemes or NAMING_SCHEMES)
     if DMS in selected:
-        _dms(writer, sample, cluster_id, str(local_id), is_controller=is_controller)
+        _dms(writer, sample, cluster_id, local_ids, is_controller=is_controller)
     if EXPORTER in selected and is_controller:
         _exporter(writer, reading)
         _groups(writer, sample.values)
-    local = reading.brokers.get(local_id)
-    if JMX in selected and local is not None:
-        before = None if sample.earlier is None else sample.earlier.brokers.get(local_id)
-        jmx.write_metrics(writer, reading, before, local, local_id)
+    for node in local_ids:
+        if (local := reading.brokers.get(node)) is None:
+            continue
+        writer.broker = node if siblings else None
+        if local.report is not None:
+            _report(writer, local.report)
+        if JMX in selected:
+            before = None if sample.earlier is None else sample.earlier.brokers.get(node)
+            jmx.write_metrics(writer, reading, before, local, node)
     return writer.render()
 
 
-def _health(writer: PrometheusWriter, sample: Sample, local_id: int) -> None:
+def _health(writer: PrometheusWriter, sample: Sample) -> None:
     writer.metric(
         "kavka_figures_partial",
         "gauge",
@@ -81,10 +90,9 @@ def _health(writer: PrometheusWriter, sample: Sample, local_id: int) -> None:
         ("condition",),
         [((name,), float(each.is_problem)) for name, each in results if each.state != "unknown"],
     )
-    local = sample.reading.brokers.get(local_id)
-    report = None if local is None else local.report
-    if report is None:
-        return
+
+
+def _report(writer: PrometheusWriter, report: DescribeHealthResponse) -> None:
     writer.metric(
         "kavka_clock_jump_seconds",
         "gauge",
@@ -160,12 +168,17 @@ def _damage(writer: PrometheusWriter, report: DescribeHealthResponse) -> None:
 
 
 def _dms(
-    writer: PrometheusWriter, sample: Sample, cluster_id: str, local_id: str, *, is_controller: bool
+    writer: PrometheusWriter,
+    sample: Sample,
+    cluster_id: str,
+    local_ids: Sequence[int],
+    *,
+    is_controller: bool,
 ) -> None:
     for name, metric in METRICS.items():
         series = sample.values.get(name, {})
         if metric.dimension == BROKER:
-            series = {key: value for key, value in series.items() if key == (local_id,)}
+            series = {key: value for key, value in series.items() if int(key[0]) in local_ids}
         elif not is_controller:
             continue
         rows = [((cluster_id, *key), value) for key, value in series.items()]

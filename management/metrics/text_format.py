@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 from functools import lru_cache
+from itertools import chain
 from typing import Final
 
 _ESCAPES: Final = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n"})
@@ -14,7 +15,9 @@ class PrometheusWriter:
     """Builder of a Prometheus text response."""
 
     def __init__(self) -> None:
-        self._lines: list[str] = []
+        self._families: dict[str, list[str]] = {}  # a family's lines must be adjacent
+        self.broker: int | None = None
+        """The value of a ``broker`` label for the samples that are added next, if any."""
 
     def metric(self, name: str, kind: str, help_text: str, labels: Labels, rows: Rows) -> None:
         """Add a metric with one sample for each row.
@@ -33,14 +36,16 @@ class PrometheusWriter:
         """
         lines = []
         for member, labels, rows in members:
-            pairs = ",".join(f'{label}="%s"' for label in labels)
-            line = f"{member}{{{pairs}}} %s" if labels else f"{member} %s"
+            own = [] if self.broker is None else [f'broker="{self.broker}"']
+            pairs = ",".join([*own, *(f'{label}="%s"' for label in labels)])
+            line = f"{member}{{{pairs}}} %s" if pairs else f"{member} %s"
             lines += [line % (*map(_escaped, values), _number(v)) for values, v in rows]
         if lines:
-            self._lines += [f"# HELP {name} {help_text}", f"# TYPE {name} {kind}", *lines]
+            head = [f"# HELP {name} {help_text}", f"# TYPE {name} {kind}"]
+            self._families.setdefault(name, head).extend(lines)
 
     def render(self) -> str:
-        return "\n".join((*self._lines, ""))
+        return "\n".join(chain(*self._families.values(), [""]))
 
 
 @lru_cache(maxsize=1 << 16)  # the same label values recur in every scrape

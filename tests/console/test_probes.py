@@ -6,7 +6,9 @@ from typing import Any
 
 import pytest
 
+from kavka.config.broker import BrokerConfig
 from kavka.management.api import probes
+from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k02_list_offsets import (
     ListOffsetsPartitionResponse,
@@ -23,7 +25,7 @@ class FakeAppState:
         self.error = error
         self.brokers = self
 
-    async def send(self, request: ListOffsetsRequest, _: object, timeout: float) -> Any:
+    async def send(self, request: ListOffsetsRequest, *_: object, timeout: float) -> Any:
         topics = [
             ListOffsetsTopicResponse(
                 name=topic.name,
@@ -59,9 +61,22 @@ def test_unavailable_led_partitions_are_counted(error: ErrorCode, count: int) ->
     [(1, [1, 2], [1], 1), (1, [1, 2], [1, 2], 0), (1, [1, 3], [1], 0), (-1, [1, 2], [1], 0)],
 )
 def test_own_replicas_behind_a_leader_are_counted(leader, replicas, isr, count):
-    async def send(*_, timeout):
-        partition = SimpleNamespace(leader_id=leader, replica_nodes=replicas, isr_nodes=isr)
-        return SimpleNamespace(topics=[SimpleNamespace(partitions=[partition])])
+    partition = SimpleNamespace(leader_id=leader, replica_nodes=replicas, isr_nodes=isr)
+    metadata = SimpleNamespace(topics=[SimpleNamespace(partitions=[partition])])
+    assert probes._count_out_of_sync(metadata, 2) == count
 
-    app = SimpleNamespace(broker_id=2, brokers=SimpleNamespace(send=send))
-    assert asyncio.run(probes._count_out_of_sync(app)) == count
+
+def test_in_sync_covers_the_other_brokers_of_the_machine():
+    partition = SimpleNamespace(leader_id=2, replica_nodes=[2, 101, 102], isr_nodes=[2])
+
+    async def send(*_, timeout):
+        brokers = [SimpleNamespace(node_id=each) for each in (1, 2, 101)]
+        return SimpleNamespace(brokers=brokers, topics=[SimpleNamespace(partitions=[partition])])
+
+    config = BrokerConfig({"zookeeper.connect": "zk:2181", "brokers.per.machine": "2"})
+    app = SimpleNamespace(broker_id=1, config=config, brokers=SimpleNamespace(send=send))
+    call = SimpleNamespace(app=app, optional_user=None)
+    with pytest.raises(Problem, match="1 replicas of broker 101 are not in the ISR"):
+        asyncio.run(probes.in_sync(call))
+    partition.isr_nodes.append(101)
+    assert asyncio.run(probes.in_sync(call)).status == "ok"

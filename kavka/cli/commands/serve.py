@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from kavka.config import images, load, variables
+from kavka.config import images, load, variables, volumes
 from kavka.config.listeners import SCHEMA_REGISTRY_SETTING, SECURITY_PROTOCOLS
 
 if TYPE_CHECKING:
+    from kavka.config.broker import BrokerConfig
     from kavka.testing.chaos_plan import Selection
 
 _REGISTRY_PORT: Final = 8081
@@ -126,6 +127,8 @@ def serve(
     By default the broker listens on 127.0.0.1:9092 and stores its data in ./kavka-data. Settings
     can also come from environment variables, such as KAVKA_CFG_LOG_DIRS for log.dirs. To list all
     settings, run: kavka configs
+
+    In a cluster, the setting brokers.per.machine runs several brokers, to use more than one core.
     """
     for assignment in assignments:
         if "=" not in assignment:
@@ -186,13 +189,31 @@ def serve(
             chaos_seed,
             selection,
         )
+    config = loaded.config
+    if _has_siblings(config):
+        from kavka.cli import machine_plan, supervisor
+        from kavka.runtime import log_format
+
+        log_format.set_up(config.get_str("log.level"))
+        config, *others = (configs := machine_plan.plan(config)).values()
+        if others:
+            gc.enable()
+            return supervisor.run(configs, {"topics": topics, "ready_file": ready_file})
     from kavka.broker.server import run
 
     if not topics and not ready_file:
-        return run(loaded.config)
+        return run(config)
     from kavka.cli import serving
 
-    return run(loaded.config, partial(serving.run, topics=topics, ready_file=ready_file))
+    return run(config, partial(serving.run, topics=topics, ready_file=ready_file))
+
+
+def _has_siblings(config: "BrokerConfig") -> bool:
+    """Return whether this machine is to run several brokers, or has done so before."""
+    paths = (os.path.join(each, volumes.SIBLINGS_DIRECTORY) for each in config.log_dirs)
+    return config.get_str("brokers.per.machine") != "1" or (
+        not config.embedded and any(os.access(each, os.F_OK) for each in paths)
+    )
 
 
 def _chaos_selection(lists: dict[str, tuple[str, ...]], ephemeral: bool) -> "Selection | None":

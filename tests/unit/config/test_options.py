@@ -82,6 +82,8 @@ LATER_OR_OWN = {
     "allow.everyone.if.no.acl.found",
     "allowed.principals",
     "broker.machine",
+    "brokers.per.machine",
+    "brokers.per.machine.step",
     "cluster.id",
     "compatibility",
     "errors.deadletterqueue.auto.create.topics.enable",

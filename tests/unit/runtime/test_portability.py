@@ -41,6 +41,7 @@ EXCEPTIONS = {
     "management/instances/home.py": {"os.getuid"},
     "management/instances/process_supervisor.py": {"signal.SIGKILL"},
     "management/tasks/export.py": {"os.fchmod"},
+    "kavka/cli/supervised_broker.py": {"os.set_blocking"},
     "kavka/cli/commands/cluster_recover.py": {"os.geteuid"},
     # These run only in the container image.
     "config/volumes.py": {"/proc", "os.getuid"},

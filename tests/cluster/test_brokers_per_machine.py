@@ -1,0 +1,206 @@
+"""One ``kavka serve`` that runs several brokers."""
+
+import shutil
+import signal
+import socket
+from contextlib import suppress
+
+import psutil
+import pytest
+from confluent_kafka import KafkaException, Producer
+from confluent_kafka.admin import AdminClient, NewTopic
+from prometheus_client.parser import text_string_to_metric_families
+
+from tests.support.broker_process import BrokerProcess, free_port, wait_for
+from tests.support.browser import Browser
+
+pytestmark = pytest.mark.cluster
+
+COUNT = "brokers.per.machine"
+IN_SYNC = "/readyz/in-sync"
+
+
+class Machine(BrokerProcess):
+    fork_console = False
+
+    def __init__(self, directory, connect, broker_id):
+        self.first_port = free_port(100, 200)
+        settings = {
+            "zookeeper.connect": connect,
+            "broker.id": str(broker_id),
+            "listeners": f"PLAINTEXT://127.0.0.1:{self.first_port}",
+            "management.listener": f"127.0.0.1:{free_port()}",
+        }
+        super().__init__(directory / f"data-{broker_id}", settings)
+
+    def run(self, count):
+        self.settings[COUNT] = str(count)
+        return self.start()
+
+    def refusal(self, count):
+        """Return the last line of a start that must fail."""
+        self.settings[COUNT] = str(count)
+        self.launch()
+        assert self.process.stdout.readline() == ""
+        assert self.process.wait(60) == 1
+        self.kill()
+        return self.log().splitlines()[-1]
+
+    def brokers(self):
+        found = {}
+        for child in psutil.Process(self.pid).children():
+            with suppress(psutil.Error, IndexError):  # it is exiting
+                found[int(child.cmdline()[-1])] = child
+        return found
+
+    def create(self, topic, *assignment):
+        admin = AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0})
+        new = NewTopic(topic, len(assignment), replica_assignment=list(assignment))
+        admin.create_topics([new])[topic].result(60)
+
+    def registered(self):
+        admin = AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0})
+        return {id_: each.port for id_, each in admin.list_topics(timeout=60).brokers.items()}
+
+    def status(self, path):
+        return Browser(self.console).get(path).status
+
+
+@pytest.fixture
+def machine(zookeeper, tmp_path):
+    """Return a function that creates a machine. All are in one cluster."""
+    connect, created = zookeeper.chroot(), []
+
+    def create(broker_id=1):
+        created.append(Machine(tmp_path, connect, broker_id))
+        return created[-1]
+
+    yield create
+    for each in created:
+        if each.process is not None:
+            for child in each.brokers().values():
+                child.kill()
+            each.kill()
+
+
+def has_exited(process):
+    with suppress(psutil.NoSuchProcess):
+        return process.status() == psutil.STATUS_ZOMBIE
+    return True
+
+
+def write(bootstrap, topic, partition):
+    results = []
+    producer = Producer({"bootstrap.servers": bootstrap, "log_level": 0})
+    producer.produce(topic, b"x", partition=partition, on_delivery=lambda e, m: results.append(m))
+    assert producer.flush(60) == 0 and results[0].error() is None
+    return results[0].offset()
+
+
+def test_a_broker_grows_into_two_that_are_supervised(machine):
+    one = machine().start()
+    one.create("old", [1])
+    write(one.bootstrap, "old", 0)
+    assert one.stop() == 0
+
+    one.run(2)
+    assert one.registered() == {1: one.first_port, 101: one.first_port + 100}
+    assert write(one.bootstrap, "old", 0) == 1
+    one.create("new", [101])
+    write(one.bootstrap, "new", 0)
+    assert (one.data_dir / ".brokers/101/new-0").is_dir()
+    assert Browser(one.console).get(IN_SYNC).json["partitions_led"] == 2
+    families = [*text_string_to_metric_families(Browser(one.console).get("/metrics").text)]
+    samples = {family.name: family.samples for family in families}
+    assert len(samples) == len(families)
+    for name in ("kafka_server_replicamanager_leadercount", "dms_broker_alive"):
+        assert {each.labels["broker"]: each.value for each in samples[name]} == {"1": 1, "101": 1}
+    assert [each.value for each in samples["kafka_brokers"]] == [2]
+
+    before = one.brokers()
+    before[101].kill()
+    assert (one.status(IN_SYNC), one.status("/livez")) == (503, 200)
+    assert write(one.bootstrap, "new", 0) == 1
+    wait_for("readiness", lambda: one.status(IN_SYNC) == 200)
+    after = one.brokers()
+    assert after[1] == before[1] and after[101] != before[101]
+
+    one.kill()
+    wait_for("the brokers to stop", lambda: all(map(has_exited, after.values())))
+    assert (one.data_dir / ".brokers/101/.kafka_cleanshutdown").exists()
+    assert "(broker 101 has 1)" in one.refusal(1)
+
+
+@pytest.mark.long
+def test_probes_wait_while_the_first_broker_is_restarted(machine):
+    one = machine().run(2)
+    first = one.brokers()[1]
+    first.kill()
+    wait_for("its end", lambda: has_exited(first))
+    assert one.status("/livez") == 200
+    wait_for("readiness", lambda: one.status(IN_SYNC) == 200)
+
+
+@pytest.mark.long
+def test_a_signal_to_every_process_is_a_clean_shutdown(machine):
+    """systemd does that."""
+    one = machine().run(3)
+    for each in one.brokers().values():
+        each.terminate()
+    assert one.stop() == 0
+    assert len([*one.data_dir.rglob(".kafka_cleanshutdown")]) == 3
+    assert "Restarting" not in one.log()
+
+
+@pytest.mark.long
+def test_a_hung_broker_is_replaced_but_a_paused_machine_is_not(machine):
+    one, two = machine(1).run(2), machine(2).run(2)
+    paused = [psutil.Process(two.pid), *two.brokers().values()]
+    hung = one.brokers()[101]
+    for each in (*paused, hung):
+        each.send_signal(signal.SIGSTOP)
+    wait_for("the hung broker's end", lambda: has_exited(hung), 60)
+    for each in paused:
+        each.resume()
+    for each in (one, two):
+        wait_for("readiness", lambda each=each: each.status(IN_SYNC) == 200)
+    assert "Killing" not in two.log()
+
+
+@pytest.mark.long
+def test_the_count_can_fall_only_as_far_as_the_replicas_allow(machine):
+    one = machine().run(3)
+    one.create("t", [101])
+    assert one.stop() == 0
+    one.settings["brokers.per.machine.step"] = "50"
+    assert "(broker 101 has 1)" in one.refusal(2)
+    del one.settings["brokers.per.machine.step"]
+    shutil.rmtree(one.data_dir / ".brokers")  # ZooKeeper knows them too
+    one.run("auto")
+    assert {1, 101} <= one.registered().keys()
+    assert one.stop() == 0
+    one.run(2)
+    admin = AdminClient({"bootstrap.servers": one.bootstrap, "log_level": 0})
+    with pytest.raises(KafkaException, match="INVALID_REPLICATION_FACTOR"):
+        admin.create_topics([NewTopic("three", 1, 3)])["three"].result(60)  # 201 is unregistered
+
+
+@pytest.mark.long
+def test_clashes_are_refused_before_any_broker_starts(machine):
+    other, one = machine(101).start(), machine(1)
+    assert f"id 101, which belongs to the broker at {other.bootstrap}" in one.refusal(2)
+    one.settings["broker.id"] = "2"
+    with socket.create_server(("127.0.0.1", one.first_port + 100)):
+        assert f":{one.first_port + 100} (Address already in use)" in one.refusal(2)
+    one.settings["broker.id"] = "-1"
+    assert "derives the ids from broker.id" in one.refusal(2)
+    assert not one.data_dir.exists()
+
+
+@pytest.mark.long
+def test_a_broker_that_cannot_start_stops_the_service(machine):
+    one = machine()
+    (one.data_dir / ".brokers/101").mkdir(parents=True)
+    (one.data_dir / ".brokers/101/meta.properties").write_text("version=0\nbroker.id=5\n")
+    one.refusal(2)
+    assert "broker.id=101 does not match broker.id=5" in one.log()
