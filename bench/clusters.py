@@ -29,6 +29,7 @@ class Cluster:
         self.name = brokers[0].name
         self.brokers = dict(enumerate(brokers, 1))
         self.bootstrap = ",".join(broker.bootstrap for broker in brokers)
+        self.replication_factor = min(len(brokers), SIZE)
 
     def cpu_seconds(self) -> float:
         """Return the total CPU time of all brokers, excluding ZooKeeper."""
@@ -54,13 +55,16 @@ class Cluster:
         config: Mapping[str, str] | None = None,
         replicas: Sequence[int] = (),
     ) -> None:
-        """Create a topic with a replica on every broker, or on ``replicas``, and wait for it."""
+        """Create a topic and wait for it. Without replication, the brokers lead it in turn."""
         if replicas:
             new = NewTopic(topic, partitions, replica_assignment=[[*replicas]] * partitions)
+        elif self.replication_factor < min(len(self.brokers), 2):
+            placement = [[at % len(self.brokers) + 1] for at in range(partitions)]
+            new = NewTopic(topic, partitions, replica_assignment=placement)
         else:
-            new = NewTopic(topic, partitions, len(self.brokers), config=dict(config or {}))
+            new = NewTopic(topic, partitions, self.replication_factor, config=dict(config or {}))
         admin = self._admin()
-        admin.create_topics([new])[topic].result(60)
+        admin.create_topics([new], request_timeout=280, operation_timeout=270)[topic].result()
         for broker_id in self.brokers:
             wait_for(
                 f"broker {broker_id} to know {topic}",
@@ -117,7 +121,9 @@ class Cluster:
 
     def _admin(self) -> AdminClient:
         """Return a new client, which has no stale metadata and no reconnect backoff."""
-        return AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0})
+        return AdminClient(
+            {"bootstrap.servers": self.bootstrap, "log_level": 0, "socket.timeout.ms": 300_000}
+        )
 
 
 @contextlib.contextmanager
@@ -131,6 +137,9 @@ def running_cluster(
         else:
             shared = {"zookeeper.connect": stack.enter_context(_zookeeper()), **NO_CONSOLE}
             brokers = [make({**shared, "broker.id": str(at + 1)}) for at in range(size)]
+            if size > SIZE:  # place the replicas as on three machines
+                for at, broker in enumerate(brokers):
+                    broker.settings["broker.rack"] = str(at % SIZE)
         for broker in brokers:
             stack.callback(broker.remove)
             broker.settings.update(settings or {})

@@ -1,8 +1,8 @@
-"""A session that floods one broker with prebuilt Produce requests of many batches each."""
+"""A session that floods brokers with prebuilt Produce requests of many batches each."""
 
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
-from itertools import repeat, takewhile
+from itertools import cycle, repeat, takewhile
 from typing import Final
 
 from bench.clients import Load, Outcome
@@ -13,11 +13,15 @@ IN_FLIGHT: Final = 5
 
 
 class FloodSession:
-    """Connections that each send a one-record batch to their share of the partitions, acks=1."""
+    """Connections that each send a one-record batch to their share of the partitions, acks=1.
+
+    The brokers in ``bootstrap`` must lead the partitions in turn.
+    """
 
     def __init__(self, bootstrap: str, topic: str, load: Load) -> None:
         assert not load.rate and not load.consumed
-        self._clients = [Client(bootstrap) for _ in range(CONNECTIONS)]
+        leaders = cycle(bootstrap.split(","))
+        self._clients = [Client(next(leaders)) for _ in range(CONNECTIONS)]
         self._topic = self._clients[0].id_or_name(topic)
         self._per_request = load.partitions // CONNECTIONS
         batch = batch_of(load.size + 10, load.size)

@@ -16,6 +16,8 @@ SCENARIOS: Final = {
     "librdkafka": 2,
     "share_consumers": 3,
     "cores": 3,
+    "two_brokers": 3,
+    "cluster_sizes": 5,
     "connections": 0.5,
     "large_state": 1.5,
     "aged": 12,

@@ -112,7 +112,7 @@ def run(run: Run) -> None:
                 lead = max(targets, key=lambda target: target.cluster.name == Kafka.name)
                 _warm_request_path(run, lead, any(row.secured for row in chosen))
                 for row in chosen:
-                    _measure(run, row, targets, lead)
+                    measure(run, row, targets, lead)
                     run.save()
 
 
@@ -150,7 +150,7 @@ def _warm_request_path(run: Run, target: Target, with_tls: bool) -> None:
         run.warm_up(label, step, target.jvm_pids("java"))
 
 
-def _measure(run: Run, row: Workload, targets: Sequence[Target], lead: Target) -> None:
+def measure(run: Run, row: Workload, targets: Sequence[Target], lead: Target) -> None:
     print(f"  {row.label}", flush=True)
     short = SHORT_TURN_SECONDS * run.options.scale
     seconds = TURN_SECONDS * run.options.scale if row.load.rate else short
