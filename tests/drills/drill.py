@@ -20,7 +20,7 @@ from tests.drills.librdkafka import PARTITIONS
 from tests.drills.load import LIBRARIES, TOPICS, Clients, client_command
 from tests.drills.network import Host, Network, private_network
 from tests.drills.observer import Observer
-from tests.drills.servers import KAVKA, Broker, KafkaBroker, ZooKeeper
+from tests.drills.servers import KAVKA, PER_MACHINE, STEP, Broker, KafkaBroker, ZooKeeper
 from tests.support.broker_process import TIMEOUT_FACTOR, wait_for
 from tests.support.volumes import mounted
 
@@ -36,6 +36,7 @@ class Setup(NamedTuple):
     logs_exception: bool = False  # whether the victim is expected to log one
     kafka: bool = False  # run Apache Kafka instead
     program: str = KAVKA
+    per_machine: int = 1  # brokers; each of the drill's Broker objects then stands for a machine
     settings: Mapping[str, str] = {}
 
 
@@ -54,6 +55,7 @@ class Drill:
         self.clients = [Clients(directory / library, library) for library in LIBRARIES]
         self._cleanup = cleanup
         self._fault = 0
+        self._turns = itertools.count()
         self._began = time.monotonic_ns()
         if not setup.kafka:
             self._start_zookeepers()
@@ -141,7 +143,11 @@ class Drill:
 
     def create_topic(self, name: str) -> None:
         """Create a topic in which each broker is the preferred leader of one partition."""
-        placement = [[*IDS[first:], *IDS[:first]] for first in range(PARTITIONS)]
+        placement = []
+        for first in range(PARTITIONS):
+            ids = [each.ids[next(self._turns) % len(each.ids)] for each in self.brokers]
+            next(self._turns)  # so that the next partition has other brokers
+            placement.append([*ids[first:], *ids[:first]])
         admin = self._admin()
         admin.create_topics([NewTopic(name, PARTITIONS, replica_assignment=placement)])[
             name
@@ -158,6 +164,13 @@ class Drill:
         subprocess.run(command, check=True, capture_output=True)
         self.await_service()
         time.sleep(2)  # the clients' pause from this election must not count as the fault's
+
+    def check_spread(self) -> None:
+        """Check that every broker has replicas, and that each partition is on all machines."""
+        metadata = wait_for("metadata", self.brokers[0].metadata)
+        placements = [each.replica_nodes for topic in metadata.topics for each in topic.partitions]
+        assert all(sorted(id_ % STEP for id_ in each) == list(IDS) for each in placements)
+        assert set().union(*placements) == {id_ for each in self.brokers for id_ in each.ids}
 
     def leader_changes(self) -> int:
         """Return how often the most affected partition has changed its leader since the fault."""
@@ -192,10 +205,10 @@ class Drill:
         }
 
     def _failover_times(self) -> dict[str, float | None]:
-        victim, until = self.victim.id, self.observer.seconds_until
+        victim, until = self.victim.ids, self.observer.seconds_until
         return {
-            "leaders": until(lambda each: each.leader not in (victim, -1), self._fault),
-            "ISRs": until(lambda each: victim not in each.isr, self._fault),
+            "leaders": until(lambda each: each.leader not in (*victim, -1), self._fault),
+            "ISRs": until(lambda each: each.isr.isdisjoint(victim), self._fault),
         }
 
     def _replicas_are_identical(self) -> bool:
@@ -203,7 +216,7 @@ class Drill:
             copies = [
                 log_bytes(path)
                 for broker in self.brokers
-                for log_dir in broker.log_dirs
+                for log_dir in broker.all_log_dirs
                 if (path := log_dir / f"{topic}-{index}").exists()
             ]
             if len(copies) != len(IDS) or len(set(copies)) != 1:
@@ -217,7 +230,7 @@ class Drill:
             metadata = broker.metadata()
             return (
                 metadata is not None
-                and len(metadata.brokers) == len(IDS)
+                and len(metadata.brokers) == sum(len(each.ids) for each in self.brokers)
                 and all(
                     each.leader_id >= 0 and len(each.isr_nodes) == len(IDS)
                     for topic in metadata.topics
@@ -251,6 +264,8 @@ class Drill:
                 ensemble = ",".join(each.address for each in self.zookeepers)
                 broker.settings["zookeeper.connect"] = f"{ensemble}/kafka"
                 broker.program = self.setup.program
+                if self.setup.per_machine > 1:
+                    broker.settings[PER_MACHINE] = str(self.setup.per_machine)
             broker.settings |= self.setup.settings
             self.brokers.append(broker)
         # Kavka's first broker becomes the controller, so the victim is known before it starts.
@@ -263,7 +278,7 @@ class Drill:
             if not self.setup.kafka:
                 _poll_slowly("a controller", lambda each=broker: each.controller_id() > 0)
         self._await_full_isrs()
-        self.controller = self.brokers[self.brokers[0].controller_id() - 1]
+        self.controller = self.brokers[self.brokers[0].controller_id() % STEP - 1]
         if self.setup.kafka:
             is_controller = self.setup.of_controller
             return next(b for b in self.brokers if (b is self.controller) == is_controller)
@@ -296,7 +311,7 @@ class Drill:
             request = FindCoordinatorRequest(key=next(keys), key_type=key_type)
             with self.victim.connect() as client:
                 found = client.call(request, FindCoordinatorResponse, 1).node_id
-            return request.key if found == self.victim.id else None
+            return request.key if found in self.victim.ids else None
 
         return wait_for("a coordinator", try_next)
 

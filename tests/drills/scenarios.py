@@ -6,6 +6,7 @@ only what the manual tells an operator to do. :meth:`Drill.finish` then checks t
 
 import shutil
 import signal
+import subprocess
 import time
 import uuid
 from collections.abc import Callable
@@ -18,7 +19,7 @@ from tests.drills import with_bugs
 from tests.drills.drill import Drill, Setup, running_drill
 from tests.drills.load import TOPICS
 from tests.drills.network import Action
-from tests.drills.servers import KAVKA, Broker
+from tests.drills.servers import KAVKA, PER_MACHINE, Broker
 from tests.support.broker_process import wait_for
 from tests.support.volumes import remount, shut_down
 
@@ -44,7 +45,7 @@ def _await_takeover(drill: Drill, *other_problems: str) -> None:
     """Wait until the others serve in place of a victim that is gone, and say that it is."""
     drill.await_failover()
     drill.await_service()
-    down = f"Brokers: Broker {drill.victim.id} is down"
+    down = "Brokers" if drill.victim.ids[1:] else f"Brokers: Broker {drill.victim.id} is down"
     drill.await_doctor([down, UNDER_REPLICATED, *other_problems], through=drill.others)
 
 
@@ -149,6 +150,34 @@ def rolling_restart(drill: Drill) -> None:
         time.sleep(20)
     assert not drill.evictions()
     assert not any("Evicted" in each.log() for each in drill.brokers)
+
+
+def restart_machines(drill: Drill) -> None:
+    """Restart each machine as soon as the probe of the one before allows it."""
+    drill.begin()
+    for machine in drill.brokers:
+        machine.stop()
+        machine.launch()
+        wait_for("the probe", lambda each=machine: time.sleep(0.5) or each.is_in_sync(), 45)
+        drill.note(f"machine {machine.id} is in sync")
+    drill.check_spread()
+    assert not drill.evictions()
+    assert not any("Evicted" in each.log() for each in drill.brokers)
+
+
+def grow_machines(drill: Drill) -> None:
+    """Upgrade three brokers to this checkout, and grow them to nine, as the manual describes."""
+    drill.begin()
+    for settings in ({}, {PER_MACHINE: "3"}):
+        for machine in drill.brokers:
+            machine.stop()
+            machine.program = KAVKA
+            machine.settings |= settings
+            machine.launch()
+            wait_for("the probe", lambda each=machine: time.sleep(0.5) or each.is_in_sync(), 45)
+    spread = (KAVKA, "cluster", "spread", "--throttle", "50000000")
+    subprocess.run([*spread, "--bootstrap-server", drill.bootstrap], check=True)
+    drill.check_spread()
 
 
 # -- disks ----------------------------------------------------------------------------------------
@@ -383,7 +412,13 @@ def _scenarios() -> dict[str, Scenario]:
     for name, inject in either_victim.items():
         scenarios[name] = Scenario(inject)
         scenarios[f"controller-{name}"] = Scenario(inject, Setup(of_controller=True))
+    for name in ("kill", "silent-host", "peers-drop-both"):
+        for variant in (name, f"controller-{name}"):
+            inject, setup = scenarios[variant]
+            scenarios[f"machine-{variant}"] = Scenario(inject, setup._replace(per_machine=3))
     return scenarios | {
+        "machine-rolling-restart": Scenario(restart_machines, Setup(per_machine=3)),
+        "machine-growth": Scenario(grow_machines),
         "short-freeze": Scenario(short_freeze),
         "failed-task": Scenario(failed_task, Setup(logs_exception=True)),
         "below-min-isr": Scenario(below_min_isr),

@@ -24,6 +24,8 @@ from tests.support.wire import WireClient
 
 KAVKA = str(Path(sys.executable).with_name("kavka"))
 PORT = 9092
+PER_MACHINE = "brokers.per.machine"
+STEP = 100
 _ZOOKEEPER_PORT = 2181
 
 
@@ -115,7 +117,7 @@ class ZooKeeper(Process):
 
 
 class Broker(Process):
-    """A Kavka broker with the listeners and settings that the manual gives for production."""
+    """A Kavka service with the listeners and settings that the manual gives for production."""
 
     def __init__(self, directory: Path, host: Host, broker_id: int) -> None:
         super().__init__(directory)
@@ -131,6 +133,21 @@ class Broker(Process):
             "inter.broker.listener.name": "REPLICATION",
             "min.insync.replicas": "2",
         }
+
+    @property
+    def ids(self) -> list[int]:
+        """The brokers that the service runs."""
+        return [self.id + STEP * n for n in range(int(self.settings.get(PER_MACHINE, "1")))]
+
+    @property
+    def all_log_dirs(self) -> list[Path]:
+        further = (each / f".brokers/{id_}" for each in self.log_dirs for id_ in self.ids[1:])
+        return [*self.log_dirs, *further]
+
+    def is_in_sync(self) -> bool:
+        """Return the verdict of the console's probe."""
+        probe = self.host.command("curl", "-sf", "-m", "30", "http://127.0.0.1:9999/readyz/in-sync")
+        return subprocess.run(probe, capture_output=True).returncode == 0
 
     def launch(self) -> None:
         """Start the broker without waiting for it."""

@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.java, needs_zoo
 
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_the_cluster_survives(name: str, tmp_path: Path) -> None:
-    require_programs("ip", "nft")
+    require_programs("ip", "nft", "curl")
     if not network.is_available():
         pytest.skip("only root can create network namespaces")
     run(SCENARIOS[name], tmp_path)
