@@ -173,6 +173,17 @@ EXPECTED = {
             " --config server.properties": "tests/cluster/test_restore.py does it",
         },
     ),
+    "docs/cores.md": Expected(
+        not_run=dict.fromkeys(
+            (
+                "until curl -sf http://127.0.0.1:9999/readyz/in-sync; do sleep 1; done",
+                "echo brokers.per.machine=3 >> /etc/kavka/server.properties",
+                "kavka cluster info --bootstrap-server host1:9092",
+                "kavka cluster spread --bootstrap-server host1:9092 --throttle 50000000",
+            ),
+            "the drill machine-growth does it",
+        )
+    ),
     "docs/configuration.md": Expected(
         RUNNING, not_run={"kavka overrides list --config server.properties": ROUTINE}
     ),
