@@ -111,7 +111,7 @@ def _stored_ids(config: BrokerConfig) -> set[int]:
     found: set[int] = set()
     for directory in config.log_dirs:
         with suppress(OSError):
-            names = os.listdir(os.path.join(directory, SIBLINGS_DIRECTORY))
+            names = FileSystem().listdir(os.path.join(directory, SIBLINGS_DIRECTORY))
             found.update(map(int, filter(str.isdecimal, names)))
     return found
 

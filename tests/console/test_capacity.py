@@ -37,6 +37,23 @@ def test_the_calculator_estimates_disk_size_and_flavour(
     assert space_of(disk, need.brokers).usable * 0.95 >= found.replicas  # below the threshold
 
 
+@pytest.mark.parametrize(
+    ("rate", "machines", "count"),
+    [
+        (None, 3, None),
+        (10, 3, 1),
+        (70, 3, 2),
+        (210, 3, 4),
+        (420, 4, 6),
+        (840, 8, 6),
+        (9000, 3, None),
+    ],
+)
+def test_the_calculator_gives_the_brokers_per_machine_of_the_manual(rate, machines, count):
+    need = StorageRequirement(gb=None if rate else 1, mb_per_second=rate, brokers=machines)
+    assert size_of(need).brokers_per_machine == count
+
+
 def set_policy(browser: Browser, policy: str, threshold: int) -> None:
     """Submit the page's form, and wait for the background tasks that apply its two settings."""
 

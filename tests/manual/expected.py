@@ -264,7 +264,10 @@ EXPECTED = {
     "docs/share-groups.md": Expected(
         RUNNING, shows={"seq 5 | kavka produce --topic jobs": "1\n2\n3"}
     ),
-    "docs/sizing.md": Expected(RUNNING),
+    "docs/sizing.md": Expected(
+        RUNNING,
+        shows={"kavka sizing --mb-per-second 210 --machines 3": "brokers.per.machine           4"},
+    ),
     "docs/contributing.md": Expected(
         not_run={
             "bash tests/run": SUITE,

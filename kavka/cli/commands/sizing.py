@@ -1,4 +1,4 @@
-"""The ``kavka sizing`` command: estimate the disk space for a workload."""
+"""The ``kavka sizing`` command: estimate the disk space and the brokers for a workload."""
 
 import click
 
@@ -26,7 +26,15 @@ from kavka.cli.options import JSON
     help="Retention time in days. Used with --mb-per-second.",
 )
 @click.option("--replicas", type=int, default=3, show_default=True, help="Replication factor.")
-@click.option("--brokers", type=int, default=3, show_default=True, help="Number of brokers.")
+@click.option(
+    "--brokers",
+    "--machines",
+    "brokers",
+    type=int,
+    default=3,
+    show_default=True,
+    help="Number of machines that run brokers.",
+)
 @JSON
 def sizing(
     gb: float | None,
@@ -36,9 +44,10 @@ def sizing(
     brokers: int,
     as_json: bool,
 ) -> int:
-    """Estimate the disk space that a workload needs.
+    """Estimate the disk space and the brokers that a workload needs.
 
-    The estimate includes replicas and a reserve of free space.
+    The estimate includes replicas and a reserve of free space. With --mb-per-second, it also gives
+    brokers.per.machine, for full batches of 16 KB and one consumer group.
     """
     import msgspec
 
@@ -72,4 +81,8 @@ def sizing(
         click.echo(f"{name:20} {value:10,.0f} GB")
     if size.flavour is not None:
         click.echo(f"{'instance.flavour':20} {size.flavour:>10}")
+    if mb_per_second is not None:
+        click.echo(
+            f"{'brokers.per.machine':20} {size.brokers_per_machine or 'too few machines':>10}"
+        )
     return 0

@@ -1,4 +1,4 @@
-"""Disk sizing: converts between message volume and the disk space that it requires."""
+"""Sizing: the disk space and the brokers per machine that a message volume requires."""
 
 from math import ceil
 from typing import Annotated, Final, cast
@@ -7,6 +7,7 @@ import msgspec
 
 from kavka.config.flavours import FLAVOURS
 from kavka.config.options import BROKER_OPTIONS
+from kavka.config.siblings import COUNT_MAX
 from kavka.runtime.texts import tr
 
 RESERVE_GB: Final = 33
@@ -16,6 +17,11 @@ _USABLE: Final = 0.95  # fraction of a disk that remains after formatting
 _THRESHOLD: Final = cast(int, BROKER_OPTIONS["capacity.threshold.percent"].default) / 100
 _DAY_SECONDS: Final = 86_400
 _MB_PER_GB: Final = 1_000
+# docs/sizing.md has the measurements behind these.
+_CORES_PER_MB_AND_COPY: Final = 0.037 / 4  # three replicas and one consumer group
+_IDLE_CORES: Final = 0.006  # of each broker
+_IDLE_CORES_PER_PEER: Final = 0.0011
+_BUSY: Final = 0.7  # the rest of a broker's core is its reserve
 
 Positive = Annotated[float, msgspec.Meta(gt=0, le=1e9)]
 
@@ -37,7 +43,8 @@ class Size(msgspec.Struct, frozen=True):
     """Required disk space in GB (10^9 bytes), before the disk is formatted.
 
     ``flavour`` is the smallest instance size with enough storage and bandwidth, or null if none is
-    large enough.
+    large enough. ``brokers_per_machine`` takes each of the given brokers for a machine. It is null
+    without a rate, or if the rate needs more machines.
     """
 
     messages: float
@@ -46,6 +53,7 @@ class Size(msgspec.Struct, frozen=True):
     disk: int
     disk_of_each_broker: int
     flavour: str | None
+    brokers_per_machine: int | None = None
 
 
 class Space(msgspec.Struct, frozen=True):
@@ -90,4 +98,16 @@ def size_of(need: StorageRequirement) -> Size:
         for name, flavour in FLAVOURS.items()
         if disk <= flavour.storage_gb[-1] and traffic <= flavour.business_flow
     )
-    return Size(messages, replicas, reserve, disk, ceil(disk / need.brokers), next(fitting, None))
+    per_machine = _brokers_per_machine(traffic, need.replicas, need.brokers) if traffic else None
+    each = ceil(disk / need.brokers)
+    return Size(messages, replicas, reserve, disk, each, next(fitting, None), per_machine)
+
+
+def _brokers_per_machine(mb_per_second: float, replicas: int, machines: int) -> int | None:
+    """Return the fewest brokers per machine that carry full batches to one consumer group."""
+    cores = mb_per_second * (replicas + 1) * _CORES_PER_MB_AND_COPY
+    for count in range(1, COUNT_MAX + 1):
+        brokers = count * machines
+        if brokers * (1 - _IDLE_CORES - _IDLE_CORES_PER_PEER * brokers) * _BUSY >= cores:
+            return count
+    return None
