@@ -1,8 +1,11 @@
 """One ``kavka serve`` that runs several brokers."""
 
+import os
 import shutil
 import signal
 import socket
+import subprocess
+import sys
 from contextlib import suppress
 
 import psutil
@@ -204,3 +207,32 @@ def test_a_broker_that_cannot_start_stops_the_service(machine):
     (one.data_dir / ".brokers/101/meta.properties").write_text("version=0\nbroker.id=5\n")
     one.refusal(2)
     assert "broker.id=101 does not match broker.id=5" in one.log()
+
+
+@pytest.mark.long
+def test_the_image_becomes_healthy_with_all_brokers_and_its_topics(zookeeper, tmp_path):
+    port, ready = free_port(100, 200), tmp_path / "ready"
+    variables = {
+        "KAVKA_KAFKA_ENV": "true",
+        "KAVKA_READY_FILE": str(ready),
+        "KAVKA_DEFAULT_LOG_DIRS": str(tmp_path / "data"),
+        "KAVKA_DEFAULT_MANAGEMENT_LISTENER": "",
+        "KAFKA_ZOOKEEPER_CONNECT": zookeeper.chroot(),
+        "KAFKA_BROKER_ID": "1",
+        "KAFKA_LISTENERS": f"PLAINTEXT://127.0.0.1:{port}",
+        "KAFKA_CREATE_TOPICS": "t:1:3",
+        "KAVKA_CFG_BROKERS_PER_MACHINE": "3",
+    }
+    command = [sys.executable, "-m", "kavka", "serve"]
+    with subprocess.Popen(command, env=os.environ | variables, stdout=subprocess.PIPE) as service:
+        try:
+            wait_for("health", ready.exists)
+            admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{port}", "log_level": 0})
+            topic = admin.list_topics(timeout=60).topics["t"]
+            assert sorted(topic.partitions[0].replicas) == [1, 101, 201]
+            lines = [service.stdout.readline() for _ in range(4)]
+            assert [b"is ready" in each for each in lines] == [True, True, True, False]
+            assert b"Kafka Server started" in lines[3]
+        finally:
+            service.terminate()
+    assert service.returncode == 0 and not ready.exists()
