@@ -30,6 +30,7 @@ from kavka.storage.log.compaction_bounds import Bounds
 from kavka.storage.log.damage import damage_in, save_damage
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment import Segment
+from kavka.storage.log.segment_reader import MISSING_END
 from kavka.storage.log.truncated_files import FileRange, ranges_from
 from kavka.storage.log.truncation import truncate_fully
 from kavka.storage.log.verification import confirm, screen_slice
@@ -101,6 +102,7 @@ class Restore:
         """Return a replica's batches that fill the range exactly, or nothing if all differ."""
         first, end = max(found.base_offset, self._log.log_start_offset), found.last_offset + 1
         overhead = OVERHEAD if segment.has_file and segment.key_id else 0
+        may_fit = found.size > 0 and found.reason != MISSING_END
         reasons = []
         for peer in self._peers:
             offset, size, parts = first, 0, []
@@ -113,10 +115,10 @@ class Restore:
             except NoIntactCopy as error:
                 reasons.append(str(error))
                 continue
-            if offset >= end and size == found.size > 0:
+            if offset >= end and size == found.size and may_fit:
                 self._exact[found.base_offset] = peer, first, end
                 return b"".join(parts) if segment.has_file else b""
-        if found.size and segment.has_file and (same := await self._same_batch(segment, found)):
+        if may_fit and segment.has_file and (same := await self._same_batch(segment, found)):
             return same
         if len(reasons) == len(self._peers):
             raise NoIntactCopy("; ".join(reasons) or "no other replica is online")

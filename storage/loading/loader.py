@@ -275,14 +275,15 @@ class _Load:
         return cut_bytes
 
     def store_damage(self, log: Log) -> None:
-        """Log and store the damage, after which its witnesses can go."""
+        """Log and store the damage. The files of vanished segments stay as long as there is any."""
         files, segments = self._files, self.segments
         segments.watch(log.found_damage)
         for segment, found in damage_in(segments, log.log_end_offset):
             report_damage(log.topic_partition, segment.path, found, log.log_end_offset)
-        has_file = log.is_damaged or DAMAGE_FILE in files.names
-        if has_file and not save_damage(files.fs, files.directory, segments, sync=True):
-            files.orphans.clear()  # they stay, as its only witnesses
+        if log.is_damaged or DAMAGE_FILE in files.names:
+            save_damage(files.fs, files.directory, segments, sync=True)
+        if log.is_damaged:
+            files.orphans.clear()
         files.remove_orphans(segments, segments.first.base_offset)
 
     def settle_head(self, log: Log) -> None:

@@ -16,6 +16,7 @@ from kavka.storage.log.index import CorruptIndex
 from kavka.storage.log.replay import rebuild_producers, skip_in_replay
 from kavka.storage.log.savepoint import Savepoint, Savepoints
 from kavka.storage.log.segment import Segment
+from kavka.storage.log.segment_reader import MISSING_END
 from kavka.storage.log.segments import Segments
 from kavka.storage.names import (
     INDEX_SUFFIX,
@@ -196,8 +197,7 @@ class LogRecovery:
         """Apply the verdict on what lies between a segment's last batch and the next segment."""
         if (following := segment.next_base) is None:
             return
-        reason = "the end of the segment, or the next segment, is missing"
-        rest = Damage(segment.size, 0, end, following - 1, reason)
+        rest = Damage(segment.size, 0, end, following - 1, MISSING_END)
         if segment.damage and (last := segment.damage[-1]).position + last.size == segment.size:
             rest = last
         outcome = self.witnesses.judge(segments, segment, rest, was_longer=was_longer)
@@ -213,6 +213,8 @@ class LogRecovery:
             segment.mark(rest)
             if segment.base_offset in self.replayer.recovered:
                 skip_in_replay(self.producers, segment, rest)
+        elif is_loss and any(rest.base_offset < at < following for at in self.witnesses.orphans):
+            segment.mark(rest._replace(reason=MISSING_END))
 
     def replay_to(
         self, segments: Segments | None, offset: int, savepoint: Savepoint | None = None

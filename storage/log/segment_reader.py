@@ -21,6 +21,7 @@ log = get_logger("kavka.storage.log.log")
 
 MAX_RELATIVE_OFFSET: Final = 2**31 - 1
 MISSING_FILE: Final = "the segment file is missing"
+MISSING_END: Final = "the end of the segment, or the next segment, is missing"
 
 
 class SegmentReader(SegmentFile):
@@ -70,6 +71,8 @@ class SegmentReader(SegmentFile):
             each.unreplayed_from for each in (found, *within) if each.unreplayed_from >= 0
         ]
         found = found._replace(unreplayed_from=min(unreplayed, default=-1))
+        if any(each.reason == MISSING_END for each in within):  # a patch would not restore that
+            found = found._replace(reason=MISSING_END)
         if found not in self.damage:
             self.damage = tuple(sorted({*self.damage, found}.difference(within)))
             if self.on_damage is not None:

@@ -10,7 +10,7 @@ from tests.support.scale import scaled
 
 pytestmark = pytest.mark.simulator
 
-# Each of these fails on 0.6.0 in another way.
+# Each of these has found another fault.
 FINDINGS = {
     1: "a replica that was trimmed by hand is elected",
     4: "a frozen follower revives deleted keys",
@@ -21,6 +21,7 @@ FINDINGS = {
     24: "a file that awaits deletion hides a missing segment",
     29: "a log that was once compacted cannot be repaired",
     35: "old timestamps make a short absence look long",
+    20465: "the patch of a damaged batch hides the missing segment after it",
 }
 
 
