@@ -163,14 +163,15 @@ class _Load:
         self.segments = files.load_segments()
         producers.snapshots.listed = files.snapshots
 
-    def _lost_head(self) -> range:
-        start = max(self._confirmed_start, self._checkpointed_start)
-        return self._witnesses.lost_head(self.segments, start)
+    def _lost_head(self, start: int) -> range:
+        return self._witnesses.lost_head(self.segments, max(start, self._checkpointed_start))
 
     def restore_head(self, config: TopicConfig) -> None:
         """Put an empty segment in place of a compacted log's oldest ones, whose loss is damage."""
-        files, witnesses = self._files, self._witnesses
-        if not witnesses.evidence.is_compacted or not (lost := self._lost_head()):
+        files, witnesses, start = self._files, self._witnesses, self._confirmed_start
+        if LEADER_EPOCHS not in files.names and not self._is_clean:  # before the first flush
+            start = witnesses.evidence.recovery_point
+        if not witnesses.evidence.is_compacted or not (lost := self._lost_head(start)):
             return
         # The leader epochs alone do not prove it, if they may have missed a deletion by retention.
         # Releases before the compaction bounds could leave them so for good.
@@ -289,7 +290,7 @@ class _Load:
     def settle_head(self, log: Log) -> None:
         """Accept a loss of the oldest segments that is no damage, and remove what is left of it."""
         witnesses, first = self._witnesses, log.segments.first.base_offset
-        if self._lost_head():
+        if self._lost_head(self._confirmed_start):
             # After a crash, the leader epochs may not know of retention yet.
             accept_lost_head(log, is_certain=self._is_clean or bool(witnesses.orphans))
         elif log.deleted_before == first:

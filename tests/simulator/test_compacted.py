@@ -22,6 +22,7 @@ FINDINGS = {
     29: "a log that was once compacted cannot be repaired",
     35: "old timestamps make a short absence look long",
     20465: "the patch of a damaged batch hides the missing segment after it",
+    20490: "a new copy loses its oldest segment before its first flush",
 }
 
 
