@@ -55,10 +55,28 @@ def recover(brokers: set[int], path: str | None, assignments: tuple[str, ...]) -
 
     config = _broker_config(path, assignments)
     try:
+        _require_further_brokers(config, brokers)
         asyncio.run(recover_broker(config, World(), open_store, brokers, say=click.echo))
-    except RecoveryError as error:
+    except (RecoveryError, OSError) as error:
         raise click.ClickException(str(error)) from None
     return 0
+
+
+def _require_further_brokers(config: BrokerConfig, brokers: set[int]) -> None:
+    """Reject ``brokers`` that lack one of this machine, whose partitions would start empty."""
+    from kavka.config.volumes import SIBLINGS_DIRECTORY
+    from kavka.storage.directories.further import further_with_logs
+    from kavka.storage.fs import FileSystem
+
+    if missing := sorted({*further_with_logs(FileSystem(), config.log_dirs).values()} - brokers):
+        paths = (
+            os.path.join(each, SIBLINGS_DIRECTORY, str(missing[0])) for each in config.log_dirs
+        )
+        raise click.ClickException(
+            f"This machine also has logs of broker {', '.join(map(str, missing))}. List all brokers "
+            "of all machines in --brokers, and run this command for each, as with "
+            f"--set broker.id={missing[0]} --set log.dirs={','.join(paths)}"
+        )
 
 
 @click.command()

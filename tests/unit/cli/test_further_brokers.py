@@ -1,0 +1,25 @@
+"""The commands for a stopped broker's files, on a machine with ``brokers.per.machine``."""
+
+import pytest
+
+from kavka.cli.main import execute
+from tests.unit.storage.inspect_support import write_directory
+
+
+@pytest.fixture
+def data(tmp_path):
+    """Return the log directory of broker 1. Broker 101 has a log too, and broker 201 has none."""
+    directory = tmp_path / "data"
+    write_directory(str(directory))
+    (directory / ".brokers/201").mkdir(parents=True)
+    write_directory(str(directory / ".brokers/101"))
+    return directory
+
+
+def test_recover_refuses_to_leave_out_a_broker_with_logs(data, capsys):
+    settings = ["--set", f"log.dirs={data}", "--set", "zookeeper.connect=127.0.0.1:1"]
+    settings += ["--set", "zookeeper.connection.timeout.ms=100"]
+    assert execute(["cluster", "recover", "--brokers", "1,2,3", *settings]) == 1
+    assert f"--set broker.id=101 --set log.dirs={data}/.brokers/101" in capsys.readouterr().err
+    execute(["cluster", "recover", "--brokers", "1,101", *settings])
+    assert "127.0.0.1:1" in capsys.readouterr().err
