@@ -261,33 +261,44 @@ def encrypt(directory: str, encryption_keys: str | None, decrypt: bool, status: 
     encrypt older data or to retire a key. It takes about as long as copying the directory and needs
     free space for one segment. You can interrupt it and run it again.
 
-    --status needs no keys and also works while the broker is running.
+    The further brokers of brokers.per.machine are included. --status needs no keys and also works
+    while the broker is running.
     """
     import time
+    from collections import Counter
 
     from kavka.storage import reencryption
+    from kavka.storage.directories.further import further_with_logs
     from kavka.storage.directories.key_use import keys_in_use
     from kavka.storage.directories.meta import LogDirectoryError
     from kavka.storage.fs import FileSystem
 
     try:
+        directories = [directory, *further_with_logs(FileSystem(), [directory])]
         if status:
-            for use in sorted(keys_in_use(FileSystem(), directory)):
-                click.echo(f"{use.key_id or 'not encrypted'}: {use.segments} segments")
+            counts: Counter[str] = Counter()
+            for each in directories:
+                counts.update({use.key_id: use.segments for use in keys_in_use(FileSystem(), each)})
+            for key_id, count in sorted(counts.items()):
+                click.echo(f"{key_id or 'not encrypted'}: {count} segments")
             return 0
         if encryption_keys is None:
             raise click.UsageError("Specify the key file with --encryption-keys FILE")
-        changed = reencryption.reencrypt(
-            FileSystem(),
-            directory,
-            keyring(encryption_keys),
-            encrypt=not decrypt,
-            now_ms=int(time.time() * 1000),
-            warn=lambda text: click.echo(text, err=True),
-        )
+        changes = [
+            reencryption.reencrypt(
+                FileSystem(),
+                each,
+                keyring(encryption_keys),
+                encrypt=not decrypt,
+                now_ms=int(time.time() * 1000),
+                warn=lambda text: click.echo(text, err=True),
+            )
+            for each in directories
+        ]
     except (reencryption.ReencryptionError, LogDirectoryError) as error:
         raise click.ClickException(str(error)) from None
     except OSError as error:
         raise click.ClickException(f"{error.filename or directory}: {error.strerror}") from None
-    click.echo(f"Rewrote {changed.segments} segments, {changed.bytes} bytes")
-    return 1 if changed.left else 0
+    segments, size = sum(each.segments for each in changes), sum(each.bytes for each in changes)
+    click.echo(f"Rewrote {segments} segments, {size} bytes")
+    return 1 if any(each.left for each in changes) else 0

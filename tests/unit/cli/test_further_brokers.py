@@ -23,3 +23,19 @@ def test_recover_refuses_to_leave_out_a_broker_with_logs(data, capsys):
     assert f"--set broker.id=101 --set log.dirs={data}/.brokers/101" in capsys.readouterr().err
     execute(["cluster", "recover", "--brokers", "1,101", *settings])
     assert "127.0.0.1:1" in capsys.readouterr().err
+
+
+def test_encrypt_covers_every_broker(data, tmp_path, capsys):
+    keys = tmp_path / "keys"
+    keys.write_text("A" * 43 + "=\n")
+    keys.chmod(0o600)
+
+    def status(directory):
+        capsys.readouterr()
+        assert execute(["encrypt", "--status", str(directory)]) == 0
+        return capsys.readouterr().out
+
+    assert status(data) == "not encrypted: 4 segments\n"
+    assert execute(["encrypt", "--encryption-keys", str(keys), str(data)]) == 0
+    assert "Rewrote 4 segments" in capsys.readouterr().out
+    assert "not encrypted" not in status(data / ".brokers/101")
