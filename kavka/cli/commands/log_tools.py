@@ -187,23 +187,25 @@ def check(directory: str, deep: bool, encryption_keys: str | None) -> int:
     of every batch, and checks offsets, indexes, leader epochs, producer snapshots and checkpoints
     against the batches. Each problem is printed to standard output with its file and offset.
     Informational notes go to standard error. Nothing is repaired; the broker repairs what it can at
-    startup, and 'kavka salvage' gives up the rest.
+    startup, and 'kavka salvage' gives up the rest. The further brokers of brokers.per.machine are
+    included.
 
     Exits with 0 if there are no problems, 1 if there are problems, and 2 if the directory could not
     be checked.
     """
     import logging
 
+    from kavka.storage.directories.further import further_with_logs
     from kavka.storage.fs import FileSystem
-    from kavka.storage.inspect.check import CheckError, check_directory
+    from kavka.storage.inspect.check import CheckError
 
     # Log lines would duplicate the findings.
     logging.getLogger("kavka").addHandler(logging.NullHandler())
+    keys = keyring(encryption_keys)
     try:
-        report = check_directory(
-            FileSystem(), directory, _print_finding, deep=deep, keys=keyring(encryption_keys)
-        )
-        sys.stdout.flush()
+        problems = _check_one(directory, "", deep, keys)
+        for each in further_with_logs(FileSystem(), [directory]):
+            problems += _check_one(each, os.path.relpath(each, directory), deep, keys)
     except CheckError as error:
         raise _NotCheckedError(str(error)) from None
     except BrokenPipeError:
@@ -213,22 +215,30 @@ def check(directory: str, deep: bool, encryption_keys: str | None) -> int:
         raise _NotCheckedError(
             f"Cannot read {error.filename or directory}: {error.strerror}{hint}"
         ) from None
+    return 1 if problems else 0
+
+
+def _check_one(directory: str, prefix: str, deep: bool, keys: "Keyring") -> int:
+    """Check one broker's directory, and return its problems. ``prefix`` precedes file names."""
+    from kavka.storage.fs import FileSystem
+    from kavka.storage.inspect.check import check_directory
+
+    def show(finding: "Finding") -> None:
+        finding = finding._replace(file=os.path.join(prefix, finding.file))
+        if finding.problem:
+            _write(str(finding))
+        else:
+            _write_error(f"note: {finding}")
+
+    report = check_directory(FileSystem(), directory, show, deep=deep, keys=keys)
     if report.has_lost_records:
         _write_error(f"note: if no other replica has these records, run: kavka salvage {directory}")
     found = {0: "no problem", 1: "1 problem"}.get(report.problems, f"{report.problems} problems")
-    print(
-        f"{report.partitions} partitions, {report.segments} segments, {report.batches} batches, "
-        f"{report.bytes} bytes: {found}",
-        file=sys.stderr,
+    _write_error(
+        f"{prefix and f'{prefix}: '}{report.partitions} partitions, {report.segments} segments, "
+        f"{report.batches} batches, {report.bytes} bytes: {found}"
     )
-    return 1 if report.problems else 0
-
-
-def _print_finding(finding: "Finding") -> None:
-    if finding.problem:
-        _write(str(finding))
-    else:
-        _write_error(f"note: {finding}")
+    return report.problems
 
 
 def _write(line: str) -> None:

@@ -39,3 +39,12 @@ def test_encrypt_covers_every_broker(data, tmp_path, capsys):
     assert execute(["encrypt", "--encryption-keys", str(keys), str(data)]) == 0
     assert "Rewrote 4 segments" in capsys.readouterr().out
     assert "not encrypted" not in status(data / ".brokers/101")
+
+
+def test_check_covers_every_broker(data, capsys):
+    assert execute(["check", str(data)]) == 0
+    assert capsys.readouterr().err.count("no problem") == 2
+    index = f".brokers/101/orders-0/{0:020}.index"
+    (data / index).unlink()
+    assert execute(["check", str(data)]) == 1
+    assert capsys.readouterr().out == f"{index}: the index is missing\n"
