@@ -51,6 +51,7 @@ def salvage(
     """
     import logging
 
+    from kavka.storage.directories.further import further_with_logs
     from kavka.storage.directories.meta import LogDirectoryError
     from kavka.storage.fs import FileSystem
     from kavka.storage.offline import RewriteError, locked
@@ -60,6 +61,8 @@ def salvage(
         require_own_directories([directory])
     keys = keyring(encryption_keys)
     try:
+        for path, node in further_with_logs(FileSystem(), [directory]).items():
+            click.echo(f"note: broker {node} is not included; run: kavka salvage {path}", err=True)
         with locked(FileSystem(), directory, keys):
             return _salvage_all(directory, names, keys, execute)
     except (RewriteError, LogDirectoryError) as error:

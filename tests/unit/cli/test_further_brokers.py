@@ -48,3 +48,10 @@ def test_check_covers_every_broker(data, capsys):
     (data / index).unlink()
     assert execute(["check", str(data)]) == 1
     assert capsys.readouterr().out == f"{index}: the index is missing\n"
+
+
+def test_salvage_names_the_brokers_that_it_leaves_out(data, capsys):
+    assert execute(["salvage", str(data)]) == 0
+    assert capsys.readouterr().err == (
+        f"note: broker 101 is not included; run: kavka salvage {data}/.brokers/101\n"
+    )
