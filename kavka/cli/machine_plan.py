@@ -20,6 +20,7 @@ from kavka.replication.store.base import MetadataStore, NoNode, StoreError
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.stored_metadata import read_topic_nodes
 from kavka.runtime.loggers import get_logger
+from kavka.storage.directories.further import further_with_logs
 from kavka.storage.directories.meta import LogDirectoryError, read_meta
 from kavka.storage.fs import FileSystem
 
@@ -59,7 +60,7 @@ async def _plan(
                 if each.name == config.inter_broker_listener:
                     addresses[node] = each.host, each.port
     possible = siblings.broker_ids(config, first_id, siblings.COUNT_MAX)
-    own = _stored_ids(config)
+    own, with_logs = _stored_ids(config)
     if first_id in addresses:  # these are the machine's even if its disk has been replaced
         host, port = addresses[first_id]
         own |= {n for n in possible[1:] if addresses.get(n) == (host, port + n - first_id)}
@@ -84,7 +85,7 @@ async def _plan(
     configs = dict(zip(ids, siblings.derive(config, first_id, len(ids)), strict=True))
     for node, derived in configs.items():  # also shows that the previous service has stopped
         _require_free_ports(node, derived)
-    await _retire(store, surplus)
+    await _retire(store, surplus, with_logs)
     return configs
 
 
@@ -106,14 +107,16 @@ def _first_id(config: BrokerConfig) -> int:
     raise ConfigError("broker.id", f"{COUNT} derives the ids from broker.id, so set that too")
 
 
-def _stored_ids(config: BrokerConfig) -> set[int]:
-    """Return the further brokers that have a log directory on this machine."""
+def _stored_ids(config: BrokerConfig) -> tuple[set[int], set[int]]:
+    """Return the further brokers that have a log directory on this machine, and those with logs."""
     found: set[int] = set()
+    with_logs: set[int] = set()
     for directory in config.log_dirs:
         with suppress(OSError):
             names = FileSystem().listdir(os.path.join(directory, SIBLINGS_DIRECTORY))
             found.update(map(int, filter(str.isdecimal, names)))
-    return found
+            with_logs.update(further_with_logs(FileSystem(), [directory]).values())
+    return found, with_logs
 
 
 def _require_free_ports(broker_id: int, config: BrokerConfig) -> None:
@@ -132,11 +135,20 @@ def _require_free_ports(broker_id: int, config: BrokerConfig) -> None:
             ) from None
 
 
-async def _retire(store: MetadataStore, surplus: Collection[int]) -> None:
+async def _retire(store: MetadataStore, surplus: Collection[int], with_logs: set[int]) -> None:
     for node in surplus:
         with suppress(NoNode):
             await store.delete(znodes.known_broker_path(node))
-        log.info(
-            "Retired a broker without replicas; its directory in log.dirs can be deleted path=%s",
-            os.path.join(SIBLINGS_DIRECTORY, str(node)),
-        )
+        path = os.path.join(SIBLINGS_DIRECTORY, str(node))
+        if node in with_logs:
+            log.warning(
+                "Left out a broker whose logs ZooKeeper does not know; keep its directory in "
+                "log.dirs unless you are sure that they are obsolete path=%s",
+                path,
+            )
+        else:
+            log.info(
+                "Retired a broker without replicas; its directory in log.dirs can be deleted "
+                "path=%s",
+                path,
+            )

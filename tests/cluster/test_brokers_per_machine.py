@@ -201,6 +201,18 @@ def test_clashes_are_refused_before_any_broker_starts(machine):
 
 
 @pytest.mark.long
+def test_logs_that_zookeeper_does_not_know_are_not_called_deletable(machine):
+    """ZooKeeper may be empty, outdated or the wrong one."""
+    one = machine()
+    (one.data_dir / ".brokers/101/orders-0").mkdir(parents=True)
+    (one.data_dir / ".brokers/201").mkdir()
+    one.run(1)
+    assert "can be deleted path=.brokers/201" in one.log()
+    assert "can be deleted path=.brokers/101" not in one.log()
+    assert "keep its directory" in one.log()
+
+
+@pytest.mark.long
 def test_a_broker_that_cannot_start_stops_the_service(machine):
     one = machine()
     (one.data_dir / ".brokers/101").mkdir(parents=True)
