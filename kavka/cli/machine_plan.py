@@ -64,6 +64,8 @@ async def _plan(
     if first_id in addresses:  # these are the machine's even if its disk has been replaced
         host, port = addresses[first_id]
         own |= {n for n in possible[1:] if addresses.get(n) == (host, port + n - first_id)}
+        # A retired broker's directory stays, although its id may go to another machine.
+        own -= {n for n, (other, _) in addresses.items() if other != host} - with_logs
 
     ids = possible[: _count(config, [n in own and n in replicas for n in possible])]
     surplus = sorted(own.difference(ids))

@@ -213,6 +213,19 @@ def test_logs_that_zookeeper_does_not_know_are_not_called_deletable(machine):
 
 
 @pytest.mark.long
+def test_the_id_of_a_retired_broker_can_go_to_another_machine(machine):
+    one, other = machine(1).start(), machine(101)
+    (one.data_dir / ".brokers/101").mkdir(parents=True)  # as a retired broker leaves it
+    other.settings["listeners"] = f"PLAINTEXT://127.0.0.2:{other.first_port}"
+    other.start()
+    one.create("t", [101])
+    assert one.stop() == 0
+    assert one.run(1).registered().keys() == {1, 101}
+    assert one.stop() == 0
+    assert "id 101, which belongs to the broker at 127.0.0.2" in one.refusal(2)
+
+
+@pytest.mark.long
 def test_a_broker_that_cannot_start_stops_the_service(machine):
     one = machine()
     (one.data_dir / ".brokers/101").mkdir(parents=True)
