@@ -1,5 +1,7 @@
 """The commands for a stopped broker's files, on a machine with ``brokers.per.machine``."""
 
+import socket
+
 import pytest
 
 from kavka.cli.main import execute
@@ -16,13 +18,21 @@ def data(tmp_path):
     return directory
 
 
-def test_recover_refuses_to_leave_out_a_broker_with_logs(data, capsys):
-    settings = ["--set", f"log.dirs={data}", "--set", "zookeeper.connect=127.0.0.1:1"]
+@pytest.fixture
+def no_zookeeper():
+    """Return an address that refuses connections."""
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield f"127.0.0.1:{reserved.getsockname()[1]}"
+
+
+def test_recover_refuses_to_leave_out_a_broker_with_logs(data, no_zookeeper, capsys):
+    settings = ["--set", f"log.dirs={data}", "--set", f"zookeeper.connect={no_zookeeper}"]
     settings += ["--set", "zookeeper.connection.timeout.ms=100"]
     assert execute(["cluster", "recover", "--brokers", "1,2,3", *settings]) == 1
     assert f"--set broker.id=101 --set log.dirs={data}/.brokers/101" in capsys.readouterr().err
     execute(["cluster", "recover", "--brokers", "1,101", *settings])
-    assert "127.0.0.1:1" in capsys.readouterr().err
+    assert no_zookeeper in capsys.readouterr().err
 
 
 def test_encrypt_covers_every_broker(data, tmp_path, capsys):
