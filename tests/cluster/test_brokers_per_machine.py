@@ -6,6 +6,7 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 from contextlib import suppress
 
 import psutil
@@ -163,6 +164,7 @@ def test_a_hung_broker_is_replaced_but_a_paused_machine_is_not(machine):
     for each in (*paused, hung):
         each.send_signal(signal.SIGSTOP)
     wait_for("the hung broker's end", lambda: has_exited(hung), 60)
+    time.sleep(10)  # the pause must be longer than the limit, too
     for each in paused:
         each.resume()
     for each in (one, two):
