@@ -73,8 +73,8 @@ def _require_further_brokers(config: BrokerConfig, brokers: set[int]) -> None:
             os.path.join(each, SIBLINGS_DIRECTORY, str(missing[0])) for each in config.log_dirs
         )
         raise click.ClickException(
-            f"This machine also has logs of broker {', '.join(map(str, missing))}. List all brokers "
-            "of all machines in --brokers, and run this command for each, as with "
+            f"This machine also has logs of broker {', '.join(map(str, missing))}. List all "
+            "brokers of all machines in --brokers, and run this command for each, as with "
             f"--set broker.id={missing[0]} --set log.dirs={','.join(paths)}"
         )
 
