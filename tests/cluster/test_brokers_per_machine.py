@@ -82,8 +82,9 @@ def machine(zookeeper, tmp_path):
     yield create
     for each in created:
         if each.process is not None:
-            for child in each.brokers().values():
-                child.kill()
+            with suppress(psutil.NoSuchProcess):  # after a failed start
+                for child in each.brokers().values():
+                    child.kill()
             each.kill()
 
 
