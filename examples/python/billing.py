@@ -51,7 +51,7 @@ class Connection:
         errors = []
         self.producer.produce(topic, value, key, on_delivery=lambda error, _: errors.append(error))
         self.producer.flush()
-        if errors != [None]:
+        if errors[0] is not None:
             raise KafkaException(*errors)
 
     def commit(self, offsets):

@@ -3,14 +3,14 @@
 The plan gives each event a number, such as "at the second Produce request". Requests are counted
 for each topic or group, and an event fires at most once for each, so every test ends.
 
-No event breaks a guarantee of Kafka's. Logs and committed offsets are never changed, a partition's
-records stay in order, and group events change the coordinator's state and let it respond.
+No event breaks a guarantee of Kafka's. A partition's records stay in order, and group events change
+the coordinator's state and let it respond. Only ``topic_history.py`` changes logs and offsets.
 """
 
 import asyncio
 import threading
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
@@ -20,11 +20,31 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records import batch
 from kavka.runtime.clock import real_monotonic
 from kavka.testing import events, guest, operations
-from kavka.testing.chaos_plan import LATE_PARTITIONS_MAX, STALL_SECONDS, ChaosPlan, Event, Selection
+from kavka.testing.chaos_plan import (
+    KEEP_GROUP,
+    LATE_PARTITIONS_MAX,
+    STALL_SECONDS,
+    ChaosPlan,
+    Event,
+    Selection,
+)
 from kavka.testing.consequences import Consequences, leader_log
+from kavka.testing.disruptions import Disruptions, Effect
 from kavka.testing.expelled import ExpelledMembers, has_consumer_protocol
-from kavka.testing.fault_rules import DISCONNECT, ERROR, LOSE_RESPONSE, ChaosState, Plan, Rule
-from kavka.testing.targets import ClientRequest, Target
+from kavka.testing.fault_rules import (
+    DISCONNECT,
+    ERROR,
+    LOSE_RESPONSE,
+    ChaosOutcome,
+    ChaosState,
+    Plan,
+    Rule,
+)
+from kavka.testing.interceptor import INTER_BROKER_LISTENER
+from kavka.testing.losses import Losses
+from kavka.testing.records import EncodedRecord
+from kavka.testing.targets import MEMBERSHIP_APIS, ClientRequest, Target
+from kavka.testing.topic_history import TopicHistory
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -36,6 +56,9 @@ _REJOIN_SECONDS: Final = 4.0  # longer than the default heartbeat.interval.ms
 _NOTICE_SECONDS: Final = 0.3  # for a client to act on the response to its heartbeat
 _RESUME_SECONDS: Final = 2.0  # for an application to process its first records after a rebalance
 _GUEST_SECONDS: Final = 1.5  # longer than a stall
+_RESTART_SECONDS: Final = 2.0
+_COMMIT_ATTEMPTS: Final = 3  # librdkafka repeats a commit twice before the application hears of it
+_STARTS_MAX: Final = 3  # with an early rebalance, for each group; a supervisor may go on forever
 _REPORT_SECONDS: Final = 3.0
 _BATCH_BYTES_MAX: Final = 16 << 20
 _FIRST_FETCH_WITH_BATCHES: Final = 4
@@ -49,7 +72,11 @@ _REQUEST_FAULTS: Final = {
     Event.COMMIT_ERROR: Plan(ERROR, "OffsetCommit", error="COORDINATOR_LOAD_IN_PROGRESS"),
     Event.LOST_END_ACK: Plan(LOSE_RESPONSE, "EndTxn"),
     Event.ILLEGAL_GENERATION: Plan(ERROR, "OffsetCommit", error="ILLEGAL_GENERATION"),
+    Event.REBALANCE_AT_COMMIT: Plan(ERROR, "OffsetCommit", error="REBALANCE_IN_PROGRESS"),
+    Event.REFUSED_WRITE: Plan(ERROR, "Produce", error="INVALID_RECORD"),
 }
+_CLASSIC_ONLY: Final = (Event.ILLEGAL_GENERATION, Event.REBALANCE_AT_COMMIT)
+_BACKGROUND: Final = (Event.SMALL_FETCHES, Event.LATE_PARTITIONS, Event.OFFSET_GAPS)
 
 
 class _Group:
@@ -66,6 +93,7 @@ class _Group:
         self.event: Event | None = None
         self.is_expelled_early = False
         self.guest: guest.Guest | None = None
+        self.cut_off: set[str] = set()  # the members not heard from since they lost the coordinator
         self.paused_until = 0.0
         self.busy_until = 0.0  # by then, the effects of its latest event should show
 
@@ -88,14 +116,28 @@ class _Group:
 class ChaosRun:
     """The plan of one seed, and its progress. Thread-safe."""
 
-    def __init__(self, seed: int, selection: Selection, expelled: ExpelledMembers) -> None:
+    def __init__(
+        self,
+        seed: int,
+        selection: Selection,
+        expelled: ExpelledMembers,
+        brokers: Callable[[], Sequence["Broker"]],
+    ) -> None:
         self.selection = selection
         self.is_running = True
         self._seed = seed
         self._expelled = expelled
         self._plan = ChaosPlan(seed, selection)
         self._consequences = Consequences()
-        self._counts: dict[object, Counter[object]] = {}
+        self._brokers = brokers
+        self._disruptions = Disruptions(self._begins)
+        self._history = TopicHistory(self._plan, lambda event, what: self._note(event, None, what))
+        self._losses = Losses()
+        self._failing_commits: Counter[str] = Counter()  # how many more, by group
+        self._clients: set[str] = set()
+        self._restarts: dict[int, tuple[float, set[str]]] = {}  # the end and the clients, by broker
+        self._outdated: dict[str | None, set[str]] = {}  # clients that lack a topic's new partition
+        self._counts: dict[object, Counter[Any]] = {}
         self._groups: dict[str, _Group] = {}
         self._withheld_until: dict[Target, float] = {}
         self._late_partitions = 0
@@ -114,6 +156,7 @@ class ChaosRun:
         with self._lock:
             self._first_reported = len(self._events)
             self._consequences.forget()
+            self._losses.records.clear()
 
     def report(self, duplicates: list[str]) -> dict[str, list[str]]:
         """Return the report's sections on chaos, given the result of :meth:`duplicates`."""
@@ -132,7 +175,8 @@ class ChaosRun:
 
         def on(broker: "Broker") -> list[str]:
             with self._lock:
-                return list(dict.fromkeys(self._consequences.duplicates(broker)))
+                has_losses = bool(self._losses.records)
+                return list(dict.fromkeys(self._consequences.duplicates(broker, has_losses)))
 
         found: list[str] = []
         for broker in brokers:
@@ -140,6 +184,14 @@ class ChaosRun:
                 async with asyncio.timeout(_REPORT_SECONDS):
                     found += await operations.call_on(broker, partial(on, broker))
         return found
+
+    async def outcome(self, brokers: Sequence["Broker"]) -> ChaosOutcome:
+        """Return the latest event, and what has become of rejected records."""
+        with self._lock:
+            fired = list(islice(self._events.values(), self._first_reported, None))
+        latest = [each for each in fired if each not in _BACKGROUND] or fired
+        async with asyncio.timeout(_REPORT_SECONDS):
+            return await self._losses.outcome(brokers, str(latest[-1]) if latest else "")
 
     def settle(self) -> bool:
         """Bring planned expulsions forward, and return whether all groups are past their events."""
@@ -149,48 +201,127 @@ class ChaosRun:
                     group.is_expelled_early |= group.schedule(Event.EXPEL)
             return all(each.busy_until < real_monotonic() for each in self._groups.values())
 
+    # -- the test's own reads and writes --------------------------------------------------------
+
+    def on_read(self, topic: str) -> None:
+        """Note that the test reads a topic's records."""
+        with self._lock:
+            self._losses.on_read(topic)
+
+    async def before_seed(self, topic: str) -> None:
+        """Add a partition to a topic that the test is about to write to, if that is due."""
+        with self._lock:
+            is_due = self._due(Event.ADD_PARTITIONS, topic)
+        if is_due:
+            await self._add_partition(topic)
+
+    async def seed(
+        self,
+        leader: "Broker",
+        topic: str,
+        partition: int,
+        records: list[EncodedRecord],
+        append: Callable[[list[EncodedRecord]], Awaitable[None]],
+    ) -> None:
+        """Let ``append`` write the test's records, and give their partition its history."""
+        target, split = Target(None, topic, partition), Event.OFFSET_GAPS in self._plan.turns
+        with self._lock:
+            self._history.before_use(leader, target)
+        for part in filter(None, (records[:split], records[split:])):
+            await append(part)
+            with self._lock:
+                self._history.after_write(leader, target)
+
+    async def _add_partition(self, topic: str) -> None:
+        with suppress(KafkaError):  # the test has ended, or has stopped a broker
+            await operations.add_partitions(self._brokers(), topic, 1)
+            with self._lock:
+                self._outdated[topic] = set(self._clients)
+            self._note(Event.ADD_PARTITIONS, None, f"topic {topic!r}")
+
     # -- requests -------------------------------------------------------------------------------
 
     def on_request(self, request: ClientRequest) -> Rule | None:
         """Cause the events that are due before a request, and return its fault if it gets one."""
         with self._lock:
+            self._history.on_request(request)
             self._consequences.on_request(request)
-            match request.api:
-                case "Produce" | "Fetch" if (
-                    request.targets and getattr(request.body, "acks", 1) != 0
-                ):
-                    if request.api == "Fetch":
-                        self._before_fetch(request)
-                    topics = sorted({each.topic for each in request.targets if each.topic})
-                    return self._fault(request, [f"topic {each!r}" for each in topics])
-                case "EndTxn" if request.targets:
-                    return self._fault(request, [f"producer {request.body.transactional_id!r}"])
-                case "OffsetCommit" | "TxnOffsetCommit" if request.targets:
-                    subject = f"group {request.body.group_id!r}"
-                    if not (request.body.member_id and self._due(Event.EXPEL_AT_COMMIT, subject)):
-                        return self._fault(request, [subject])
-                    self._disturb(Event.EXPEL_AT_COMMIT, request)
-                case (
-                    "SyncGroup"
-                    | "LeaveGroup"
-                    | "OffsetFetch"
-                    | "Heartbeat"
-                    | "ConsumerGroupHeartbeat"
-                ):
-                    self._follow_group(request)
-            return None
+            fault = self._restart(request) or self._disruptions.fault(request)
+            event, plan, until = fault or self._single_fault(request) or (None, None, 0.0)
+            self._follow_members(request, event)
+            if request.api == "Produce" and request.targets:
+                if event and plan and plan.action in (ERROR, DISCONNECT):
+                    inputs = self._consequences.inputs()
+                    self._losses.on_rejection(event, request, plan.topic, until, inputs)
+                else:
+                    self._losses.on_write(request)
+            return plan and Rule(0, plan)
 
-    def _fault(self, request: ClientRequest, subjects: list[str]) -> Rule | None:
+    def editor(self, request: ClientRequest) -> Callable[[Any], None] | None:
+        """Return a function that must change the response to a request, if there is one."""
+        with self._lock:
+            is_metadata = request.api == "Metadata" and request.is_supported
+            return self._disruptions.metadata_editor() if is_metadata else None
+
+    def _restart(self, request: ClientRequest) -> Effect | None:
+        """Cut off the clients that have read or written. Few libraries can start in an outage."""
+        broker = request.broker
+        if request.api in ("Produce", "Fetch", "OffsetCommit"):
+            if len(self._clients) < _SUBJECTS_MAX:
+                self._clients.add(request.client_id)
+            if self._begins(Event.RESTART, request, f"Broker {broker.node_id}"):
+                end = real_monotonic() + _RESTART_SECONDS
+                self._restarts[broker.node_id] = end, set(self._clients)
+                for each in broker.network.manager.connections:
+                    if each.listener != INTER_BROKER_LISTENER and each.client_id in self._clients:
+                        broker.loop.call_soon(each.close)
+        end, clients = self._restarts.get(broker.node_id, (0.0, set()))
+        is_down = real_monotonic() < end and request.client_id in clients
+        return (Event.RESTART, Plan(DISCONNECT), end) if is_down else None
+
+    def _single_fault(self, request: ClientRequest) -> Effect | None:
+        match request.api:
+            case "Produce" | "Fetch" if request.targets and getattr(request.body, "acks", 1) != 0:
+                if request.api == "Fetch":
+                    self._before_fetch(request)
+                    for each in request.targets:
+                        self._losses.on_read(each.topic)
+                topics = sorted({each.topic for each in request.targets if each.topic})
+                return self._fault(request, [f"topic {each!r}" for each in topics])
+            case "EndTxn" if request.targets:
+                return self._fault(request, [f"producer {request.body.transactional_id!r}"])
+            case "OffsetCommit" | "TxnOffsetCommit" if request.targets:
+                subject = f"group {request.body.group_id!r}"
+                if not (request.body.member_id and self._due(Event.EXPEL_AT_COMMIT, subject)):
+                    return self._fault(request, [subject])
+                self._disturb(Event.EXPEL_AT_COMMIT, request)
+            case (
+                "SyncGroup" | "LeaveGroup" | "OffsetFetch" | "Heartbeat" | "ConsumerGroupHeartbeat"
+            ):
+                self._follow_group(request)
+        return None
+
+    def _fault(self, request: ClientRequest, subjects: list[str]) -> Effect | None:
+        if request.api == "OffsetCommit" and self._failing_commits[subjects[0]]:
+            self._failing_commits[subjects[0]] -= 1
+            return Event.COMMIT_ERROR, _REQUEST_FAULTS[Event.COMMIT_ERROR], 0.0
+        for _, topic, _ in request.targets if request.api == "Fetch" else ():
+            if request.client_id in self._outdated.get(topic, ()):
+                # A leader change makes it refresh its metadata now, instead of in five minutes.
+                self._outdated[topic].remove(request.client_id)
+                return Event.ADD_PARTITIONS, _REQUEST_FAULTS[Event.FETCH_ERROR], 0.0
         for event, plan in _REQUEST_FAULTS.items():
             if plan.api != request.api:
                 continue
-            if event is Event.ILLEGAL_GENERATION and (
+            if event in _CLASSIC_ONLY and (
                 not request.body.member_id or has_consumer_protocol(request)
             ):
                 continue
             if due := [each for each in subjects if self._due(event, each)]:
                 self._note(event, request, " and ".join(due))
-                return Rule(0, plan)
+                if event is Event.COMMIT_ERROR and self._plan.release >= 7:
+                    self._failing_commits[due[0]] = _COMMIT_ATTEMPTS - 1
+                return event, plan, 0.0
         return None
 
     def _follow_group(self, request: ClientRequest) -> None:
@@ -205,6 +336,8 @@ class ChaosRun:
             if request.api == "LeaveGroup" or epoch < 0:
                 group.has_records, group.busy_until = False, 0.0
                 guest.remove(request.broker, name, events.CHAOS_GUEST)  # a test may expect Empty
+                if self._plan.release >= 7:
+                    self._await_restart(name, group)
             elif request.api in ("SyncGroup", "OffsetFetch"):
                 if group.event is None:
                     group.paused_until = 0.0
@@ -216,6 +349,35 @@ class ChaosRun:
                 self._disturb(event, request)
             elif group.guest is not None and group.guest.coordinator is not request.broker:
                 guest.remove(request.broker, name, events.CHAOS_GUEST)
+
+    def _follow_members(self, request: ClientRequest, event: Event | None) -> None:
+        """End the sessions of consumers that closed in an outage, as soon as their successor joins.
+
+        They could not leave their group, and no test waits 45 seconds for a session to time out.
+        """
+        broker, named = request.broker, {each.group for each in request.targets}
+        for name, group in self._groups.items():
+            if broker.groups.registry.status(name) is not ErrorCode.NONE:
+                continue
+            if event is Event.RESTART or (event is Event.COORDINATOR_MOVE and name in named):
+                group.cut_off = {each.member_id for each in events.status_on(broker, name).members}
+            elif group.cut_off and name in named and request.api in MEMBERSHIP_APIS:
+                body = request.body
+                group.cut_off.discard(getattr(body, "member_id", ""))
+                is_new = request.api == "JoinGroup" and not body.member_id
+                if is_new or getattr(body, "member_epoch", 1) == 0:
+                    events.remove_members(broker, self._expelled, name, list(group.cut_off))
+                    group.cut_off.clear()
+
+    def _await_restart(self, name: str, group: _Group) -> None:
+        """Plan another early rebalance, since only a later start has any state to restore."""
+        group.event, group.paused_until = None, 0.0
+        if Event.EARLY_REBALANCE in group.had and self._count("starts", name) >= _STARTS_MAX:
+            return
+        group.had.discard(Event.EARLY_REBALANCE)
+        clients = {client for client, _ in group.readers}
+        for key in [each for each in self._counts.get("fetches", ()) if each[0] in clients]:
+            del self._counts["fetches"][key]
 
     def _disturb(self, event: Event, request: ClientRequest) -> None:
         broker, name = request.broker, request.body.group_id
@@ -277,6 +439,7 @@ class ChaosRun:
                 fetched[target].records = b""
             for target in due:
                 changed |= self._shorten(request, target, fetched[target])
+                self._losses.on_delivery(target, request.fetch_offsets[target])
                 self._consequences.on_delivery(request, target, fetched[target].records)
             self._after_delivery(request, {each.topic for each in due})
         return changed
@@ -313,6 +476,9 @@ class ChaosRun:
         for topic in topics:
             if self._due(Event.STALL, topic):
                 self._withheld_until[Target(topic=topic)] = now + STALL_SECONDS
+            if topic and self._due(Event.ADD_PARTITIONS, topic):
+                for controller in self._brokers()[:1]:
+                    asyncio.run_coroutine_threadsafe(self._add_partition(topic), controller.loop)
         readers = {(request.client_id, topic) for topic in topics}
         for name, group in self._groups.items():
             if group.readers & readers:
@@ -327,6 +493,11 @@ class ChaosRun:
         """Count an occasion for an event, and return whether it is the planned one."""
         return self._count(event, subject) == self._plan.turns.get(event)
 
+    def _begins(self, event: Event, request: ClientRequest, subject: str) -> bool:
+        if is_due := self._due(event, subject):
+            self._note(event, request, subject)
+        return is_due
+
     def _count(self, kind: object, subject: object) -> int:
         """Count an occasion and return its number, or 0 if there are too many subjects."""
         counts = self._counts.setdefault(kind, Counter())
@@ -334,16 +505,19 @@ class ChaosRun:
             counts[subject] += 1
         return counts[subject]
 
-    def _note(self, event: Event, request: ClientRequest, *details: object) -> None:
-        self._consequences.on_event(event, request)
-        group = self._groups.get(getattr(request.body, "group_id", ""))
-        if group is not None and event is not Event.COMMIT_ERROR:
-            group.busy_until = real_monotonic() + _REJOIN_SECONDS
-        if len(self._events) < _EVENTS_KEPT:
-            text = f"{event.value[1].format(*details)} (client {request.client_id!r})"
-            self._events[text] = event
-            if event is Event.EXPEL and group is not None and group.is_expelled_early:
-                self._early.add(text)
+    def _note(self, event: Event, request: ClientRequest | None, *details: object) -> None:
+        text, group = event.value[1].format(*details), None
+        with self._lock:
+            if request is not None:
+                self._consequences.on_event(event, request)
+                text += f" (client {request.client_id!r})"
+                group = self._groups.get(getattr(request.body, "group_id", ""))
+            if group is not None and event not in KEEP_GROUP:
+                group.busy_until = real_monotonic() + _REJOIN_SECONDS
+            if len(self._events) < _EVENTS_KEPT:
+                self._events[text] = event
+                if event is Event.EXPEL and group is not None and group.is_expelled_early:
+                    self._early.add(text)
 
 
 def _first_records(data: memoryview, offset: int, count: int) -> bytes | None:

@@ -9,13 +9,26 @@ from typing import Final, NamedTuple, TypeAlias
 Names: TypeAlias = str | Collection[str]
 """Several names, or one string in which commas separate them."""
 
-RANDOM_SEEDS: Final = range(6_000_000, 7_000_000)
-"""The seeds that can yield every event. Tests pin the others, so those keep the plans of 0.5.0."""
+ALL: Final = "all"
+_FIRST_RELEASE, _RELEASE = 5, 7  # raise the second when a release adds or changes an event
+
+
+def seeds_of(release: int) -> range:
+    """Return the seeds that behave as in release 0.N. All other seeds behave as in 0.5.
+
+    Tests pin seeds, so each release draws from a million of its own, far from the usual choices.
+    """
+    first: int = release * 10**release
+    return range(first, first + 1_000_000)
+
+
+RANDOM_SEEDS: Final = seeds_of(_RELEASE)
 
 LATE_PARTITIONS_MAX: Final = 8  # per topic
 STALL_SECONDS: Final = 1.2  # longer than the usual poll timeout
 _LATE_SECONDS: Final = (0.0, 0.0, 0.15, 0.3)
 _TURNS: Final = (1, 1, 1, 2, 2, 3, 4, 6)  # mostly early, since a short test sends few requests
+_EARLIER_TURNS: Final = (1, 1, 1, 1, 2, 3)  # for the events since 0.7
 
 
 class Event(Enum):
@@ -39,12 +52,35 @@ class Event(Enum):
     ANOTHER_MEMBER = 0.4, "Another member joined {} for a while, to take its share of partitions"
     EARLY_REBALANCE = 0.3, "A rebalance of {} began before it had received a record"
     ILLEGAL_GENERATION = 0.4, "A commit of {} failed with ILLEGAL_GENERATION: it missed a rebalance"
+    REBALANCE_AT_COMMIT = 0.25, "A commit of {} failed with REBALANCE_IN_PROGRESS"
+    COORDINATOR_MOVE = 0.35, "The coordinator of {} was unavailable for a second, as in a move"
+    SLOW_JOIN = 0.25, "Joining {} took 3 s, as it does with Kafka's default settings"
+    SLOW_ACK = 0.3, "Writes to {} were acknowledged up to 2.5 s late"
+    WRITE_TIMEOUT = 0.3, "Writes to {} failed with a retriable error for 6 s"
+    REFUSED_WRITE = 0.35, "A write to {} was refused for good, with INVALID_RECORD"
+    RESTART = 0.35, "{} closed its connections and served nothing for 2 s, as in a restart"
+    NO_LEADER = 0.3, "The partitions of {} had no leader for 1.5 s"
+    UNKNOWN_TOPIC = 0.3, "The metadata lacked {} for 0.5 s, as just after its creation"
+    LOG_START = 0.3, "The offsets of {} did not start at 0"
+    OFFSET_GAPS = 0.4, "Transaction markers followed the records of {}"
+    OUT_OF_RANGE = 0.3, "Retention had deleted the start of {}, beyond any committed offset"
+    OFFSETS_EXPIRED = 0.25, "The committed offsets of {} expired while it had no members"
+    ADD_PARTITIONS = 0.3, "A partition was added to {}"
 
     def __str__(self) -> str:
         return self.name.lower().replace("_", "-")
 
 
-_SINCE_0_6: Final = (Event.ANOTHER_MEMBER, Event.EARLY_REBALANCE, Event.ILLEGAL_GENERATION)
+KEEP_GROUP: Final = (Event.COMMIT_ERROR, Event.COORDINATOR_MOVE, Event.SLOW_JOIN)
+"""The events at a group's requests that cause no rebalance."""
+
+_FIRST_EVENTS: Final = {Event.ANOTHER_MEMBER: 6, Event.REBALANCE_AT_COMMIT: 7}  # of each release
+_OPTIONAL: Final = frozenset(
+    {Event.WRITE_TIMEOUT, Event.REFUSED_WRITE, Event.RESTART, Event.NO_LEADER, Event.UNKNOWN_TOPIC}
+    | {Event.LOG_START, Event.OFFSET_GAPS, Event.OUT_OF_RANGE, Event.OFFSETS_EXPIRED}
+    | {Event.ADD_PARTITIONS}
+)
+"""The events that a correct test can notice. They are off unless selected."""
 
 
 class Selection(NamedTuple):
@@ -69,7 +105,7 @@ class Selection(NamedTuple):
                 raise ValueError(f"the chaos option {field!r} takes names, not {given!r}")
             parsed[field] = tuple(names)
         selection, known = cls(**parsed), sorted(map(str, Event))
-        for name in selection.events + selection.exclude:
+        for name in (*(each for each in selection.events if each != ALL), *selection.exclude):
             if name not in known:
                 raise ValueError(f"unknown chaos event {name!r}; the events are {', '.join(known)}")
         return selection
@@ -99,11 +135,21 @@ class ChaosPlan:
         """The number of the occasion on which each event fires."""
         self.fetch_records = 0  # per partition; 0: no limit
         self.lateness = [0.0] * LATE_PARTITIONS_MAX
-        has_all_events = seed in RANDOM_SEEDS
-        random = Random(seed - RANDOM_SEEDS.start if has_all_events else seed)
+        self.release = since = _FIRST_RELEASE
+        """The release whose events the seed has, and whose behaviour they keep."""
+        for release in range(_FIRST_RELEASE + 1, _RELEASE + 1):
+            if seed in seeds_of(release):
+                self.release, seed = release, seed - seeds_of(release).start
+                break
+        if has_all := ALL in selection.events:
+            self.release = max(self.release, 7)  # the first one with this word
+        random = Random(seed)
         for event in Event:
+            since = _FIRST_EVENTS.get(event, since)
             named = str(event) in selection.events  # then every seed has it
-            allowed = (named or not selection.events) and str(event) not in selection.exclude
+            is_drawn = has_all or not (selection.events or event in _OPTIONAL)
+            allowed = named or (is_drawn and since <= self.release)
+            allowed &= str(event) not in selection.exclude
             if event is Event.SMALL_FETCHES:
                 count = random.choice((0, 1, 1, 2, 3)) or int(named)
                 self.fetch_records = count if allowed else 0
@@ -111,6 +157,7 @@ class ChaosPlan:
                 lateness = random.choices(_LATE_SECONDS, k=LATE_PARTITIONS_MAX)
                 self.lateness = lateness if allowed else self.lateness
             else:
-                turn = random.choice(_TURNS) if random.random() < event.value[0] else int(named)
-                if turn and allowed and (named or has_all_events or event not in _SINCE_0_6):
+                turns = _TURNS if since < 7 else _EARLIER_TURNS
+                turn = random.choice(turns) if random.random() < event.value[0] else int(named)
+                if turn and allowed:
                     self.turns[event] = turn

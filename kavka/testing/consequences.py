@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.records import batch
 from kavka.protocol.topics import TopicPartition
-from kavka.testing.chaos_plan import Event
+from kavka.testing.chaos_plan import KEEP_GROUP, Event
 from kavka.testing.targets import ClientRequest, Target
 
 if TYPE_CHECKING:
@@ -21,14 +21,15 @@ _ENTRIES_MAX: Final = 10_000  # per table; later subjects get no explanation
 _SCANNED_BYTES: Final = 4 << 20  # per partition; events fire early
 _BATCH_BYTES_MAX: Final = 16 << 20
 _LATEST: Final = -1  # the timestamp with which ListOffsets asks for the end offset
-_DISCONNECTS: Final = (Event.LOST_ACK, Event.LOST_WRITE, Event.LOST_END_ACK)
+_DISCONNECTS: Final = (Event.LOST_ACK, Event.LOST_WRITE, Event.LOST_END_ACK, Event.RESTART)
 _LIBRDKAFKA, _KAFKAJS = "librdkafka", "KafkaJS"
 
 _NOT_IDEMPOTENT: Final = (
     "Unless the application sent it twice, the producer retried without idempotence: set "
     "enable.idempotence=true. If its library has no such setting, tolerate duplicates, or exclude "
-    "lost-ack and lost-write"
+    "lost-ack and lost-write. This explains no missing record"
 )
+_ALSO_LOST: Final = "Other records were lost, so look into that first"
 _NEW_EPOCH: Final = "The producer sent it again under a new epoch, which no broker can recognize"
 _LIBRDKAFKA_4953: Final = (
     f"{_NEW_EPOCH}. This is the client bug librdkafka#4953, on Kafka too: set max.in.flight=1"
@@ -79,7 +80,7 @@ class Consequences:
         self._readers: dict[tuple[str, Target], _Reader] = {}
         self._latest_groups: dict[tuple[str, Target], str | None] = {}
         self._sending_offsets: dict[str, str] = {}  # client ids by transactional id
-        self._findings: dict[object, str] = {}
+        self._findings: dict[tuple[object, ...], str] = {}
 
     def forget(self) -> None:
         """Drop what has been found so far."""
@@ -98,14 +99,23 @@ class Consequences:
         ]
         return [*hanging, *self._findings.values()]
 
-    def duplicates(self, broker: "Broker") -> Iterator[str]:
+    def inputs(self) -> dict[Target, int]:
+        """Return the end of the records that each group has received in each partition."""
+        return {
+            key[1]._replace(group=self._latest_groups.get(key)): reader.sent_until
+            for key, reader in self._readers.items()
+            if reader.start < reader.sent_until
+        }
+
+    def duplicates(self, broker: "Broker", has_losses: bool) -> Iterator[str]:
         """Describe the batches that a broker has stored twice. Must run on its event loop."""
+        has_losses |= any(key[0] is _SKIPPED for key in self._findings)
         for (client, target), writer in self._writers.items():
             if client not in self._disconnected or (log := leader_log(broker, target)) is None:
                 continue
             if found := _first_duplicate(log, writer):
                 first, second = found
-                cause = _NOT_IDEMPOTENT
+                cause = _ALSO_LOST if has_losses else _NOT_IDEMPOTENT
                 if first.producer_id >= 0:
                     is_known = self._libraries.get(client) == _LIBRDKAFKA
                     cause = _LIBRDKAFKA_4953 if is_known else _NEW_EPOCH
@@ -117,7 +127,7 @@ class Consequences:
         client = request.client_id
         if event in _DISCONNECTS:
             _put(self._disconnected, client, None)
-        elif event is not Event.COMMIT_ERROR and hasattr(request.body, "group_id"):
+        elif event not in KEEP_GROUP and hasattr(request.body, "group_id"):
             _put(self._disturbed, request.body.group_id, None)
         if event is Event.LOST_ACK:
             for writer, log in self._written(request):
@@ -209,7 +219,7 @@ class Consequences:
                 reader.group = None
             reader.latest = None
 
-    def _find(self, key: object, client: str, text: str) -> None:
+    def _find(self, key: tuple[object, ...], client: str, text: str) -> None:
         _put(self._findings, key, f"{text} (client {client!r})")
 
 

@@ -15,7 +15,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.loggers import RATE_LIMIT
 from kavka.testing import events, operations
 from kavka.testing.events import GroupStatus
-from kavka.testing.fault_rules import ChaosState, Plan, State
+from kavka.testing.fault_rules import ChaosOutcome, ChaosState, Plan, State
 from kavka.testing.operations import GroupOffset
 from kavka.testing.records import EncodedRecord, Record
 from kavka.testing.report import describe_cluster
@@ -48,6 +48,14 @@ class Control(Protocol):
 
     def records(self, topic: str) -> list[Record]: ...
 
+    def add_partitions(self, topic: str, count: int = 1) -> None: ...
+
+    def delete_records(
+        self, topic: str, before: int | None = None, partition: int | None = None
+    ) -> None: ...
+
+    def add_marker(self, topic: str, partition: int = 0) -> None: ...
+
     def configure_group(self, group: str, configs: Mapping[str, str]) -> None: ...
 
     def group_offsets(self, group: str, topic: str | None) -> list[GroupOffset]: ...
@@ -77,6 +85,8 @@ class Control(Protocol):
     def stop_chaos(self) -> None: ...
 
     def chaos(self) -> ChaosState: ...
+
+    def chaos_outcome(self) -> ChaosOutcome: ...
 
     def report(self) -> dict[str, list[str]]: ...
 
@@ -154,10 +164,23 @@ class LocalControl:
         self.run(operations.create_topic, name, partitions, replication_factor, configs)
 
     def seed(self, topics: Mapping[str, Sequence[EncodedRecord]]) -> None:
-        self.run(operations.seed, topics)
+        self.run(operations.seed, topics, self._interceptor.chaos)
 
     def records(self, topic: str) -> list[Record]:
+        if (chaos := self._interceptor.chaos) is not None:
+            chaos.on_read(topic)
         return self.run(operations.records, topic)
+
+    def add_partitions(self, topic: str, count: int = 1) -> None:
+        self.run(operations.add_partitions, topic, count)
+
+    def delete_records(
+        self, topic: str, before: int | None = None, partition: int | None = None
+    ) -> None:
+        self.run(operations.delete_records, topic, before, partition)
+
+    def add_marker(self, topic: str, partition: int = 0) -> None:
+        self.run(operations.add_marker, topic, partition)
 
     def configure_group(self, group: str, configs: Mapping[str, str]) -> None:
         self.run(operations.configure_group, group, configs)
@@ -202,8 +225,8 @@ class LocalControl:
             seed = Random().choice(RANDOM_SEEDS)
         if type(seed) is not int:
             raise ValueError(f"the seed must be an integer, not {seed!r}")
-        chaos = ChaosRun(seed, Selection.parse(**selection), self._interceptor.expelled)
-        self._interceptor.set_chaos(chaos)
+        chosen, expelled = Selection.parse(**selection), self._interceptor.expelled
+        self._interceptor.set_chaos(ChaosRun(seed, chosen, expelled, self._brokers))
         return seed
 
     def mark_chaos(self) -> None:
@@ -221,6 +244,10 @@ class LocalControl:
     def chaos(self) -> ChaosState:
         chaos = self._interceptor.chaos
         return ChaosState(None, []) if chaos is None else chaos.state()
+
+    def chaos_outcome(self) -> ChaosOutcome:
+        chaos = self._interceptor.chaos
+        return self.run(chaos.outcome) if chaos and self._brokers() else ChaosOutcome()
 
     def report(self) -> dict[str, list[str]]:
         sections = {"topics": ["unknown: no broker is running"], "groups": []}

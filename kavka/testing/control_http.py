@@ -117,6 +117,12 @@ class _Handler(BaseHTTPRequestHandler):
         match self.command, path:
             case "POST", ["topics"]:
                 self._create_topic(**body)
+            case "POST", ["topics", topic, "partitions"]:
+                control.add_partitions(topic, **body)
+            case "POST", ["topics", topic, "delete-records"]:
+                control.delete_records(topic, **body)
+            case "POST", ["topics", topic, "marker"]:
+                control.add_marker(topic, **body)
             case "POST", ["seed"]:
                 control.seed({topic: _seeds(topic, items) for topic, items in body.items()})
             case "GET", ["records", topic]:
@@ -148,6 +154,8 @@ class _Handler(BaseHTTPRequestHandler):
                 return {"settled": control.settle_chaos()}
             case "GET", ["chaos"]:
                 return control.chaos()._asdict()
+            case "GET", ["chaos", "outcome"]:
+                return control.chaos_outcome()._asdict()
             case "DELETE", ["chaos"]:
                 control.stop_chaos()
             case "GET", ["report"]:
@@ -236,7 +244,7 @@ def _refuse_unused_input(method: str, path: list[str], query: str, body: Mapping
     for name, _ in parse_qsl(query, keep_blank_values=True):
         raise _HttpError(400, f"unknown parameter {name!r}")
     match method, path:
-        case "POST", ["topics" | "seed" | "clock" | "faults" | "chaos"]:
+        case "POST", ["topics", *_] | ["seed" | "clock" | "faults" | "chaos"]:
             return  # these routes check their fields themselves
         case "POST", ["groups", _, "config" | "expel" | "redeliver" | "offsets"]:
             return

@@ -32,7 +32,8 @@ class Chaos:
 
         Args:
             seed: Selects the events, and the requests at which they fire.
-            events: Plan exactly the events with these names, such as ``"lost-ack"``.
+            events: Plan exactly the events with these names, such as ``"lost-ack"``. With
+                ``"all"``, the seed draws from all events, also those that are off by default.
             exclude: Drop these events from the plan.
             clients: Disturb only these client ids, in which ``*`` matches any text.
             exclude_clients: Spare these client ids. They still take part in rebalances.
@@ -55,7 +56,7 @@ class Chaos:
 
 
 class EventMethods:
-    """The methods of the test brokers that cause events in groups and transactions.
+    """The methods of the test brokers that cause events in topics, groups and transactions.
 
     Consumers notice an event with their next heartbeat or commit.
     """
@@ -177,6 +178,38 @@ class EventMethods:
             KafkaError: If the group has no such member.
         """
         self.control.expel(group, member)
+
+    def add_partitions(self, topic: str, count: int = 1) -> None:
+        """Add ``count`` partitions to a topic. Clients notice when they refresh their metadata.
+
+        Raises:
+            KafkaError: If the topic does not exist.
+        """
+        self.control.add_partitions(topic, count)
+
+    def delete_records(
+        self, topic: str, before: int | None = None, *, partition: int | None = None
+    ) -> None:
+        """Delete a topic's oldest records, as retention does. Committed offsets stay as they are.
+
+        Args:
+            topic: The topic's name.
+            before: The new log start offset. By default, all records are deleted.
+            partition: Change only this partition.
+
+        Raises:
+            KafkaError: If a partition does not exist or ends before that offset, or if the topic's
+                ``cleanup.policy`` is only ``compact``. Nothing is deleted then.
+        """
+        self.control.delete_records(topic, before, partition)
+
+    def add_marker(self, topic: str, partition: int = 0) -> None:
+        """Append a transaction marker, which takes an offset that no consumer receives.
+
+        Raises:
+            KafkaError: If the partition does not exist.
+        """
+        self.control.add_marker(topic, partition)
 
     def fence_producer(self, transactional_id: str) -> None:
         """Fence a producer and abort its transaction, as a second instance of it would.

@@ -74,6 +74,15 @@ class ChaosState(NamedTuple):
         return [f"Seed {self.seed}", *(self.events or ["No event fired"])]
 
 
+class ChaosOutcome(NamedTuple):
+    """The facts on chaos by which a test's result is judged and grouped."""
+
+    last_event: str = ""
+    lost: str = ""  # describes a record that was turned away and never stored
+    is_final: bool = False  # its producer is no longer retrying
+    ignored: str = ""  # shows that the application went on regardless
+
+
 class State(NamedTuple):
     """The counters of a fault.
 

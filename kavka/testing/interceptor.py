@@ -160,6 +160,8 @@ class _InterceptedService:
                 return self._inject(rule, request, connection)
             if chaos and key == _FETCH:
                 return self._shape(chaos, request, connection)
+            if chaos and (edit := chaos.editor(request)):
+                return self._edit(request, self._forward(key, connection, frame), edit)
         return self._record(key, _version(frame), self._forward(key, connection, frame))
 
     def encode(self, pending: Pending) -> "EncodedResponse":

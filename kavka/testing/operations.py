@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.groups.share.group import ShareGroup
     from kavka.config.group import GroupConfig
+    from kavka.replication.partition import Partition
+    from kavka.testing.chaos import ChaosRun
 
 T = TypeVar("T")
 
@@ -32,6 +34,7 @@ _SETTLE_SECONDS: Final = 5.0
 _POLL_SECONDS: Final = 0.002
 _READ_BYTES: Final = 1 << 20
 _BATCH_RECORDS: Final = 1_000
+_MARKER_PRODUCER_ID: Final = 2**62  # no broker hands it out
 
 
 class GroupOffset(NamedTuple):
@@ -69,12 +72,80 @@ async def create_topic(
     (created,) = await brokers[0].controller.create_topics([topic], timeout_ms=TIMEOUT_MS)
     if created.error is not None:
         raise created.error
+    await _wait_for_leaders(brokers, name, created.partitions)
+
+
+async def add_partitions(brokers: Sequence["Broker"], topic: str, count: int) -> None:
+    """Add partitions and wait until all brokers know their leaders. Raises KafkaError."""
+    from kavka.replication.controller.operations import NewPartitions
+
+    if type(count) is not int or count < 1:
+        raise ValueError(f"count must be an integer of at least 1, not {count!r}")
+    new = NewPartitions(topic, len(_partitions(brokers, topic)) + count)
+    outcomes = await brokers[0].controller.create_partitions([new], timeout_ms=TIMEOUT_MS)
+    if (error := outcomes[topic]) is not None:
+        raise error
+    await _wait_for_leaders(brokers, topic, new.total)
+
+
+async def _wait_for_leaders(brokers: Sequence["Broker"], topic: str, partitions: int) -> None:
     for broker in brokers:
-        has_leaders = partial(broker.metadata.has_leaders, name, range(created.partitions))
+        has_leaders = partial(broker.metadata.has_leaders, topic, range(partitions))
         await run_on(broker, broker.metadata.wait_until(has_leaders, TIMEOUT_MS / 1000))
 
 
-async def seed(brokers: Sequence["Broker"], topics: Mapping[str, Sequence[EncodedRecord]]) -> None:
+async def delete_records(
+    brokers: Sequence["Broker"], topic: str, before: int | None, partition: int | None
+) -> None:
+    """Advance the log start offset of one partition, or of all. Raises KafkaError."""
+    if before is not None and (type(before) is not int or before < 0):
+        raise ValueError(f"before must be an integer of at least 0, not {before!r}")
+    leaders = [
+        (leader, leader.replicas.partition(topic, index))
+        for index in (_partitions(brokers, topic) if partition is None else [partition])
+        for leader in [await _settled_leader(brokers, topic, index, 0)]
+    ]
+    if short := [each.index for _, each in leaders if each.high_watermark < (before or 0)]:
+        problem = f"partition {short[0]} of {topic!r} ends before offset {before}"
+        raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, problem)
+    for leader, replica in leaders:
+        await run_on(leader, _delete_records(leader, replica, -1 if before is None else before))
+
+
+async def _delete_records(leader: "Broker", replica: "Partition", before: int) -> None:
+    start, saved = replica.delete_records_before(before), asyncio.Event()
+    leader.purgatory.notify(replica)
+    leader.logs.checkpoint_start(replica.log, saved.set)
+    await wait_until(
+        lambda: saved.is_set() and replica.low_watermark(leader.metadata.brokers) >= start
+    )
+
+
+async def add_marker(brokers: Sequence["Broker"], topic: str, partition: int) -> None:
+    """Append a transaction marker and wait until it is replicated. Raises KafkaError."""
+    leader = await find_leader(brokers, topic, partition)
+    end = await call_on(leader, partial(append_marker, leader, topic, partition))
+    await run_on(leader, _replicated(leader, topic, partition, end))
+
+
+def append_marker(leader: "Broker", topic: str, partition: int) -> int:
+    """Append the commit marker of a transaction without records, and return the end offset."""
+    from kavka.protocol.records.control import ControlType, EndTxnMarker, build_end_txn_marker
+
+    marker = build_end_txn_marker(
+        EndTxnMarker(ControlType.COMMIT, 0),
+        producer_id=_MARKER_PRODUCER_ID,
+        producer_epoch=0,
+        timestamp=leader.clock.wall_ms(),
+    )
+    return leader.replicas.append_internal(topic, partition, bytearray(marker)).last_offset + 1
+
+
+async def seed(
+    brokers: Sequence["Broker"],
+    topics: Mapping[str, Sequence[EncodedRecord]],
+    chaos: "ChaosRun | None" = None,
+) -> None:
     """Append records, creating their topics if necessary. Raises KafkaError."""
     from kavka.client.partitioner import Partitioner
 
@@ -87,6 +158,8 @@ async def seed(brokers: Sequence["Broker"], topics: Mapping[str, Sequence[Encode
                 if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:  # a client was faster
                     raise
                 await wait_until(partial(_has_topic, brokers[0], topic))
+        if chaos is not None:
+            await chaos.before_seed(topic)
         partition_of = Partitioner(_partitions(brokers, topic)).partition_of
         by_partition: defaultdict[int, list[EncodedRecord]] = defaultdict(list)
         for record in records:
@@ -96,7 +169,9 @@ async def seed(brokers: Sequence["Broker"], topics: Mapping[str, Sequence[Encode
             for start in range(0, len(assigned), _BATCH_RECORDS):
                 leader = await find_leader(brokers, topic, partition)
                 batch = assigned[start : start + _BATCH_RECORDS]
-                await run_on(leader, _append(leader, topic, partition, batch))
+                append = partial(_append, leader, topic, partition)
+                work = chaos.seed(leader, topic, partition, batch, append) if chaos else None
+                await run_on(leader, work or append(batch))
 
 
 async def records(brokers: Sequence["Broker"], topic: str) -> list[Record]:
@@ -131,10 +206,12 @@ async def _append(
         base_offset=0,
     )
     info = broker.replicas.append_internal(topic, partition, bytearray(batch))
+    await _replicated(broker, topic, partition, info.last_offset + 1)
+
+
+async def _replicated(broker: "Broker", topic: str, partition: int, end: int) -> None:
     replicated: asyncio.Future[ErrorCode] = broker.loop.create_future()
-    broker.replicas.when_replicated(
-        topic, partition, info.last_offset + 1, TIMEOUT_MS, replicated.set_result
-    )
+    broker.replicas.when_replicated(topic, partition, end, TIMEOUT_MS, replicated.set_result)
     code = await replicated
     if code is not ErrorCode.NONE:
         raise KafkaError(code)

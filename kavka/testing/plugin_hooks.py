@@ -8,6 +8,7 @@ import os
 import re
 import shlex
 import sys
+from collections import Counter
 from collections.abc import Generator
 from contextlib import suppress
 from hashlib import sha256
@@ -24,8 +25,9 @@ _RUN: Final = "_kavka_chaos_run"
 _MARKED: Final = "_kavka_chaos_marked"
 _SEED: Final = "_kavka_chaos_seed"
 _QUIET_TESTS_SHOWN: Final = 10  # without -v
+_SIGNATURE_LENGTH: Final = 120
 _SELECTORS: Final = {
-    "events": "Run chaos with exactly these events.",
+    "events": "Run chaos with exactly these events, or with 'all' let the seeds draw from all.",
     "exclude": "Leave these events out of any chaos.",
     "clients": "Run chaos only for these client ids, in which * matches any text.",
     "exclude_clients": "Spare these client ids any chaos.",
@@ -197,7 +199,7 @@ def pytest_runtest_call(item: pytest.Item) -> None:
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+def pytest_runtest_makereport(item: pytest.Item, call: Any) -> Generator[None, Any, None]:
     """Add the brokers' state to a failed test's report, and count the events of chaos."""
     report = (yield).get_result()
     if report.when == "teardown":
@@ -211,6 +213,8 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
     for broker in _brokers(item):
         seed = _chaos_seeds(item).get(broker)
         try:
+            if seed is not None:
+                _judge(report, call, broker)
             text = broker.report() if report.failed else ""
             if seed is not None:
                 report.kavka_events += len(broker.control.chaos().events)
@@ -226,6 +230,39 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
             _keep_seed(item, None)
 
 
+def _judge(report: Any, call: Any, broker: "BrokerFixture") -> None:
+    """Correct the result of a test that has lost a record, and note the cause of a failure.
+
+    An application must not go on as if the record were stored, so its test is expected to fail.
+    """
+    if report.skipped or hasattr(report, "wasxfail"):
+        return
+    event, lost, is_final, ignored = "", "", False, ""
+    with suppress(Exception):  # the test may have stopped or paused a broker
+        event, lost, is_final, ignored = broker.control.chaos_outcome()
+    if ignored or (report.passed and is_final):
+        problem = f"{lost}, but {ignored or 'the test passed'}"
+        if report.passed:
+            report.outcome, report.longrepr = "failed", problem
+        report.sections.append(("Kavka: a lost record", f"{problem}. Check each write's result."))
+        report.kavka_failure = ["A lost record went unnoticed", event]
+    elif report.failed and lost:
+        report.outcome, report.wasxfail = "skipped", f"{lost}, and the application stopped"
+    elif report.failed:
+        report.kavka_failure = [_signature(call.excinfo), event]
+
+
+def _signature(excinfo: Any) -> str:
+    """Describe an exception without the details that differ from seed to seed."""
+    if excinfo is None:
+        return "A failure"
+    if excinfo.errisinstance(AssertionError):
+        place = excinfo.traceback[-1]
+        return f"AssertionError at {os.path.basename(place.path)}:{place.lineno + 1}"
+    line = excinfo.exconly().partition("\n")[0].partition(". ")[0]
+    return re.sub(r"\b\d+\b", "N", line)[:_SIGNATURE_LENGTH]
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_teardown(item: pytest.Item) -> None:
     """End the test's chaos before its fixtures close their clients."""
@@ -236,12 +273,16 @@ def pytest_runtest_teardown(item: pytest.Item) -> None:
 
 
 def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:
-    """Count the events of chaos, and name the tests in which none fired."""
+    """Count the events of chaos, name the tests in which none fired, and group the failures."""
     counts: dict[str, int] = {}
+    failures: dict[str, Counter[str]] = {}
     for reports in terminalreporter.stats.values():
         for report in reports:
             if hasattr(report, "kavka_events"):  # each subtest reports the count so far
                 counts[report.nodeid] = max(report.kavka_events, counts.get(report.nodeid, 0))
+            if hasattr(report, "kavka_failure") and report.failed:
+                problem, event = report.kavka_failure
+                failures.setdefault(problem, Counter())[event] += 1
     write = terminalreporter.write_line
     if counts:
         write(f"Kavka chaos: {sum(counts.values())} events in {len(counts)} tests")
@@ -251,3 +292,9 @@ def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> Non
         write(f"Kavka chaos: no event fired in {len(quiet)} of them, such as:")
         for test in quiet if config.option.verbose > 0 else quiet[:_QUIET_TESTS_SHOWN]:
             write(f"  {test}")
+    for problem, events in sorted(failures.items(), key=lambda each: -each[1].total()):
+        write(f"Kavka chaos: {events.total()} failed with {problem}")
+        for event, count in events.most_common():
+            write(f"  {count} after {event}" if event else f"  {count} before any event")
+        if names := ",".join(filter(None, events)):
+            write(f"  To see past these, add --kavka-chaos-exclude={names}")

@@ -18,7 +18,7 @@ from kavka.runtime.unpatched import green_library, shielded
 from kavka.testing import security
 from kavka.testing.chaos_plan import Names, Selection
 from kavka.testing.events import GroupStatus, Member
-from kavka.testing.fault_rules import ChaosState, Plan, State
+from kavka.testing.fault_rules import ChaosOutcome, ChaosState, Plan, State
 from kavka.testing.operations import GroupOffset
 from kavka.testing.patches import poll
 from kavka.testing.records import EncodedRecord, Record, record_from_json, record_to_json
@@ -115,6 +115,18 @@ class RemoteControl:
     def records(self, topic: str) -> list[Record]:
         return list(map(record_from_json, self._call("GET", f"/records/{quote(topic, safe='')}")))
 
+    def add_partitions(self, topic: str, count: int = 1) -> None:
+        self._call("POST", f"{_topic_path(topic)}/partitions", {"count": count})
+
+    def delete_records(
+        self, topic: str, before: int | None = None, partition: int | None = None
+    ) -> None:
+        body = {"before": before, "partition": partition}
+        self._call("POST", f"{_topic_path(topic)}/delete-records", body)
+
+    def add_marker(self, topic: str, partition: int = 0) -> None:
+        self._call("POST", f"{_topic_path(topic)}/marker", {"partition": partition})
+
     def configure_group(self, group: str, configs: Mapping[str, str]) -> None:
         self._call("POST", f"{_group_path(group)}/config", dict(configs))
 
@@ -174,6 +186,9 @@ class RemoteControl:
 
     def chaos(self) -> ChaosState:
         return ChaosState(**self._call("GET", "/chaos"))
+
+    def chaos_outcome(self) -> ChaosOutcome:
+        return ChaosOutcome(**self._call("GET", "/chaos/outcome"))
 
     def report(self) -> dict[str, list[str]]:
         return dict(self._call("GET", "/report"))
@@ -252,6 +267,10 @@ class RemoteControl:
         if "code" in result:
             raise KafkaError(ErrorCode[result["code"]], result["error"])
         raise ValueError(result["error"])
+
+
+def _topic_path(topic: str) -> str:
+    return f"/topics/{quote(topic, safe='')}"
 
 
 def _group_path(group: str) -> str:

@@ -77,12 +77,18 @@ class ClientRequest:
         request_class = keys.message_classes(self.key)[0]
         return codec.decode(request_class, self.frame, self.version, self._body_start)
 
+    @property
+    def is_supported(self) -> bool:
+        """Whether the API and the version are known, so that there is a ``body``."""
+        return (
+            self.key in keys.APIS
+            and 0 <= self.version <= keys.message_classes(self.key)[0].MAX_VERSION
+        )
+
     @cached_property
     def targets(self) -> list[Target]:
         """Everything that the request refers to, also through a session or a subscription."""
-        if self.key not in keys.APIS:
-            return []
-        if not 0 <= self.version <= keys.message_classes(self.key)[0].MAX_VERSION:
+        if not self.is_supported:
             return []
         body, names = self.body, self.broker.metadata.topic_name
         if self.api == "Fetch":
