@@ -10,7 +10,7 @@ the coordinator's state and let it respond. Only ``topic_history.py`` changes lo
 import asyncio
 import threading
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
@@ -40,7 +40,6 @@ from kavka.testing.fault_rules import (
     Plan,
     Rule,
 )
-from kavka.testing.interceptor import INTER_BROKER_LISTENER
 from kavka.testing.losses import Losses
 from kavka.testing.records import EncodedRecord
 from kavka.testing.targets import MEMBERSHIP_APIS, ClientRequest, Target
@@ -208,27 +207,22 @@ class ChaosRun:
         with self._lock:
             self._losses.on_read(topic)
 
-    async def before_seed(self, topic: str) -> None:
+    async def prepare(self, topic: str) -> None:
         """Add a partition to a topic that the test is about to write to, if that is due."""
         with self._lock:
             is_due = self._due(Event.ADD_PARTITIONS, topic)
         if is_due:
             await self._add_partition(topic)
 
-    async def seed(
-        self,
-        leader: "Broker",
-        topic: str,
-        partition: int,
-        records: list[EncodedRecord],
-        append: Callable[[list[EncodedRecord]], Awaitable[None]],
+    async def append(
+        self, leader: "Broker", topic: str, partition: int, records: Sequence[EncodedRecord]
     ) -> None:
-        """Let ``append`` write the test's records, and give their partition its history."""
+        """Write the test's records, and give their partition its history."""
         target, split = Target(None, topic, partition), Event.OFFSET_GAPS in self._plan.turns
         with self._lock:
             self._history.before_use(leader, target)
         for part in filter(None, (records[:split], records[split:])):
-            await append(part)
+            await operations.append(leader, topic, partition, part)
             with self._lock:
                 self._history.after_write(leader, target)
 
@@ -255,6 +249,10 @@ class ChaosRun:
                     self._losses.on_rejection(event, request, plan.topic, until, inputs)
                 else:
                     self._losses.on_write(request)
+                    for each in request.targets:
+                        request.broker.loop.call_soon(
+                            self._history.after_write, request.broker, each
+                        )
             return plan and Rule(0, plan)
 
     def editor(self, request: ClientRequest) -> Callable[[Any], None] | None:
@@ -273,7 +271,7 @@ class ChaosRun:
                 end = real_monotonic() + _RESTART_SECONDS
                 self._restarts[broker.node_id] = end, set(self._clients)
                 for each in broker.network.manager.connections:
-                    if each.listener != INTER_BROKER_LISTENER and each.client_id in self._clients:
+                    if each.client_id in self._clients:
                         broker.loop.call_soon(each.close)
         end, clients = self._restarts.get(broker.node_id, (0.0, set()))
         is_down = real_monotonic() < end and request.client_id in clients

@@ -10,6 +10,7 @@ Names: TypeAlias = str | Collection[str]
 """Several names, or one string in which commas separate them."""
 
 ALL: Final = "all"
+ROUND: Final = 10  # among this many consecutive seeds, each event fires on its first occasion
 _FIRST_RELEASE, _RELEASE = 5, 7  # raise the second when a release adds or changes an event
 
 
@@ -56,8 +57,8 @@ class Event(Enum):
     COORDINATOR_MOVE = 0.35, "The coordinator of {} was unavailable for a second, as in a move"
     SLOW_JOIN = 0.25, "Joining {} took 3 s, as it does with Kafka's default settings"
     SLOW_ACK = 0.3, "Writes to {} were acknowledged up to 2.5 s late"
-    WRITE_TIMEOUT = 0.3, "Writes to {} failed with a retriable error for 6 s"
-    REFUSED_WRITE = 0.35, "A write to {} was refused for good, with INVALID_RECORD"
+    WRITE_TIMEOUT = 0.2, "Writes to {} failed with a retriable error for 6 s"
+    REFUSED_WRITE = 0.15, "A write to {} was refused for good, with INVALID_RECORD"
     RESTART = 0.35, "{} closed its connections and served nothing for 2 s, as in a restart"
     NO_LEADER = 0.3, "The partitions of {} had no leader for 1.5 s"
     UNKNOWN_TOPIC = 0.3, "The metadata lacked {} for 0.5 s, as just after its creation"
@@ -144,7 +145,7 @@ class ChaosPlan:
         if has_all := ALL in selection.events:
             self.release = max(self.release, 7)  # the first one with this word
         random = Random(seed)
-        for event in Event:
+        for position, event in enumerate(Event):
             since = _FIRST_EVENTS.get(event, since)
             named = str(event) in selection.events  # then every seed has it
             is_drawn = has_all or not (selection.events or event in _OPTIONAL)
@@ -159,5 +160,7 @@ class ChaosPlan:
             else:
                 turns = _TURNS if since < 7 else _EARLIER_TURNS
                 turn = random.choice(turns) if random.random() < event.value[0] else int(named)
-                if turn and allowed:
-                    self.turns[event] = turn
+                if self.release >= 7 and (seed - position) % ROUND == 0:
+                    turn = 1
+                if turn and allowed:  # a topic that a client has seen does not vanish
+                    self.turns[event] = 1 if event is Event.UNKNOWN_TOPIC else turn

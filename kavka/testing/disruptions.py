@@ -10,6 +10,7 @@ from kavka.testing.chaos_plan import Event
 from kavka.testing.fault_rules import DELAY, ERROR, Plan
 from kavka.testing.targets import HEARTBEAT_APIS, ClientRequest
 
+_CLIENTS_MAX: Final = 1_000
 _TRANSACTION_APIS: Final = {"InitProducerId", "AddPartitionsToTxn", "AddOffsetsToTxn", "EndTxn"}
 _OFFSET_APIS: Final = {"OffsetFetch", "OffsetCommit", "TxnOffsetCommit"}
 _COORDINATOR_APIS: Final = {"FindCoordinator", *_OFFSET_APIS, *_TRANSACTION_APIS}
@@ -48,11 +49,17 @@ class Disruptions:
     def __init__(self, begins: Callable[[Event, ClientRequest, str], bool]) -> None:
         self._begins = begins
         self._ends: dict[tuple[Event, str], float] = {}
+        self._informed: set[str] = set()  # clients that have listed all topics, which do not vanish
 
     def fault(self, request: ClientRequest) -> Effect | None:
         """Start the disruptions that are due, and return the one that a request meets."""
+        is_listing = request.api == "Metadata" and request.targets and request.body.topics is None
+        if is_listing and len(self._informed) < _CLIENTS_MAX:
+            self._informed.add(request.client_id)
         for event, kind in _KINDS.items():
             if request.api not in kind.apis and request.api not in kind.also:
+                continue
+            if event is Event.UNKNOWN_TOPIC and request.client_id in self._informed:
                 continue
             for subject, topic in _subjects(event, request).items():
                 if request.api in kind.apis and self._begins(event, request, subject):
@@ -90,7 +97,7 @@ def _subjects(event: Event, request: ClientRequest) -> dict[str, str | None]:
     body = request.body
     if getattr(body, "acks", 1) == 0 or getattr(body, "member_epoch", 0) < 0:
         return {}  # no client repeats these, and a member that fails to leave blocks its group
-    if event is Event.SLOW_JOIN and getattr(body, "member_epoch", 0):
+    if event is Event.SLOW_JOIN and getattr(body, "member_epoch", 0) > 0:
         return {}
     if event not in (Event.SLOW_JOIN, Event.COORDINATOR_MOVE):
         return {f"topic {each.topic!r}": each.topic for each in request.targets if each.topic}

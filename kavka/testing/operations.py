@@ -9,7 +9,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import (
@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from kavka.broker.groups.share.group import ShareGroup
     from kavka.config.group import GroupConfig
     from kavka.replication.partition import Partition
-    from kavka.testing.chaos import ChaosRun
 
 T = TypeVar("T")
 
@@ -48,6 +47,16 @@ class GroupOffset(NamedTuple):
     partition: int
     committed: int | None
     lag: int
+
+
+class Seeder(Protocol):
+    """The part that chaos takes in :func:`seed`."""
+
+    async def prepare(self, topic: str) -> None: ...
+
+    async def append(
+        self, leader: "Broker", topic: str, partition: int, records: Sequence[EncodedRecord], /
+    ) -> None: ...
 
 
 class _Position(NamedTuple):
@@ -144,7 +153,7 @@ def append_marker(leader: "Broker", topic: str, partition: int) -> int:
 async def seed(
     brokers: Sequence["Broker"],
     topics: Mapping[str, Sequence[EncodedRecord]],
-    chaos: "ChaosRun | None" = None,
+    chaos: Seeder | None = None,
 ) -> None:
     """Append records, creating their topics if necessary. Raises KafkaError."""
     from kavka.client.partitioner import Partitioner
@@ -159,7 +168,7 @@ async def seed(
                     raise
                 await wait_until(partial(_has_topic, brokers[0], topic))
         if chaos is not None:
-            await chaos.before_seed(topic)
+            await chaos.prepare(topic)
         partition_of = Partitioner(_partitions(brokers, topic)).partition_of
         by_partition: defaultdict[int, list[EncodedRecord]] = defaultdict(list)
         for record in records:
@@ -169,9 +178,8 @@ async def seed(
             for start in range(0, len(assigned), _BATCH_RECORDS):
                 leader = await find_leader(brokers, topic, partition)
                 batch = assigned[start : start + _BATCH_RECORDS]
-                append = partial(_append, leader, topic, partition)
-                work = chaos.seed(leader, topic, partition, batch, append) if chaos else None
-                await run_on(leader, work or append(batch))
+                write = append if chaos is None else chaos.append
+                await run_on(leader, write(leader, topic, partition, batch))
 
 
 async def records(brokers: Sequence["Broker"], topic: str) -> list[Record]:
@@ -185,9 +193,10 @@ async def records(brokers: Sequence["Broker"], topic: str) -> list[Record]:
     return found
 
 
-async def _append(
-    broker: "Broker", topic: str, partition: int, records: Iterable[EncodedRecord]
+async def append(
+    broker: "Broker", topic: str, partition: int, records: Sequence[EncodedRecord]
 ) -> None:
+    """Append one batch on its leader, and wait until it is replicated. Raises KafkaError."""
     from kavka.protocol.records.batch import build_batch
     from kavka.protocol.records.record import Record as StoredRecord
 

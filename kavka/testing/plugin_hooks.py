@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Generator
 from contextlib import suppress
 from hashlib import sha256
+from random import Random
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import pytest
@@ -143,10 +144,13 @@ def start_chaos(item: pytest.Item, broker: "BrokerFixture") -> None:
     """Start chaos on a broker, if the test's marker or the command line asks for it."""
     options = _chaos_options(item.config, item.get_closest_marker("kavka_chaos"))
     if options.enabled and broker not in (seeds := _chaos_seeds(item)):
-        if (seed := options.seed) is None:
-            seed = _earlier_seed(item)
-        elif hasattr(item, "callspec"):
-            seed += item.callspec.params.get(_RUN, 0)
+        run = item.callspec.params.get(_RUN) if hasattr(item, "callspec") else None
+        if (seed := options.seed) is not None:
+            seed += run or 0
+        elif (seed := _earlier_seed(item)) is None and run is not None:
+            from kavka.testing.chaos_plan import RANDOM_SEEDS, ROUND
+
+            seed = Random().choice(RANDOM_SEEDS[run % ROUND :: ROUND])
         selection = _selection(item.config, options)._asdict()
         seeds[broker] = broker.control.start_chaos(next(iter(seeds.values()), seed), **selection)
         broker.control.mark_chaos()

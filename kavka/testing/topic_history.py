@@ -37,8 +37,6 @@ class TopicHistory:
         if request.api in ("Produce", "Fetch", "ListOffsets"):
             for target in request.targets:
                 self.before_use(broker, target)
-                if request.api == "Produce":
-                    broker.loop.call_soon(self.after_write, broker, target)
             return
         if request.api == "ConsumerGroupHeartbeat" and request.targets:
             epoch = request.body.member_epoch
