@@ -75,6 +75,7 @@ class Event(Enum):
 KEEP_GROUP: Final = (Event.COMMIT_ERROR, Event.COORDINATOR_MOVE, Event.SLOW_JOIN)
 """The events at a group's requests that cause no rebalance."""
 
+_AT_FIRST: Final = (Event.SLOW_JOIN, Event.UNKNOWN_TOPIC)  # only new groups and topics have these
 _FIRST_EVENTS: Final = {Event.ANOTHER_MEMBER: 6, Event.REBALANCE_AT_COMMIT: 7}  # of each release
 _OPTIONAL: Final = frozenset(
     {Event.WRITE_TIMEOUT, Event.REFUSED_WRITE, Event.RESTART, Event.NO_LEADER, Event.UNKNOWN_TOPIC}
@@ -162,5 +163,5 @@ class ChaosPlan:
                 turn = random.choice(turns) if random.random() < event.value[0] else int(named)
                 if self.release >= 7 and (seed - position) % ROUND == 0:
                     turn = 1
-                if turn and allowed:  # a topic that a client has seen does not vanish
-                    self.turns[event] = 1 if event is Event.UNKNOWN_TOPIC else turn
+                if turn and allowed:
+                    self.turns[event] = 1 if event in _AT_FIRST else turn

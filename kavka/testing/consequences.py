@@ -22,7 +22,7 @@ _SCANNED_BYTES: Final = 4 << 20  # per partition; events fire early
 _BATCH_BYTES_MAX: Final = 16 << 20
 _LATEST: Final = -1  # the timestamp with which ListOffsets asks for the end offset
 _DISCONNECTS: Final = (Event.LOST_ACK, Event.LOST_WRITE, Event.LOST_END_ACK, Event.RESTART)
-_LIBRDKAFKA, _KAFKAJS = "librdkafka", "KafkaJS"
+_LIBRDKAFKA, _KAFKAJS, _KAFKA_PYTHON = "librdkafka", "KafkaJS", "kafka-python"
 
 _NOT_IDEMPOTENT: Final = (
     "Unless the application sent it twice, the producer retried without idempotence: set "
@@ -41,6 +41,10 @@ _HANG: Final = (
 _NO_REJOIN: Final = (
     "A consumer has not rejoined group {!r} since ILLEGAL_GENERATION. Up to KafkaJS 2.2.3, this is "
     "the client bug kafkajs#1466, on Kafka too: upgrade, or exclude illegal-generation"
+)
+_DROPPED_JOIN: Final = (
+    "A consumer has not fetched since it joined group {!r}. If it has partitions, this is a client "
+    "bug of kafka-python 3.0, which drops a join that outlasts a poll: poll with a longer timeout"
 )
 _SKIPPED: Final = (
     "Group {!r} skipped what it had not processed of offsets {} to {} of {}. It rebalanced before "
@@ -144,6 +148,11 @@ class Consequences:
                 body = request.body
                 if "rdkafka" in f"{body.client_software_name} {body.client_software_version}":
                     _put(self._libraries, client, _LIBRDKAFKA)
+                elif body.client_software_name == _KAFKA_PYTHON:
+                    _put(self._libraries, client, _KAFKA_PYTHON)
+            case "SyncGroup" if request.targets and self._libraries.get(client) == _KAFKA_PYTHON:
+                text = _DROPPED_JOIN.format(request.body.group_id)
+                self._find((_DROPPED_JOIN, client), client, text)
             case "JoinGroup" if request.targets:
                 self._findings.pop((_NO_REJOIN, request.body.group_id), None)
                 if any(each.name == "RoundRobinAssigner" for each in request.body.protocols):
@@ -159,6 +168,7 @@ class Consequences:
             case "ListOffsets" if request.targets:
                 self._on_list_offsets(request)
             case "Fetch" if request.targets:
+                self._findings.pop((_DROPPED_JOIN, client), None)
                 self._on_fetch(request)
 
     def on_delivery(self, request: ClientRequest, target: Target, records: Any) -> None:

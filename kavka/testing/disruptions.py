@@ -90,6 +90,14 @@ def _edit_metadata(current: set[tuple[Event, str]], response: Any) -> None:
                 each.error_code, each.leader_id = ErrorCode.LEADER_NOT_AVAILABLE, -1
 
 
+def _is_join(request: ClientRequest) -> bool:
+    """Return whether a request joins a group. One that only gets a member id is not delayed."""
+    body = request.body
+    if request.api == "JoinGroup":
+        return bool(request.version < 4 or body.member_id or body.group_instance_id)
+    return not body.member_epoch
+
+
 def _subjects(event: Event, request: ClientRequest) -> dict[str, str | None]:
     """Return the descriptions of a request's topics, groups or producers, each with its topic."""
     if not request.targets and not (request.api == "FindCoordinator" and request.is_supported):
@@ -97,7 +105,7 @@ def _subjects(event: Event, request: ClientRequest) -> dict[str, str | None]:
     body = request.body
     if getattr(body, "acks", 1) == 0 or getattr(body, "member_epoch", 0) < 0:
         return {}  # no client repeats these, and a member that fails to leave blocks its group
-    if event is Event.SLOW_JOIN and getattr(body, "member_epoch", 0) > 0:
+    if event is Event.SLOW_JOIN and not _is_join(request):
         return {}
     if event not in (Event.SLOW_JOIN, Event.COORDINATOR_MOVE):
         return {f"topic {each.topic!r}": each.topic for each in request.targets if each.topic}
