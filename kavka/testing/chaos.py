@@ -185,12 +185,12 @@ class ChaosRun:
         return found
 
     async def outcome(self, brokers: Sequence["Broker"]) -> ChaosOutcome:
-        """Return the latest event, and what has become of rejected records."""
+        """Return the events that have fired, and what has become of rejected records."""
         with self._lock:
             fired = list(islice(self._events.values(), self._first_reported, None))
-        latest = [each for each in fired if each not in _BACKGROUND] or fired
+        names = map(str, sorted(reversed(fired), key=lambda each: each in _BACKGROUND))
         async with asyncio.timeout(_REPORT_SECONDS):
-            return await self._losses.outcome(brokers, str(latest[-1]) if latest else "")
+            return await self._losses.outcome(brokers, list(dict.fromkeys(names)))
 
     def settle(self) -> bool:
         """Bring planned expulsions forward, and return whether all groups are past their events."""

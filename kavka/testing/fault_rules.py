@@ -6,7 +6,7 @@
 import itertools
 import threading
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from random import Random
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
@@ -77,7 +77,7 @@ class ChaosState(NamedTuple):
 class ChaosOutcome(NamedTuple):
     """The facts on chaos by which a test's result is judged and grouped."""
 
-    last_event: str = ""
+    events: Sequence[str] = ()  # the names of those that may have caused a failure, latest first
     lost: str = ""  # describes a record that was turned away and never stored
     is_final: bool = False  # its producer is no longer retrying
     ignored: str = ""  # shows that the application went on regardless

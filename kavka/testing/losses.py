@@ -73,14 +73,14 @@ class Losses:
             if any(each[1:] == target[1:] and offset < end for each, end in loss.inputs.items()):
                 del self.records[content]
 
-    async def outcome(self, brokers: Sequence["Broker"], last_event: str) -> ChaosOutcome:
+    async def outcome(self, brokers: Sequence["Broker"], events: list[str]) -> ChaosOutcome:
         """Return the first loss for which the application is to blame, or else any loss."""
-        found = ChaosOutcome(last_event)
+        found = ChaosOutcome(events)
         for (topic, _, _), loss in self.records.copy().items():
             if loss.event in _JUDGED:
                 lost = f"A record for topic {topic!r} was never stored ({loss.event})"
                 is_final = loss.retried_by < real_monotonic()
-                found = ChaosOutcome(str(loss.event), lost, is_final)
+                found = ChaosOutcome([str(loss.event)], lost, is_final)
                 if not loss.inputs and loss.is_missed:
                     return found._replace(ignored="the test got as far as reading the topic")
                 if loss.inputs and await _are_committed(brokers, loss.inputs):

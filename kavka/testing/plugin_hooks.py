@@ -239,21 +239,25 @@ def _judge(report: Any, call: Any, broker: "BrokerFixture") -> None:
 
     An application must not go on as if the record were stored, so its test is expected to fail.
     """
+    from kavka.testing.fault_rules import ChaosOutcome
+
     if report.skipped or hasattr(report, "wasxfail"):
         return
-    event, lost, is_final, ignored = "", "", False, ""
+    outcome, signature = ChaosOutcome(), ""
     with suppress(Exception):  # the test may have stopped or paused a broker
-        event, lost, is_final, ignored = broker.control.chaos_outcome()
+        outcome = broker.control.chaos_outcome()
+    events, lost, is_final, ignored = outcome
     if ignored or (report.passed and is_final):
         problem = f"{lost}, but {ignored or 'the test passed'}"
         if report.passed:
             report.outcome, report.longrepr = "failed", problem
         report.sections.append(("Kavka: a lost record", f"{problem}. Check each write's result."))
-        report.kavka_failure = ["A lost record went unnoticed", event]
+        signature = "a lost record that went unnoticed"
     elif report.failed and lost:
         report.outcome, report.wasxfail = "skipped", f"{lost}, and the application stopped"
     elif report.failed:
-        report.kavka_failure = [_signature(call.excinfo), event]
+        signature = _signature(call.excinfo)
+    report.kavka_run = re.sub(r"\bchaos\d+\b", "", report.nodeid), signature, list(events)
 
 
 def _signature(excinfo: Any) -> str:
@@ -279,14 +283,11 @@ def pytest_runtest_teardown(item: pytest.Item) -> None:
 def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:
     """Count the events of chaos, name the tests in which none fired, and group the failures."""
     counts: dict[str, int] = {}
-    failures: dict[str, Counter[str]] = {}
-    for reports in terminalreporter.stats.values():
+    stats = terminalreporter.stats
+    for reports in stats.values():
         for report in reports:
             if hasattr(report, "kavka_events"):  # each subtest reports the count so far
                 counts[report.nodeid] = max(report.kavka_events, counts.get(report.nodeid, 0))
-            if hasattr(report, "kavka_failure") and report.failed:
-                problem, event = report.kavka_failure
-                failures.setdefault(problem, Counter())[event] += 1
     write = terminalreporter.write_line
     if counts:
         write(f"Kavka chaos: {sum(counts.values())} events in {len(counts)} tests")
@@ -296,9 +297,31 @@ def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> Non
         write(f"Kavka chaos: no event fired in {len(quiet)} of them, such as:")
         for test in quiet if config.option.verbose > 0 else quiet[:_QUIET_TESTS_SHOWN]:
             write(f"  {test}")
+    reports = [each for kind in ("passed", "failed") for each in stats.get(kind, ())]
+    failures = _group_failures([each.kavka_run for each in reports if hasattr(each, "kavka_run")])
     for problem, events in sorted(failures.items(), key=lambda each: -each[1].total()):
         write(f"Kavka chaos: {events.total()} failed with {problem}")
         for event, count in events.most_common():
             write(f"  {count} after {event}" if event else f"  {count} before any event")
         if names := ",".join(filter(None, events)):
             write(f"  To see past these, add --kavka-chaos-exclude={names}")
+
+
+def _group_failures(runs: list[tuple[str, str, list[str]]]) -> dict[str, Counter[str]]:
+    """Count the failures by problem and event, given each run's test, problem and events.
+
+    Harmless events also fire between a cause and its failure. So blame the event after which this
+    test most often fails in this way, and among equals the latest.
+    """
+    fired = Counter((test, each) for test, _, events in runs for each in events)
+    failed = Counter((test, problem, each) for test, problem, events in runs for each in events)
+    failures: dict[str, Counter[str]] = {}
+    for test, problem, events in runs:
+        if problem:
+            shares = {
+                each: failed[test, problem, each] / (fired[test, each] + 1) for each in events
+            }
+            failures.setdefault(problem, Counter())[
+                max(shares, key=shares.__getitem__, default="")
+            ] += 1
+    return failures
