@@ -43,8 +43,8 @@ _NO_REJOIN: Final = (
     "the client bug kafkajs#1466, on Kafka too: upgrade, or exclude illegal-generation"
 )
 _DROPPED_JOIN: Final = (
-    "A consumer has not fetched since it joined group {!r}. If it has partitions, this is a client "
-    "bug of kafka-python 3.0, which drops a join that outlasts a poll: poll with a longer timeout"
+    "A consumer has not fetched since it joined group {!r}. If it should have, this is a client "
+    "bug of kafka-python 3.0, which drops a join that ends between two polls: poll for longer"
 )
 _SKIPPED: Final = (
     "Group {!r} skipped what it had not processed of offsets {} to {} of {}. It rebalanced before "
