@@ -188,7 +188,8 @@ class ChaosRun:
         """Return the events that have fired, and what has become of rejected records."""
         with self._lock:
             fired = list(islice(self._events.values(), self._first_reported, None))
-        names = map(str, sorted(fired[::-1], key=lambda each: each in _BACKGROUND))
+        fired.reverse()  # the sort is stable
+        names = map(str, sorted(fired, key=lambda each: each in _BACKGROUND))
         async with asyncio.timeout(_REPORT_SECONDS):
             return await self._losses.outcome(brokers, list(dict.fromkeys(names)))
 
