@@ -350,23 +350,34 @@ class ChaosRun:
                 guest.remove(request.broker, name, events.CHAOS_GUEST)
 
     def _follow_members(self, request: ClientRequest, event: Event | None) -> None:
-        """End the sessions of consumers that closed in an outage, as soon as their successor joins.
+        """End the sessions of consumers that closed in an outage, soon after their successor joins.
 
         They could not leave their group, and no test waits 45 seconds for a session to time out.
+        A member that is still running gets the time for a heartbeat.
         """
         broker, named = request.broker, {each.group for each in request.targets}
         for name, group in self._groups.items():
             if broker.groups.registry.status(name) is not ErrorCode.NONE:
                 continue
             if event is Event.RESTART or (event is Event.COORDINATOR_MOVE and name in named):
-                group.cut_off = {each.member_id for each in events.status_on(broker, name).members}
+                group.cut_off = {
+                    each.member_id
+                    for each in events.status_on(broker, name).members
+                    if self.selection.has_client(each.client_id)  # the others are never heard
+                }
             elif group.cut_off and name in named and request.api in MEMBERSHIP_APIS:
                 body = request.body
                 group.cut_off.discard(getattr(body, "member_id", ""))
                 is_new = request.api == "JoinGroup" and not body.member_id
                 if is_new or getattr(body, "member_epoch", 1) == 0:
-                    events.remove_members(broker, self._expelled, name, list(group.cut_off))
-                    group.cut_off.clear()
+                    end = partial(self._end_sessions, broker, name, set(group.cut_off))
+                    broker.loop.call_later(_REJOIN_SECONDS, end)
+
+    def _end_sessions(self, broker: "Broker", name: str, members: set[str]) -> None:
+        with self._lock:
+            if self.is_running and (silent := members & self._groups[name].cut_off):
+                self._groups[name].cut_off -= silent
+                events.remove_members(broker, self._expelled, name, silent)
 
     def _await_restart(self, name: str, group: _Group) -> None:
         """Plan another early rebalance, since only a later start has any state to restore."""
