@@ -48,6 +48,8 @@ class Losses:
         inputs: Mapping[Target, int],
     ) -> None:
         """Remember the records of a write, or those for ``topic``. They fail until ``until``."""
+        if topic is not None:
+            self._forget(each for each in _contents(request) if each[0] != topic)
         retried_by = until and until + _RETRY_SECONDS
         for content in islice(_contents(request), _LOSSES_MAX - len(self.records)):
             if topic in (None, content[0]):
@@ -56,7 +58,10 @@ class Losses:
 
     def on_write(self, request: ClientRequest) -> None:
         """Forget the records that a write repeats, or passes on to a dead letter topic."""
-        for topic, key, value in _contents(request) if self.records else ():
+        self._forget(_contents(request))
+
+    def _forget(self, written: Iterator[_Content]) -> None:
+        for topic, key, value in written if self.records else ():
             self.records.pop((topic, key, value), None)
             for each in list(self.records):
                 if each[0] != topic and (each[2] in value or (key and key == each[1])):
