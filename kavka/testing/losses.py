@@ -64,7 +64,8 @@ class Losses:
         for topic, key, value in written if self.records else ():
             self.records.pop((topic, key, value), None)
             for each in list(self.records):
-                if each[0] != topic and (each[2] in value or (key and key == each[1])):
+                has_value = each[2] and each[2] in value  # any value contains an empty one
+                if each[0] != topic and (has_value or (key and key == each[1])):
                     del self.records[each]
 
     def on_read(self, topic: str | None) -> None:
