@@ -68,9 +68,10 @@ def authority_file(authority: str) -> str:
     """Return the path of a file with this CA certificate, which lasts until the process exits."""
     import tempfile
 
-    descriptor, path = tempfile.mkstemp(".pem", "kavka-ca-")
-    with open(descriptor, "w", encoding="ascii") as file:
-        file.write(authority)
+    from kavka.runtime.atomic_file import write_file
+
+    path = os.path.join(tempfile.gettempdir(), f"kavka-ca-{os.urandom(8).hex()}.pem")
+    write_file(Path(path), authority.encode("ascii"))
     Path(path).chmod(0o644)  # a container that mounts it may run as another user
     atexit.register(_remove, path, os.getpid())
     return path
