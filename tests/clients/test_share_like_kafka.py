@@ -258,9 +258,10 @@ def test_configs_tool(servers):
 def test_single_requests(servers):
     def run(server):
         with WireClient(server.port) as client:
-            return [
-                (label, each) for label, results in dialogue(client).items() for each in results
-            ]
+            found = dialogue(client)
+        for label, at in (("leave", 2), ("alter", 1)):  # 4.3 lacks two fixes of these epochs
+            found[label][at] = found[label][at][:2] + found[label][at][4:]
+        return [(label, each) for label, results in found.items() for each in results]
 
     assert same_on_both(servers, run)
 

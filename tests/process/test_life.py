@@ -220,7 +220,7 @@ def test_an_unknown_api_versions_version_gets_the_supported_range(broker: Broker
     with WireClient(broker.port) as client:
         client.socket.sendall(frame)
         response = client.receive_frame()
-        assert response == bytes.fromhex("00000007 0023 00000001 0012 0000 0004")
+        assert response == bytes.fromhex("00000007 0023 00000001 0012 0000 0005")
         # The client then retries on the same connection.
         client.call(ApiVersionsRequest(), ApiVersionsResponse, 3)
 

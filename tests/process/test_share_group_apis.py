@@ -1,4 +1,4 @@
-"""The share group APIs of a running broker. The expected results are those of Kafka 4.3.1."""
+"""The share group APIs of a running broker. The expected results are those of Kafka 4.4.0."""
 
 from kavka.broker.security.authorization import Operation, Resource
 from tests.support.acl_requests import client as logged_in
@@ -9,7 +9,7 @@ from tests.support.share_dialogue import ShareAdmin, dialogue
 from tests.support.wire import WireClient
 
 NOT_FOUND = (69, "", 0, 0, "", -(2**31), [])
-EMPTY = (0, "Empty", 6, 4, "simple", 3400, [])
+EMPTY = (0, "Empty", 6, 6, "simple", 3400, [])
 
 
 def member(name, epoch, partitions):
@@ -41,7 +41,7 @@ EXPECTED = {
     "leave": [(0, -1, None), (0, -1, None), EMPTY],
     "alter": [
         (0, [("none", 0, 3), ("wire", 0, 0), ("wire", 1, 0), ("wire", 2, 3)]),
-        EMPTY,
+        (0, "Empty", 7, 7, *EMPTY[4:]),  # as on Kafka's trunk, a reset takes an epoch (KAFKA-20910)
         (0, [("wire", 0, 0, 0, 0, 0), ("wire", 1, 5, 0, -5, 0)]),
         (0, [unset("none", 0), unset("unused", 0), ("wire", 0, 0, 0, 0, 0)]),
     ],

@@ -112,9 +112,9 @@ def _offset_commit(topic: str, topic_id: bytes) -> Fields:
     return {"group_id": GROUP, "topics": topics}
 
 
-def _txn_offset_commit(topic: str) -> Fields:
+def _txn_offset_commit(topic: str, topic_id: bytes) -> Fields:
     partition = {"partition_index": 0, "committed_offset": 1, "committed_metadata": ""}
-    topics = [{"name": topic, "partitions": [partition]}]
+    topics = [{"name": topic, "topic_id": topic_id, "partitions": [partition]}]
     return {"transactional_id": TRANSACTION, "group_id": GROUP, "topics": topics}
 
 
@@ -493,7 +493,7 @@ CASES: list[Case] = [
     Case(
         28,
         "",
-        fields=lambda topic, _: _txn_offset_commit(topic),
+        fields=_txn_offset_commit,
         needs=[_transaction(_O.WRITE), _group(_O.READ), _topic(_O.READ)],
         denied=TRANSACTION_DENIED,
         describer=TRANSACTION_DENIED,
