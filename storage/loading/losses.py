@@ -1,4 +1,4 @@
-"""What a log does about a torn tail, and about records that are missing at either of its ends."""
+"""The handling of a torn tail, and of records that are missing at either end of a log."""
 
 import os
 from collections.abc import Collection

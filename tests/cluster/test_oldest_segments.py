@@ -1,4 +1,4 @@
-"""What ``kavka doctor`` says about a replica whose oldest segment was deleted by hand."""
+"""The remark of ``kavka doctor`` on a replica whose oldest segment was deleted by hand."""
 
 import pytest
 from confluent_kafka import Producer, TopicPartition
