@@ -71,8 +71,8 @@ class SegmentReader(SegmentFile):
             each.unreplayed_from for each in (found, *within) if each.unreplayed_from >= 0
         ]
         found = found._replace(unreplayed_from=min(unreplayed, default=-1))
-        if any(each.reason == MISSING_END for each in within):  # a patch would not restore that
-            found = found._replace(reason=MISSING_END)
+        if found.reason != MISSING_FILE and any(each.reason == MISSING_END for each in within):
+            found = found._replace(reason=MISSING_END)  # a patch would not restore that
         if found not in self.damage:
             self.damage = tuple(sorted({*self.damage, found}.difference(within)))
             if self.on_damage is not None:

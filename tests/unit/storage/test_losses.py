@@ -16,6 +16,7 @@ from kavka.storage.loading.witnesses import is_half_deleted
 from kavka.storage.log import verification
 from kavka.storage.log.deletion import delete_oldest, old_segments
 from kavka.storage.log.log import Log
+from kavka.storage.log.truncated_files import ranges_from
 from tests.support.cli import run
 from tests.support.logs import DAY_MS, TP, batch, new_manager
 from tests.support.scale import scaled
@@ -496,3 +497,21 @@ def test_a_swap_explains_only_the_indexes_of_a_segment_that_it_may_replace(other
         "0" * 18 + each for each in ("20.index", "20.index.deleted", "20.log.deleted", *others)
     }
     assert is_half_deleted(20, names) is is_explained
+
+
+async def lose_second_segment(cell):
+    cell.policy = "compact,delete"
+    await cell.manager.stop()
+    files(cell, "*.log")[1].unlink()
+    await cell.start()
+    assert is_damaged(cell.log)
+
+
+@filled
+async def test_a_segment_before_a_missing_one_can_vanish_too(cell):
+    await lose_second_segment(cell)
+    cell.log.segments.first.release()
+    files(cell, "*.log")[0].unlink()
+    with pytest.raises(KafkaError):
+        cell.log.segments.first.file()
+    assert all(cell.fs.exists(each.path) for each in ranges_from(cell.log, -1))  # for a rebuild
