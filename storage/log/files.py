@@ -5,6 +5,7 @@
 
 import os
 import random
+from collections.abc import Iterable
 from typing import Final
 
 from kavka.config.topic import TopicConfig
@@ -17,11 +18,19 @@ from kavka.storage.log.health import LogHealth
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments
 from kavka.storage.log.unsynced import UnsyncedState
-from kavka.storage.names import DELETED_SUFFIX, GAP_SUFFIX, segment_file
+from kavka.storage.names import (
+    DELETED_SUFFIX,
+    GAP_SUFFIX,
+    INDEX_SUFFIXES,
+    TXN_CHECKSUM_SUFFIX,
+    parse_segment_file,
+    segment_file,
+)
 from kavka.storage.open_files import OpenFiles
 
 log = get_logger("kavka.storage.log.log")
 
+_ORPHAN_SUFFIXES: Final = (*INDEX_SUFFIXES, TXN_CHECKSUM_SUFFIX)
 _ALWAYS: Final = -2  # below every timestamp, so the next append runs the roll check
 _SYNCED_OFTEN_MESSAGES: Final = 10_000
 _SYNCED_OFTEN_MS: Final = 10_000
@@ -313,6 +322,7 @@ class LogFiles:
         Later segments must have been renamed by :meth:`set_aside_from`.
         """
         self._unsynced.truncated()
+        self._remove_orphans(self._segments.reaching(offset))
         self._segments.remove_from(offset + 1)
         active = self._segments.last
         offset = self._truncated_to = active.truncate_to(offset, now_ms)
@@ -327,6 +337,7 @@ class LogFiles:
         The old segments must have been renamed by :meth:`set_aside_from`.
         """
         self._unsynced.truncated()
+        self._remove_orphans(self._segments)
         segment = self._new(offset, self._clock.wall_ms())
         try:
             segment.create()  # created now, because only its name records the offset
@@ -350,8 +361,20 @@ class LogFiles:
     def remove_first(self, reason: str) -> SegmentDeletion:
         """Remove the oldest segment, which must not be the only one, and rename its files."""
         segment = self._segments.first
+        self._remove_orphans([segment])
         segment.rename(DELETED_SUFFIX)
         segment.release()
         self._segments.remove_first()
         next_offset = self._segments.first.base_offset
         return SegmentDeletion(segment, next_offset, reason, self._config.file_delete_delay_ms)
+
+    def _remove_orphans(self, segments: Iterable[Segment]) -> None:
+        """Remove the files of the segments that vanished right after any of ``segments``.
+
+        Loading keeps them as evidence of damage. A new segment would take them for its own.
+        """
+        spans = [range(one.base_offset + 1, one.offset_limit) for one in segments if one.damage]
+        for name in self._fs.listdir(self._directory) if spans else ():
+            base, suffix = parse_segment_file(name) or (-1, "")
+            if suffix in _ORPHAN_SUFFIXES and any(base in each for each in spans):
+                self._fs.unlink(os.path.join(self._directory, name), missing_ok=True)

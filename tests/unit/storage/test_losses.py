@@ -17,6 +17,7 @@ from kavka.storage.log import verification
 from kavka.storage.log.deletion import delete_oldest, old_segments
 from kavka.storage.log.log import Log
 from kavka.storage.log.truncated_files import ranges_from
+from kavka.storage.log.truncation import truncate, truncate_fully
 from tests.support.cli import run
 from tests.support.logs import DAY_MS, TP, batch, new_manager
 from tests.support.scale import scaled
@@ -515,3 +516,21 @@ async def test_a_segment_before_a_missing_one_can_vanish_too(cell):
     with pytest.raises(KafkaError):
         cell.log.segments.first.file()
     assert all(cell.fs.exists(each.path) for each in ranges_from(cell.log, -1))  # for a rebuild
+
+
+@pytest.mark.parametrize("cause", ["retention", "truncation", "restart"])
+@filled
+async def test_the_indexes_of_a_missing_segment_go_with_its_offsets(cell, cause):
+    base = cell.log.segments[1].base_offset
+    await lose_second_segment(cell)
+    if cause == "retention":
+        cell.manager.remove_segments(delete_oldest(cell.log, 1, "test"))
+    else:
+        truncate(cell.log, base - 3) if cause == "truncation" else truncate_fully(cell.log, base)
+        while cell.log.log_end_offset <= base:
+            cell.log.roll()  # the last of these segments would adopt the indexes
+            put(cell.log, (b"key", b"value"))
+        assert cell.log.segments.last.txn_index.is_empty
+    await cell.manager.stop()
+    assert check_directory(cell.fs, cell.paths[0], print).problems == 0
+    await cell.start()
