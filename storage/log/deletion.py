@@ -12,6 +12,7 @@ from kavka.protocol.errors import KafkaError
 from kavka.protocol.records.batch import NO_TIMESTAMP
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.time_slicing import SlicedWork
+from kavka.storage.log.damage import save_damage
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.log import Log
 from kavka.storage.log.retention import LogBounds, RetentionRules, committed, deletable
@@ -162,6 +163,7 @@ def _bounds(log: Log) -> LogBounds:
 def _delete(log: Log, reasons: Sequence[str]) -> list[SegmentDeletion]:
     unsynced_names = prepare_deletion(log, len(reasons))
     deletions: list[SegmentDeletion] = []
+    had_damage = any(each.damage for each in log.segments[: len(reasons)])
     with log.health.during("delete a segment of"):
         log.unsynced.complete_segments(log.segments[len(reasons)].base_offset)
         if unsynced_names:
@@ -177,6 +179,8 @@ def _delete(log: Log, reasons: Sequence[str]) -> list[SegmentDeletion]:
                 gone.size,
                 reason,
             )
+    if had_damage:
+        save_damage(log.fs, log.directory, log.segments)
     first = log.segments.first.base_offset
     if first > log.deleted_before:
         log.start_at(first)

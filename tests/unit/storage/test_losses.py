@@ -534,3 +534,16 @@ async def test_the_indexes_of_a_missing_segment_go_with_its_offsets(cell, cause)
     await cell.manager.stop()
     assert check_directory(cell.fs, cell.paths[0], print).problems == 0
     await cell.start()
+
+
+@filled
+async def test_damage_that_retention_has_deleted_does_not_return(cell):
+    cell.policy = "compact,delete"
+    cell.log.update_config(cell.topic())
+    overwrite(cell.log.segments.first.path, 100, b"!")
+    await cell.verify()
+    cell.log.on_flush_due = None  # the kill comes first
+    delete_oldest(cell.log, 1, "test")
+    await crash(cell.manager)
+    await cell.start()
+    assert not is_damaged(cell.log)
