@@ -81,8 +81,9 @@ def test_new_topics_are_spread_and_the_advised_command_spreads_old_ones(cluster)
     assert report.returncode == 0 and ADVICE in report.stdout
     page = browser.get("/").text
     assert ADVICE in page and "Healthy" in page
+    blocked = 2 if cluster.controller().broker_id == 3 else 3
     with pytest.raises(KafkaError, match="cannot be reached"):
-        behind_firewall(cluster, 3 if cluster.controller() != 3 else 2, plan_spread, ["old"])
+        behind_firewall(cluster, blocked, plan_spread, ["old"])
     assert "Partitions to reassign" in kavka(broker, "cluster spread --dry-run").stdout
     assert replicas(cluster, "old")[0] == [1, 2]
     assert kavka(broker, report.stdout.rpartition("Run: kavka ")[2]).returncode == 0

@@ -3,7 +3,7 @@
 from kavka.broker.security.authorization import Operation, Resource
 from tests.support.acl_requests import client as logged_in
 from tests.support.acl_requests import grant
-from tests.support.broker_process import running_broker
+from tests.support.broker_process import running_broker, wait_for
 from tests.support.secured import settings
 from tests.support.share_dialogue import ShareAdmin, dialogue
 from tests.support.wire import WireClient
@@ -56,7 +56,15 @@ def test_the_life_of_a_group_and_a_restart(tmp_path):
         admin = ShareAdmin(client, "kept")
         assert admin.alter(wire={0: 0, 1: -2}) == (0, [("wire", 0, 0), ("wire", 1, 42)])
         assert admin.offsets(wire=[7]) == (0, [unset("wire", 7)])
-        _, epoch, _ = admin.join("a", "wire")
+        _, epoch, assigned = admin.join("a", "wire")
+
+        def has_both():  # the partition without an offset is initialized in the background
+            nonlocal epoch, assigned
+            if assigned != [[0, 1]]:
+                _, epoch, assigned = admin.heartbeat("a", epoch)
+            return assigned == [[0, 1]]
+
+        wait_for("both partitions", has_both)
         before = admin.describe(), admin.offsets(wire=[0])
     with running_broker(tmp_path / "data") as broker, WireClient(broker.port) as client:
         admin = ShareAdmin(client, "kept")
