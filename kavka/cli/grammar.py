@@ -1,12 +1,11 @@
 """Translation of ``kavka NOUN VERB [NAME]`` and of short options into the commands' own options.
 
 Only words that the command would reject are translated, so a line in Kafka's syntax passes through
-unchanged. A misspelled word is an error: its correction is suggested, and never run.
+unchanged. A misspelled word is an error, which :mod:`~kavka.cli.hints` answers.
 """
 
 import re
 from collections.abc import Collection, Mapping, Sequence
-from itertools import pairwise
 from typing import Final, NamedTuple
 
 import click
@@ -79,15 +78,6 @@ def translate(context: click.Context, arguments: Sequence[str]) -> list[str]:
         del words[0]
 
 
-def explain(error: click.UsageError) -> str:
-    """Return a usage error's message, with the equivalent of another tool's option."""
-    if isinstance(error, click.NoSuchOption) and error.ctx:
-        name = error.option_name
-        if hint := vocabulary.OPTION_HINTS.get((path_of(error.ctx), name)):
-            return f"No such option {name!r}. Use {hint}"
-    return error.format_message()
-
-
 def path_of(context: click.Context) -> str:
     """Return the words that name a command, without the program."""
     return f"{path_of(context.parent)} {context.info_name}".lstrip() if context.parent else ""
@@ -115,20 +105,12 @@ def _known(word: str, names: Collection[str]) -> str | None:
 
 
 def _wrong_word(context: click.Context, word: str, names: Collection[str]) -> click.UsageError:
-    from difflib import get_close_matches
-
-    path = path_of(context)
-    hint = vocabulary.HINTS.get(f"{path} {word}".lstrip())
-    nearest = get_close_matches(word.lower(), names, 1)
-    if not hint and nearest and nearest[0] not in vocabulary.DESTRUCTIVE:
-        hint = f"{path} {nearest[0]}".lstrip()
-    advice = f"Did you mean 'kavka {hint}'?" if hint else f"Choose from: {', '.join(names)}"
-    return click.UsageError(f"No such command {word!r}. {advice}", context)
+    advice = f" Choose from: {', '.join(names)}" if context.parent else ""
+    return click.UsageError(f"No such command {word!r}.{advice}", context)
 
 
 def _translate_arguments(context: click.Context, arguments: Sequence[str]) -> list[str]:
     path, options = path_of(context), options_of(context.command)
-    _reject_other_meanings(context, arguments, options)
     words, bare, given, renamed = _scan(arguments, options)
     actions = {*given, *(f"--{_known(words[at], ['alter', 'delete'])}" for at in bare[:1])}
     # Only Kafka's own --topic may select the topics to change by a pattern.
@@ -146,6 +128,7 @@ def _translate_arguments(context: click.Context, arguments: Sequence[str]) -> li
         if verb is None:
             raise _wrong_word(context, words[bare[0]], verbs)
         added.append(verbs[verb])
+        context.meta["verb"] = verb  # topics alter takes more options than --alter
     option = vocabulary.NAMES.get(path)
     if option and option not in given:
         names = [words[at] for at in bare[len(added) :]]
@@ -160,21 +143,6 @@ def _translate_arguments(context: click.Context, arguments: Sequence[str]) -> li
         added += [f"{option}={name}" for name in (names if options[option].multiple else names[:1])]
     used = bare[: len(added)]
     return [*added, *(word for at, word in enumerate(words) if at not in used)]
-
-
-def _reject_other_meanings(
-    context: click.Context, arguments: Sequence[str], options: Mapping[str, click.Option]
-) -> None:
-    """Raise UsageError for a line in ``LINE_HINTS``. Only the value of ``-o`` is looked at."""
-    with_value = {name for name, each in options.items() if not each.is_flag} - {"-o"}
-    line = " ".join(
-        word
-        for before, word in pairwise(["", *arguments])
-        if before not in with_value and " " not in word
-    )
-    for pattern, hint in vocabulary.LINE_HINTS.items():
-        if found := re.match(f"{pattern} ", f"{path_of(context)} {line} "):
-            raise click.UsageError(f"{found[2]!r} is not supported here. Use {hint}", context)
 
 
 def _names_a_target(given: Mapping[str, str]) -> bool:

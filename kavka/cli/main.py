@@ -123,6 +123,8 @@ def cli() -> None:
 
     Name the cluster with -b HOST:PORT or $KAVKA_BOOTSTRAP_SERVER. For examples, run: kavka help
     COMMAND
+    \f
+    --version  # Print the version; -v -V
     """
 
 
@@ -147,8 +149,15 @@ def _run(
         )
     except click.UsageError as error:
         where = error.ctx.command_path if error.ctx is not None else program
-        message = error.format_message() if is_script() else grammar.explain(error)
-        return error.exit_code, f"{message.rstrip('.')} (see {where} --help)"
+        message = f"{error.format_message().rstrip('.')} (see {where} --help)"
+        # Some messages name a command already. Kafka's scripts show no examples.
+        if command is cli and not is_script() and "kavka " not in error.message:
+            from kavka.cli.hints import search
+
+            gap = "\n  " if sys.stderr.isatty() else " | "  # programs expect one line
+            for each in search(error.ctx or click.Context(cli), arguments, error.format_message()):
+                message += f"{gap}{each.task}: kavka {each.line}"
+        return error.exit_code, message
     except click.ClickException as error:
         return report(error)
     except click.Abort:  # Ctrl-C, unless the command takes it as its normal end

@@ -81,58 +81,8 @@ PRINTED: Final = {
 }
 """Flags that stand for a ``print.*`` formatter property."""
 
-HINTS: Final = {
-    **dict.fromkeys(
-        ("groups seek", "groups commit", "reset"),
-        "groups reset-offsets GROUP --topic TOPIC --to-earliest --execute",
-    ),
-    **dict.fromkeys(("users add", "users create"), "users set"),
-    **dict.fromkeys(
-        ("topics trim", "topics trim-prefix"), "records delete TOPIC -p P --before-offset N"
-    ),
-    "cluster config": "configs describe --entity-type brokers --all",
-    "groups lag": "groups describe",
-    "run": "serve",
-    "status": "doctor",
-    "topics add-partitions": "topics alter NAME --partitions TOTAL",
-    "topics set-config": "configs alter --topic NAME --add-config KEY=VALUE",
-}
-"""Commands that are only suggested, because their effect or arguments differ from the guess."""
-
-_NEWEST: Final = "'kavka records find TOPIC --newest -n COUNT'"
-
-LINE_HINTS: Final = {
-    r"consume (.* )?-o[ =]?(-\d+)": _NEWEST,
-    r"consume (.* )?-o[ =]?(\S*[:@]\S*)": "'kavka records find TOPIC', which stops at the end",
-    r"consume (.* )?-o[ =]?(end|newest)": "'kavka consume TOPIC', which starts at the end",
-    r"topics describe (.* )?(-p|--print-partitions)": "'kavka records offsets TOPIC'",
-    r"topics describe (.* )?(-c|--print-configs)": "'kavka configs describe --topic TOPIC --all'",
-    r"topics describe (.* )?(-a)": "'kavka topics describe TOPIC' and 'kavka records offsets'",
-}
-"""Alternatives to an option that exists with another meaning. The last group is the wrong word."""
-
-OPTION_HINTS: Final = {
-    (path, option): hint
-    for path, options, hint in (
-        ("consume", "-e --exit", "--timeout-ms 1000, or 'kavka records find TOPIC'"),
-        ("groups", "--to --offset", "--to-earliest, --to-latest, --to-offset or --to-datetime"),
-        ("groups", "--all-partitions", "--topic TOPIC, which selects all its partitions"),
-        ("groups", "--noconfirm", "--execute"),
-        ("consume", "-f --format", "--print-keys, --print-headers or --json"),
-        ("consume", "--tail", _NEWEST),
-        (
-            "produce",
-            "-f --format --separator",
-            "--property parse.key=true --property key.separator=:",
-        ),
-        ("users set", "-p --password", "--password-file or the prompt"),
-    )
-    for option in options.split()
-}
-"""Alternatives to an option that a command lacks."""
-
 DESTRUCTIVE: Final = frozenset({
     "abort", "cancel", "delete", "delete-offsets", "forceTerminateTransaction", "prune", "recover",
     "remove", "salvage", "unclean", "unregister",
 })  # fmt: skip
-"""Words that are never suggested for a misspelling."""
+"""Words that run only when spelled exactly."""

@@ -171,3 +171,26 @@ def test_a_message_with_headers_to_one_partition() -> None:
     shown = output("topic consume placed -n 1 --print-headers --print-partitions")
     assert shown == "Partition:7\ta:b:c,d:\tv\n"
     assert "has no partition 30" in output("produce placed -p 30 --value v", 1)
+
+
+def test_the_verb_alter_changes_settings() -> None:
+    output("topics create tuned -p 1")
+    output("topics alter tuned --config cleanup.policy=compact,delete -c retention.ms=7200000")
+    output("alter topic tuned -c segment.ms=3600000 -p 2")
+    assert "nonsense" in output("topics alter tuned -c nonsense=1 -p 3", 1)
+    assert "--partitions" in output("topics alter tuned -c segment.ms=1 --replica-assignment 1", 2)
+    assert "can't be used" in output("topics --alter --topic tuned --config segment.ms=1", 2)
+    assert "does not exist" in output("topics alter tun.d -c segment.ms=1", 1)
+    assert output("topics alter absent -c segment.ms=1 --if-exists") == ""
+    shown = output("topics describe tuned")
+    settings = ("cleanup.policy=compact,delete", "retention.ms=7200000", "segment.ms=3600000")
+    assert all(each in shown for each in ("PartitionCount: 2", *settings))
+
+
+def test_the_example_for_purge_empties_a_topic() -> None:
+    output("topics create purged -p 2")
+    output("produce purged --value a --value b")
+    example = output("topics purge purged", 2).partition("Empty a topic: kavka ")[2]
+    assert len(output("records find purged").splitlines()) == 2
+    output(example.partition("|")[0].replace("TOPIC", "purged").strip())
+    assert output("records find purged") == ""

@@ -228,6 +228,11 @@ def acls(
     """List, add and remove ACLs.
 
     Takes the same options as kafka-acls.sh.
+    \fkafka-acls permissions access user
+    list  # List the ACLs; show
+    add --allow-principal User:NAME --consumer -t TOPIC -g GROUP  # Allow reading; grant
+    add --allow-principal User:NAME --producer -t TOPIC  # Allow writing; grant write
+    remove --allow-principal User:NAME --producer -t TOPIC  # Revoke a permission
     """
     action = select_action(
         {"list": list_, "add": add, "remove": remove},

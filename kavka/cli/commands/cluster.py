@@ -169,7 +169,13 @@ class LocalCluster:
 
 @click.group()
 def cluster() -> None:
-    """Run or describe a cluster, add replicas, retire a broker or recover ZooKeeper's data."""
+    """Run or describe a cluster, add replicas, retire a broker or recover ZooKeeper's data.
+
+    \f
+    info  # List the brokers; metadata controller api versions -L
+    up --brokers 3  # Run a cluster until Ctrl+C; start create compose stop down serve
+    replicate -t TOPIC -r 3  # Raise the replication factor; alter replicas rf
+    """
 
 
 cluster.add_command(recover)

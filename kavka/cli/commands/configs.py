@@ -135,6 +135,14 @@ def configs(
     Without --describe or --alter, the command prints the documentation of all settings, or of those
     whose name contains one of NAMES. With --describe or --alter, it takes the same options as
     kafka-configs.sh.
+    \fkafka-configs
+    retention  # Explain the settings with this word; help
+    describe -t TOPIC --all  # Show a topic's settings; retention -c
+    describe --entity-type brokers --all  # Show the brokers' settings; cluster
+    alter -t TOPIC --add-config retention.ms=-1  # Change a topic's setting
+    alter -t TOPIC --delete-config retention.ms  # Go back to a default; unset reset
+    alter --broker 1 --add-config log.retention.ms=-1  # Change a broker's setting; cluster
+    alter --user NAME --add-config producer_byte_rate=1048576  # Set a quota; limit throttle
     """
     changes = {"add-config": add_config, "add-config-file": add_config_file}
     changes["delete-config"] = delete_config
@@ -187,9 +195,8 @@ def _list(names: tuple[str, ...], topics: bool, groups: bool, markdown: bool) ->
     )
     others = "" if topics or groups or markdown else listing.unsupported(names)
     if not options and not others:
-        raise ConfigError(
-            "", f"No setting matches {' or '.join(names)}. To list all settings, run: kavka configs"
-        )
+        hint = "To list all settings, run: kavka configs, or kavka configs describe -t TOPIC --all"
+        raise ConfigError("", f"No setting matches {' or '.join(names)}. {hint}")
     if markdown:
         click.echo(listing.markdown(options), nl=False)
     else:

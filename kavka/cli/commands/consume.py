@@ -202,6 +202,15 @@ def consume(
 
     To print Avro, Protobuf and JSON Schema records as JSON, use --value-deserializer schema or
     --schema-registry-url.
+    \fkafka-console-consumer -C read records
+    TOPIC --from-beginning -n 10  # Print the first ten; head peek get earliest num limit count -c
+    TOPIC  # Follow new records; tail watch logs listen stream subscribe end latest -f
+    TOPIC --from-beginning --timeout-ms 1000  # Print all, then exit; cat dump eof end -e
+    TOPIC -g GROUP  # Consume in a group, which creates it; -G
+    TOPIC -p 0 --offset 5  # Start at an offset of a partition; seek -o
+    TOPIC --print-keys --print-headers --print-timestamps  # Print keys too; show verbose -K -f
+    TOPIC --property print.offset=true --property key.separator=:  # Choose the format; -f -K
+    TOPIC --json --value-deserializer auto  # Print decoded JSON; format output avro proto -J -s
     """
     from kavka.cli.console_consumer import ConsoleConsumer
     from kavka.client.settings import read_file

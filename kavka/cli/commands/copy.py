@@ -166,6 +166,11 @@ def copy(
 
     A second run copies only what is new. The exit code is 1 if anything was refused, failed or
     differs.
+    \f
+    --from localhost:9092 --to ./backup  # Create a backup; snapshot save dump
+    --from ./backup --to localhost:9092  # Restore a backup; load
+    --from HOST:9092 --to localhost:9092  # Copy a cluster; mirror maker migrate sync
+    --from HOST:9092 --to HOST:9092 -t TOPIC --as NEW  # Copy a topic; rename clone cp mv
     """
     from kavka.client.copy.copier import Options
     from kavka.client.copy.model import FAILURES

@@ -55,6 +55,9 @@ def doctor(
     partitions. --source always uses the console; --group and --broker use it if --console is given.
 
     Exits with 1 if a check fails, and with 0 otherwise.
+    \f
+    -b localhost:9092  # Check a cluster's health; status top ping test connect ready healthcheck
+    -g GROUP  # Explain why a group is behind; slow stuck debug
     """
     import asyncio
 

@@ -55,6 +55,8 @@ def elect(
     """Trigger a preferred or unclean leader election.
 
     Takes the same options as kafka-leader-election.sh.
+    \fkafka-leader-election
+    preferred --all-topic-partitions  # Elect the preferred leaders; rebalance
     """
     from kavka.cli.json_files import PartitionEntry, read_partitions
     from kavka.client.admin.elections import Election, elect_leaders

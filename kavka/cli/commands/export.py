@@ -88,6 +88,8 @@ def export(
     A broker writes the file first, and continues even if you interrupt this command. The broker's
     copy is deleted after the download unless you use --keep or --task. 'kavka import' reads
     the file back.
+    \f
+    TOPIC -o records.jsonl  # Save records to a file; dump download csv
     """
     from kavka.management.api.tasks import TaskInfo
     from kavka.management.http.signature import segment

@@ -154,6 +154,15 @@ def groups(
     """Manage consumer groups and share groups, show their lag and reset offsets.
 
     Takes the same options as kafka-consumer-groups.sh or, with --share, as kafka-share-groups.sh.
+    \fkafka-consumer-groups
+    list  # List the groups; consumers
+    describe GROUP  # Show a group's lag and offsets; status
+    describe GROUP --members  # Show a group's members; clients
+    reset-offsets GROUP -t TOPIC --to-earliest --execute  # Rewind a group; seek replay start oldest
+    reset-offsets GROUP --all-topics --to-latest --execute  # Skip a group to the end; seek
+    reset-offsets GROUP -t TOPIC:0 --to-offset 5 --execute  # Set a group's offset; seek commit
+    delete GROUP  # Delete a group
+    delete-offsets GROUP -t TOPIC  # Delete a group's offsets
     """
     action = select_action(
         {

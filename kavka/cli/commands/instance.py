@@ -29,7 +29,11 @@ if TYPE_CHECKING:
 
 @click.group()
 def instance() -> None:
-    """Manage instances: supervised clusters on this host."""
+    """Manage instances: supervised clusters on this host.
+
+    \f
+    create NAME --brokers 1  # Run brokers in the background; serve detach daemon -d
+    """
 
 
 @instance.command()

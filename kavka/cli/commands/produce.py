@@ -226,6 +226,11 @@ def produce(
     Runs until the end of the input or Ctrl-C. Takes the same options as kafka-console-producer.sh.
     The exit status is 130 if an interruption leaves input unsent.
     With --json, prints the line number, partition and offset of each message that was written.
+    \fkafka-console-producer -P send write publish pub push put post
+    TOPIC --value hello -k KEY -H NAME:VALUE  # Send one record; header -m -v
+    TOPIC < lines.txt  # Send each line of a file; input stdin -f -l
+    TOPIC --command-property compression.type=gzip  # Set a client property; acks -X -z
+    TOPIC --property parse.key=true --property key.separator=:  # Send KEY:VALUE; delimiter -K
     """
     from kavka.client.settings import read_file
 

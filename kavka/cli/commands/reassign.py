@@ -143,6 +143,8 @@ def reassign(
     """Reassign partitions to other brokers or log directories.
 
     Takes the same options as kafka-reassign-partitions.sh.
+    \fkafka-reassign-partitions rebalance
+    generate --topics-to-move-json-file topics.json --broker-list 1,2,3  # Plan to move partitions
     """
     action = select_action(
         {

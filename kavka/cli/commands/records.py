@@ -48,7 +48,16 @@ _MARKS: Final = {
 
 @click.group()
 def records() -> None:
-    """Search records, list offsets and delete records."""
+    """Search records, list offsets and delete records.
+
+    \ftopic
+    find TOPIC --contains TEXT  # Search records; grep query filter list
+    find TOPIC --newest -n 10  # Show the last records; consume tail -N -o
+    find TOPIC --since 2026-01-31T08:00  # Read from a time; consume timestamp date from
+    offsets TOPIC  # Show end offsets; count size watermarks kafka-get-offsets -Q -p
+    delete TOPIC --before-time 2100-01-01 --execute  # Empty a topic; purge truncate clear clean
+    delete TOPIC -p 0 --before-offset 5 --execute  # Delete old records; trim prefix prune
+    """
 
 
 # -- offsets --------------------------------------------------------------------------------

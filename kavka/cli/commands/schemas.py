@@ -103,6 +103,9 @@ def schemas() -> None:
 
     Credentials come from the --command-config file: basic.auth.user.info, bearer.auth.token and
     schema.registry.ssl.*. For the built-in registry, the file's SASL and TLS settings are enough.
+    \fregistry subjects avro
+    show SUBJECT  # Print a schema
+    register SUBJECT schema.avsc  # Register a schema; create upload
     """
 
 

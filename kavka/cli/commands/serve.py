@@ -129,6 +129,11 @@ def serve(
     settings, run: kavka configs
 
     In a cluster, the setting brokers.per.machine runs several brokers, to use more than one core.
+    \fkafka-server-start container
+    --port 9192 --data-dir DIR  # Run a broker until Ctrl+C; up stop kill down dev init logs
+    -c server.properties  # Run with a settings file
+    --set listeners=PLAINTEXT://HOST:9092  # Run with a setting; host bind advertise env -e
+    --set management.listener=127.0.0.1:9999  # Serve the console here; web ui dashboard metrics
     """
     for assignment in assignments:
         if "=" not in assignment:

@@ -121,6 +121,15 @@ def topics(
 
     Takes the same options as kafka-topics.sh. To change the settings of an existing topic, use
     kavka configs --alter.
+    \fkafka-topics
+    list  # List the topics; all -L
+    describe TOPIC  # Show a topic's partitions, leaders and replicas; isr exists status
+    create TOPIC -p 3 -r 1  # Create a topic; partitions replication factor rf
+    create TOPIC -c cleanup.policy=compact  # Create a topic with a setting; retention
+    alter TOPIC --partitions 6  # Add partitions, up to this total; resize scale grow -n
+    alter TOPIC --config retention.ms=86400000  # Change a setting; compact cleanup policy ttl
+    delete TOPIC  # Delete a topic; force yes
+    list -b HOST:9092 --command-config FILE  # Connect; host broker zookeeper context login tls
     """
     action = select_action(
         {"list": list_, "describe": describe, "create": create, "alter": alter, "delete": delete},
@@ -129,14 +138,10 @@ def topics(
     if action in ("create", "alter", "delete") and not topic:
         raise click.UsageError("Missing required argument --topic")
     if action != "create":
-        reject_options(
-            action,
-            {
-                "config": configs,
-                "replication-factor": replication_factor,
-                "if-not-exists": if_not_exists,
-            },
-        )
+        by_verb = click.get_current_context().meta.get("verb") == "alter"  # not Kafka's --alter
+        only = {"replication-factor": replication_factor, "if-not-exists": if_not_exists}
+        reject_options(action, {"config": () if by_verb else configs, **only})
+    settings = parse_pairs(configs, "config")
     if action not in ("create", "alter"):
         reject_options(action, {"partitions": partitions, "replica-assignment": replica_assignment})
     filters = {
@@ -157,18 +162,17 @@ def topics(
         if assignment is not None:
             other = {"partitions": partitions, "replication-factor": replication_factor}
             reject_options("replica-assignment", other)
-        settings = parse_pairs(configs, "config")
         _check_counts(partitions, replication_factor)
         return _create(
             connection, topic, partitions, replication_factor, assignment, settings, if_not_exists
         )
     if action == "alter":
         assert topic is not None
-        if partitions is None:
+        if partitions is None and (assignment or not settings):
             raise click.UsageError("Missing required argument --partitions")
         _check_counts(partitions, None)
         return connection.run(
-            lambda cluster: _alter(cluster, topic, partitions, assignment, if_exists)
+            lambda cluster: _alter(cluster, topic, partitions, assignment, settings, if_exists)
         )
     if action == "delete":
         assert topic is not None
@@ -289,13 +293,20 @@ def _create(
 async def _alter(
     cluster: "ClusterClient",
     selector: str,
-    partitions: int,
+    partitions: int | None,
     assignment: list[list[int]] | None,
+    settings: dict[str, str],
     if_exists: bool,
 ) -> int:
     from kavka.client.admin.topics import add_partitions
 
     matches = await _matching_topics(cluster, selector, required=not if_exists)
+    for topic in matches if settings else ():
+        from kavka.cli.commands.config_entities import ConfigChanges, ConfigEntity, alter
+
+        await alter(cluster, ConfigEntity(("topics",), (topic.name,)), ConfigChanges(settings, ()))
+    if partitions is None:
+        return 0
     new = None
     # As in Kafka's tool, the assignment includes the existing partitions.
     if assignment is not None:

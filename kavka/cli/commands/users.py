@@ -116,6 +116,10 @@ def users() -> None:
     \b
     kavka configs --bootstrap-server HOST:PORT --alter \\
     --entity-type users --entity-name NAME --add-config-file FILE
+    \fsasl scram account
+    list -b localhost:9092  # List the users; show
+    set NAME -b localhost:9092  # Create a user or change a password, at a prompt; passwd -p
+    set NAME -c server.properties --password-file FILE  # Create a user without a broker
     """
 
 

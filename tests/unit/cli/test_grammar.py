@@ -6,9 +6,9 @@ from pathlib import Path
 import click
 import pytest
 
-from kavka.cli import help_pages, vocabulary
+from kavka.cli import help_pages
 from kavka.cli.connection import ConnectionOptions
-from kavka.cli.grammar import options_of, translate
+from kavka.cli.grammar import translate
 from kavka.cli.main import cli
 from kavka.cli.script_mode import as_script
 from tests.support.cli import run
@@ -97,26 +97,26 @@ def test_no_option_or_value_is_translated() -> None:
 @pytest.mark.parametrize(
     ("line", "said"),
     [
-        ("topcs list", "Did you mean 'kavka topics'?"),
-        ("topics craete a", "Did you mean 'kavka topics create'?"),
+        ("topcs list", "kavka topics list"),
+        ("topics craete a", "kavka topics create"),
         ("topics delet a", "Choose from: list,"),
         ("topics deletes a", "Choose from: list,"),
         ("groups delete-offset g", "Choose from: list,"),
-        ("users create a", "'kavka users set'"),
-        ("group seek g --to start", "'kavka groups reset-offsets GROUP"),
-        ("topic add-partitions a -n 2", "--partitions TOTAL"),
+        ("users create a", "kavka users set"),
+        ("group seek g --to start", "kavka groups reset-offsets GROUP"),
+        ("topic add-partitions a -n 2", "kavka topics alter TOPIC --partitions"),
         ("delete broker 1", "extra argument"),
         ("security delete topic a", "No such command 'security'"),
         ("topics delete .*", "For a pattern, use --topic"),
         ("groups delete offsets g -b 127.0.0.1:1", "or with the verb delete-offsets"),
         ("delete group offset g -b 127.0.0.1:1", "or with the verb delete-offsets"),
         ("produce t -k a --property parse.key=true", "used with parse.key=true"),
-        ("topic consume t -o -1", "'kavka records find TOPIC --newest"),
-        ("topic consume t -o :end -f %v", "'kavka records find TOPIC'"),
-        ("topic describe t -p", "'kavka records offsets TOPIC'"),
+        ("topic consume t -o -1", "kavka records find TOPIC --newest"),
+        ("topic consume t -o :end", "--timeout-ms"),
+        ("topic describe t -p", "kavka records offsets TOPIC"),
         ("produce t -H a", "NAME:VALUE"),
-        ("consume t --exit", "Use --timeout-ms"),
-        ("users set a --password=b", "Use --password-file"),
+        ("consume t --exit", "--timeout-ms"),
+        ("users set a --password=b", "--password-file"),
         ("serve --ephemeral --data-dir a", "--data-dir cannot be used"),
         ("topics delete a b", "extra argument"),
         ("serve --port 1 --set listeners=PLAINTEXT://127.0.0.1:2", "--port cannot be used"),
@@ -127,18 +127,6 @@ def test_no_option_or_value_is_translated() -> None:
 def test_usage_errors(line: str, said: str) -> None:
     done = run(*line.split())
     assert done.returncode == 2 and said in done.stderr
-
-
-def test_option_hints_name_real_options() -> None:
-    by_path = dict(commands())
-    for (path, wrong), hint in vocabulary.OPTION_HINTS.items():
-        options = options_of(by_path[path]) | vocabulary.PRINTED
-        assert wrong not in options
-        own, _, other = hint.partition("'kavka ")
-        assert {each.rstrip(",") for each in own.split() if each[0] == "-"} <= options.keys()
-        if other:
-            options = options_of(by_path[other.partition(" TOPIC")[0]])
-            assert {each for each in other.split() if each[0] == "-"} <= options.keys()
 
 
 def test_data_dir_overrides_the_setting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -162,17 +150,6 @@ def test_a_command_without_a_section_is_listed() -> None:
     formatter = click.HelpFormatter()
     help_pages.write_sections(formatter, {"new": click.Command("new", help="Do it.")})
     assert formatter.getvalue() == "Other commands:\n  new  Do it.\n"
-
-
-def test_examples_are_shown_and_parse() -> None:
-    leaves = {path: each for path, each in commands() if not isinstance(each, click.Group)}
-    for name, examples in help_pages.EXAMPLES.items():
-        for example in examples:
-            assert f"kavka {name} {example}\n" in run(name, "-h").stdout
-            line = translated(f"{name} {example.partition('<')[0]}")
-            path = next(each for each in leaves if f"{line} ".startswith(f"{each} "))
-            parser = leaves[path].make_parser(click.Context(leaves[path]))
-            assert parser.parse_args(line.removeprefix(path).split())[1] == []
 
 
 def test_scripts_have_no_grammar() -> None:
