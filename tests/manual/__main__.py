@@ -6,6 +6,7 @@ namespaces, with an empty ``/var/lib``. Processes that a page leaves running end
 
 import fcntl
 import os
+import signal
 import socket
 import struct
 import subprocess
@@ -31,6 +32,8 @@ def main(sections: list[str]) -> int:
     if _INSIDE not in os.environ:
         command = [*ALONE, sys.executable, "-m", "tests.manual", *sections]
         return subprocess.run(command, cwd=ROOT, env={**os.environ, _INSIDE: "1"}).returncode
+    # In a shell's background job, SIGINT is ignored, and the commands would inherit that.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     _switch_loopback_on()
     subprocess.run(["mount", "-t", "tmpfs", "none", "/var/lib"], check=True)
     with tempfile.NamedTemporaryFile("w", prefix="kavka-manual-") as hosts:
@@ -52,7 +55,10 @@ def _read(section: str) -> bool:
                 started = time.monotonic()
                 print(f"{section}:{block.line}", end=" ", flush=True)
                 reader.type(expected.by_hand.get(block.name, ""))
-                shown = reader.follow(block, expected.until_ctrl_c.get(block.name, ""))
+                until = expected.until_ctrl_c.get(block.name, "")
+                shown = reader.follow(block, until, expected.exit_codes.get(block.name, 0))
+                if block.output and not block.is_output(shown):
+                    raise Stuck(f"{block.text}\n{shown}\nbut the page shows\n\n{block.output}")
                 if (promised := expected.shows.get(block.name, "")) not in shown:
                     raise Stuck(f"{block.text}\n{shown}\ndoes not show {promised!r}")
                 print(f"{time.monotonic() - started:.1f} s")

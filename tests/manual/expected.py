@@ -22,6 +22,8 @@ class Expected(NamedTuple):
     """The output after which a block that runs until Ctrl-C is interrupted."""
     shows: Mapping[str, str] = {}
     """Output that a block must print."""
+    exit_codes: Mapping[str, int] = {}
+    """The exit codes of the blocks that must fail."""
     not_run: Mapping[str, str] = {}
     """Skipped blocks, with the reason."""
 
@@ -106,6 +108,20 @@ systemctl start kavka
 kavka topics --create --topic orders --partitions 1
 """
 
+# ~/kavka-tutorial, with nothing in it but the environment.
+TUTORIAL = """
+find . -maxdepth 1 -type l ! -name .venv -delete
+mkdir .home
+ln -s .. .home/kavka-tutorial
+cat > .exported <<END
+export HOME=$PWD/.home PYTEST_PLUGINS=kavka.testing KAVKA_CFG_GROUP_INITIAL_REBALANCE_DELAY_MS=0
+END
+"""
+LAG_IN_THE_CONSOLE = """
+curl -s http://127.0.0.1:9999/consumers/billing | tr '\\n' ' ' | sed 's/<[^>]*>//g' > page.txt
+grep -E 'Consumers .* Total lag +2 .* State +Empty' page.txt
+"""
+
 BENCHMARK = "a benchmark that takes minutes"
 CONTAINERS = "needs a container engine"
 SUITE = "would run the test suite recursively"
@@ -123,6 +139,12 @@ EXPECTED = {
         },
     ),
     "README.md": Expected("touch .venv/bin/kavka"),  # keeps broker/run from reinstalling offline
+    "docs/tutorial.md": Expected(
+        TUTORIAL,
+        by_hand={"kavka groups describe billing": LAG_IN_THE_CONSOLE},
+        exit_codes={"pytest -q --tb=short --kavka-chaos-seed=1": 1},
+        not_run={"python3 -m venv ~/kavka-tutorial/.venv": DOWNLOADS},
+    ),
     "docs/security.md": Expected(SECURED),
     "docs/security.md#authorization": Expected(SECURED_RUNNING),
     "docs/encryption.md": Expected(
@@ -339,7 +361,7 @@ def _sections() -> dict[str, list[Block]]:
             for anchor, line in anchors(page).items()
             if f"{name}#{anchor}" in EXPECTED
         }
-        for block in blocks(page, "sh", "python"):
+        for block in blocks(page, "sh", "python", "diff"):
             start = max(line for line in starts if line < block.line)
             sections.setdefault(starts[start], []).append(block)
     return sections

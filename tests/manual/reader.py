@@ -2,10 +2,15 @@
 
 A command that prints the broker's ready line keeps running, as in a second terminal, until the end
 of the page. Other commands that run until Ctrl-C are interrupted once they print the text given in
-``expected.py``.
+``expected.py``. If a block's last comment ends in "Ctrl-C", that text is the last line of the
+``output`` block that follows it.
+
+A Python block that starts with a comment such as ``# shop.py`` is saved under that name instead of
+being run. A ``diff`` block changes such a file.
 """
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -42,13 +47,26 @@ class Reader:
             "BASH_ENV": str(directory / ".exported"),
             # The tests' own plugins for pytest take seconds to load.
             "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
+            # Output goes to a file, but must appear as on a terminal.
+            "PYTHONUNBUFFERED": "1",
+            "COLUMNS": "80",
             "PATH": f"{directory}/.venv/bin:{STAND_INS}:{os.environ['PATH']}",
         }
         self._background: list[tuple[subprocess.Popen[bytes], Path]] = []
         self._count = 0
+        self._saved: list[Path] = []
 
-    def follow(self, block: Block, until: str = "") -> str:
+    def follow(self, block: Block, until: str = "", exit_code: int = 0) -> str:
         """Run a block to its end, until it is ready, or ``until`` it has printed this."""
+        if block.language == "diff":
+            self._edit(block.text)
+            return ""
+        if named := re.fullmatch(r"# (\w+\.py)", block.name):
+            self._saved.append(self.directory / named[1])
+            self._saved[-1].write_text(block.text)
+            return ""
+        if block.output and block.text.endswith("Ctrl-C\n"):
+            until = until or block.output.splitlines(keepends=True)[-1]
         if block.language == "python":
             name = "test_block.py" if "def test_" in block.text else "block.py"
             (self.directory / name).write_text(block.text)
@@ -57,10 +75,18 @@ class Reader:
                 if "def test_" in block.text
                 else "python"
             )
-            return self.type(f"{run} {name}", until)
-        return self.type(block.text, until)
+            return self.type(f"{run} {name}", until, exit_code)
+        return self.type(block.text, until, exit_code)
 
-    def type(self, commands: str, until: str = "") -> str:
+    def _edit(self, diff: str) -> None:
+        lines = diff.splitlines(keepends=True)
+        old, new = ("".join(each[1:] for each in lines if each[0] != sign) for sign in "+-")
+        files = [each for each in self._saved if old in each.read_text()]
+        if len(files) != 1:
+            raise Stuck(f"{diff}\napplies to {len(files)} files")
+        files[0].write_text(files[0].read_text().replace(old, new))
+
+    def type(self, commands: str, until: str = "", exit_code: int = 0) -> str:
         """Run commands as a block of the shell."""
         if not commands:
             return ""
@@ -90,7 +116,7 @@ class Reader:
                 raise Stuck(f"$ {commands}\n{shown}\nstill ran after {PATIENCE:.0f} s")
             time.sleep(0.02)
         shown = output.read_text(errors="replace")
-        if status != 0 or until not in shown:
+        if status != exit_code or until not in shown:
             raise Stuck(f"$ {commands}\n{shown}\nended with {status}")
         return shown
 

@@ -14,7 +14,7 @@ import pytest
 from kavka.cli.main import cli
 from tests.manual import reference
 from tests.manual.__main__ import ALONE
-from tests.manual.blocks import PAGES, ROOT, anchors
+from tests.manual.blocks import PAGES, ROOT, Block, anchors
 from tests.manual.expected import EXPECTED, SECTIONS, Expected
 
 COMMANDS = {section: {block.name for block in found} for section, found in SECTIONS.items()}
@@ -26,6 +26,7 @@ FIRST_PAGES = (
     "docs/install.md",
     "docs/security.md",
     "docs/testing.md",
+    "docs/tutorial.md",
 )
 
 
@@ -71,6 +72,20 @@ def test_commands_work_as_written(runs: dict[str, Future], section: str) -> None
     assert done.returncode == 0, done.stdout
 
 
+@pytest.mark.parametrize(
+    ("printed", "is_shown"),
+    [
+        ("id=7 up\n1 passed in 9.99s\n", True),
+        ("id=7 up\nmore\nlines\n1 passed in 0.10s\n", True),
+        ("id=7\n up\n1 passed in 0.10s\n", False),
+        ("id=7 up\n11 passed in 0.10s\n", False),
+        ("id=7 up\n1 passed in 0.10s\na warning\n", False),
+    ],
+)
+def test_output_may_differ_only_where_the_page_says_so(printed: str, is_shown: bool) -> None:
+    assert Block(1, "sh", "", "id=… up\n…\n1 passed in 0.10s\n").is_output(printed) == is_shown
+
+
 def test_all_pages_use_existing_commands_and_options() -> None:
     text = "".join(block.text for found in SECTIONS.values() for block in found)
     lines = re.findall(r"(?:^|\| )kavka ([a-z][^|#\n]*)", text.replace("\\\n", ""), re.MULTILINE)
@@ -87,6 +102,7 @@ def test_all_pages_use_existing_commands_and_options() -> None:
 def test_expectations_refer_to_existing_blocks() -> None:
     for section, expected in EXPECTED.items():
         named = {*expected.by_hand, *expected.until_ctrl_c, *expected.shows, *expected.not_run}
+        named |= expected.exit_codes.keys()
         assert named <= COMMANDS[section], section
 
 
