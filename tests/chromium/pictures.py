@@ -55,6 +55,15 @@ DETAIL_PAGES = (
 """The pages that the menu does not link to."""
 
 
+def fill_charts(browser: Browser, url: str, seconds: int) -> None:
+    """Wait while the console collects samples for its charts."""
+    watcher = UserSession(browser, url)
+    watcher.log_in("alice")
+    watcher.page.goto("/monitoring")  # starts the sampling every 10 seconds
+    watcher.context.close()
+    time.sleep(seconds)
+
+
 def photograph(page: Page, name: str, directory: Path, *, axe: bool) -> list[str]:
     """Save the open page in every view, and return its faults."""
     faults = []
@@ -125,11 +134,7 @@ def main() -> int:
         url = options.url or stack.enter_context(running_demo())
         browser = stack.enter_context(chromium())
         if not options.url:
-            watcher = UserSession(browser, url)
-            watcher.log_in("alice")
-            watcher.page.goto("/monitoring")  # starts the sampling every 10 seconds
-            watcher.context.close()
-            time.sleep(options.warm_up)  # let the charts fill
+            fill_charts(browser, url, options.warm_up)
         user = UserSession(browser, url)
         faults = photograph_all(user, options.directory, options.only, axe=options.axe)
         write_sheets(browser, options.directory)
