@@ -141,6 +141,7 @@ def _add_damage(broker: "Broker", request: "Request", report: DescribeHealthResp
             state="offline" if each.directory.offline else "running" if each.is_running else "idle",
             ended_ms=each.ended_ms,
             verified_bytes=each.verified_bytes,
+            is_off=broker.config.get_int("log.scrub.interval.ms") < 0,
         )
         for path, each in broker.logs.scrubber.directories.items()
     ]

@@ -14,6 +14,7 @@ from kavka.management.api.models import ListQuery, Page, page_of
 from kavka.management.http.routes import Call, get
 from kavka.management.web.overview import cluster_state, rows_of
 from kavka.management.web.page import page
+from kavka.management.web.remarks import uneven_leaders
 from kavka.management.web.traffic import traffic
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import INTERNAL_TOPICS
@@ -27,7 +28,9 @@ async def brokers(call: Call) -> Response:
     cluster, _ = await cluster_state(call)
     rows = await rows_of(call, cluster.brokers)
     ids = [each.id for each in cluster.brokers]
-    return page(call, "brokers", rows=rows, traffic=await traffic(call, ids, ids))
+    leaders = {each.id: each.leaders for each in cluster.brokers if each.alive}
+    uneven = uneven_leaders(leaders, (await call.sample()).reading)
+    return page(call, "brokers", rows=rows, uneven=uneven, traffic=await traffic(call, ids, ids))
 
 
 class TopicReplicas(msgspec.Struct):
@@ -58,6 +61,7 @@ async def show(call: Call, broker: int, query: ListQuery) -> Response:
         row=(await rows_of(call, [described]))[0],
         found=page_of(hosted, query, lambda row: row.topic),
         query=query,
+        reading=(await call.sample()).reading.brokers.get(broker),
         directories=await directories_of(call, broker) if described.alive else None,
     )
 

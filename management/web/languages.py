@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
 
 ENGLISH: Final = "en"
-LANGUAGES: Final = {ENGLISH: "English", "zh": "简体中文"}
+LANGUAGES: Final = {ENGLISH: "English", "zh": "Chinese"}  # legible without Chinese fonts
 
 
 def language_of(requested: str | None, request: "Request") -> str:

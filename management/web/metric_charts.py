@@ -9,6 +9,7 @@ from kavka.management.metrics.history import Point
 from kavka.management.metrics.names import DIMENSIONS, METRICS, TITLES, Metric
 from kavka.management.web import charts
 from kavka.management.web.charts import Chart, Path, Series
+from kavka.management.web.remarks import lag_growth
 from kavka.runtime.texts import tr
 
 if TYPE_CHECKING:
@@ -68,6 +69,12 @@ class RecentCharts:
     def sparkline(self, name: str, labels: Mapping[str, object]) -> Path | None:
         """Return a small chart without axes for one series, or None if it has too few values."""
         return charts.sparkline(self._points(name, _key(METRICS[name], labels)))
+
+    def lag_growth(self, group: str, topic: str | None) -> tuple[float, int] | None:
+        """Return the steady growth of a group's lag, in one topic or in all."""
+        scope, key = ("consumer", (group,)) if topic is None else ("topic", (group, topic))
+        lags = self._points(f"{scope}_messages_remained", key)
+        return lag_growth(lags, self._points(f"{scope}_messages_consumed", key))
 
     def _series(self, metric: Metric, labels: Mapping[str, object], total: bool) -> list[Series]:
         if labels or DIMENSIONS[metric.dimension] != ("broker",):

@@ -25,6 +25,7 @@ from kavka.management.http.routes import Call, get
 from kavka.management.instances.instance import Instance
 from kavka.management.instances.views import own_folder, select
 from kavka.management.web.page import page
+from kavka.management.web.remarks import uneven_leaders
 from kavka.runtime.texts import enumeration, tr
 
 if TYPE_CHECKING:
@@ -74,6 +75,7 @@ async def home(call: Call) -> Response:
     lags = _lags(sample, "consumer_messages_remained")
     lagging = [(name, lag) for (name,), lag in lags.items() if lag.messages and name in groups]
     user_topics = [each for each in topics if not each.internal]
+    leaders = {each.id: each.leaders for each in cluster.brokers if each.alive}
     return page(
         call,
         "overview",
@@ -89,6 +91,7 @@ async def home(call: Call) -> Response:
         levels=await versions(call),
         instances=await _instances(call),
         rows=await rows_of(call, cluster.brokers),
+        uneven=uneven_leaders(leaders, sample.reading),
         topics=len(user_topics),
         partitions=sum(len(each.partitions) for each in user_topics),
         groups=len(groups),

@@ -35,6 +35,7 @@ from kavka.management.problems import Problem
 from kavka.management.web.forms import INT64_MAX, integer
 from kavka.management.web.messages import parse_time
 from kavka.management.web.page import form_error, page, redirect
+from kavka.management.web.remarks import uneven_leaders
 from kavka.management.web.settings import CLEANUP_POLICIES
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr
@@ -281,6 +282,7 @@ async def _render(call: Call, topic: str, error: str = "") -> Response:
         summarize(call, described),
         _readers(call, sample, [topic]),
     )
+    hosts = _hosts(described)
     return page(
         call,
         "topic",
@@ -290,7 +292,8 @@ async def _render(call: Call, topic: str, error: str = "") -> Response:
         messages=_total([row.messages for row in rows]),
         produced=_total([row.end for row in rows]),
         readers=readers[topic],
-        hosts=_hosts(described),
+        hosts=hosts,
+        uneven=uneven_leaders({broker: len(leads) for broker, leads, _ in hosts}, sample.reading),
         damage=damage_of(sample.reading),
         limits=await limits(call),
         error=error,

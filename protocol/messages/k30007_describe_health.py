@@ -59,6 +59,7 @@ class ScrubStatus(Struct):
     state: str = string()  # idle, running or offline
     ended_ms: int = int64()  # when the last pass ended; -1 if none has
     verified_bytes: int = int64()  # since the broker started
+    is_off: bool = boolean(tag=0)  # passes run only on request
 
 
 class ReplicaRange(Struct):

@@ -11,7 +11,7 @@ from tests.support.broker_process import running_broker, wait_for
 from tests.support.browser import Browser
 from tests.support.cli import kavka
 from tests.support.console_api import API
-from tests.support.console_pages import submit, table
+from tests.support.console_pages import cells, submit, table
 
 
 def test_the_creation_dialog_offers_a_free_name_and_the_limits(browser: Browser) -> None:
@@ -70,6 +70,39 @@ def test_the_topic_and_group_pages_agree_with_the_command_line(broker, browser) 
     ]
     assert [row[0] for row in table(page, "readers")] == ["comparing"]
     assert "12 produced in total" in page and "Replication factor 1" in page
+
+
+def test_an_id_does_not_read_as_a_count(broker, browser) -> None:
+    fill(broker, "single", 1)
+    for path in ("/topics/single", "/brokers/1?filter=single"):
+        assert '<span data-noun="partition">0</span>' in browser.get(path).text
+    page = browser.get("/topics/single?lang=zh").text
+    assert '"分区">0<' in page and page.count('data-noun="Broker">1<') == 3  # leader, replicas, ISR
+
+
+def test_an_english_page_needs_no_chinese_font(browser: Browser) -> None:
+    page = browser.get("/").text
+    assert "Chinese</a>" in page and not re.search("[\u2e80-\uffff]", page)
+
+
+def test_the_broker_page_shows_scrubbing(tmp_path: Path) -> None:
+    settings = {"management.listener": "127.0.0.1:0", "log.scrub.interval.ms": "-1"}
+    with running_broker(tmp_path / "data", settings) as broker:
+        browser = Browser(broker.console)
+
+        def shows(pattern: str) -> bool:
+            browser.request("POST", f"{API}/alarms:evaluate")  # takes a new sample
+            return any(re.match(pattern, each) for each in cells(browser.get("/brokers/1")))
+
+        assert shows(r"off\s+No pass completed yet")
+        kavka(broker, "scrub --start --wait").check_returncode()
+        assert shows(r"off\s+Last pass ended 2")
+        slow = "log.scrub.interval.ms=999999999,log.scrub.bytes.per.second=65536"
+        kavka(broker, "configs --alter --broker-defaults", "--add-config", slow)
+        wait_for("the setting", lambda: shows("Last pass ended 2"))
+        fill(broker, "large", *[50_000] * 4)
+        kavka(broker, "scrub --start").check_returncode()
+        assert shows(r"running\s+Last pass ended 2")
 
 
 def test_an_empty_group_with_lag_is_found_and_deleted_from_the_list(broker, browser) -> None:
