@@ -27,11 +27,11 @@ _TIMEOUT_SECONDS: Final = 10.0
 
 
 def run(
-    config: BrokerConfig, work: Callable[[ClusterClient], Awaitable[T]], *, is_chosen: bool
+    config: BrokerConfig, work: Callable[[ClusterClient], Awaitable[T]], *, must_be_sure: bool
 ) -> T:
     """Run ``work`` as a client of the broker that has these settings. Raises ConfigError.
 
-    ``is_chosen`` says that the command line names this broker.
+    With ``must_be_sure``, refuse if $KAVKA_COMMAND_CONFIG reaches another cluster.
     """
     directory = main_directory(config.log_dirs)
 
@@ -40,7 +40,7 @@ def run(
         if meta is None or meta.cluster_id is None:
             raise BrokerUnavailable("it cannot be told from another broker before it has started")
         others = await other_clusters(meta.cluster_id)
-        if others.get(COMMAND_CONFIG_ENV) and not is_chosen:
+        if others.get(COMMAND_CONFIG_ENV) and must_be_sure:
             raise ConfigError(
                 "",
                 f"{COMMAND_CONFIG_ENV} names another cluster than the broker that is using "

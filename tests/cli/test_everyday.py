@@ -137,6 +137,7 @@ def test_users_while_the_environment_names_another_cluster(
         monkeypatch.setattr(connection, "_PROBE_SECONDS", 60.0)
         assert not warnings("users list", local.bootstrap)
         assert named in warnings(f"users list --set log.dirs={data}", broker.bootstrap)
+        assert named in warnings("users list", broker.bootstrap)
         message = output("users delete eve", 1)
         assert all(each in message for each in ("--bootstrap-server", "--config", "--set"))
         assert "eve" in output(f"users list -b {local.bootstrap}")

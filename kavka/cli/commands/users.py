@@ -77,6 +77,8 @@ class _Target(NamedTuple):
         self,
         on_store: "Callable[[OverrideStore], Awaitable[T]]",
         on_broker: "Callable[[ClusterClient], Awaitable[T]]",
+        *,
+        only_reads: bool = False,
     ) -> T:
         """Run whichever of the two functions can reach the users."""
         if self.servers is not None:
@@ -90,9 +92,8 @@ class _Target(NamedTuple):
             from kavka.cli import local_broker
 
             config = load.read(self.path, os.environ, self.assignments).config
-            return local_broker.run(
-                config, on_broker, is_chosen=bool(self.path or self.assignments)
-            )
+            is_chosen = bool(self.path or self.assignments)
+            return local_broker.run(config, on_broker, must_be_sure=not (is_chosen or only_reads))
 
 
 def _target_options(command: Callable[..., int]) -> Callable[..., int]:
@@ -142,7 +143,7 @@ def list_users(target: _Target) -> int:
             lines.append(f"{printable(name)}: {shown}")
 
     lines: list[str] = []
-    target.run(on_store, on_broker)
+    target.run(on_store, on_broker, only_reads=True)
     for line in lines:
         click.echo(line)
     return 0
