@@ -225,7 +225,7 @@ class Savepoints:
         try:
             if active.size:
                 active.shrink_indexes()
-                active.windows = 0
+                active.fills = 0
             if active.size and not any(each.damage for each in segments):
                 slot = self._free_slot(high_watermark)
                 pending = PendingSavepoint(self._fs, slot, active, producers)

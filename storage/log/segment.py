@@ -231,26 +231,28 @@ class Segment(SegmentReader):
         return size
 
     def try_append_mapped(self, batch: Buffer, size: int, last_offset: int, timestamp: int) -> bool:
-        """Do what :meth:`append` does if one batch needs no system call and no index entry.
+        """Do what :meth:`append` does if one batch needs no system call.
 
         Return False, and change nothing, for any other batch. The batch's position is not cached.
         """
-        end = self.size + size
+        position = self.size
+        end = position + size
         if (
             end > self._window_end
-            or self._unindexed > self.index_interval
             or size > self.largest_append
             or size > MAPPED_APPEND_LIMIT
             or self._window is None
             or self._max_timestamp is None
         ):
             return False
-        at = self.size - self._window_start
+        at = position - self._window_start
         self._window[at : at + size] = batch
-        self.size = end
-        self._unindexed += size
         if timestamp > self._max_timestamp:
             self._max_timestamp, self._max_timestamp_offset = timestamp, last_offset
+        if self._unindexed > self.index_interval:
+            self._add_index_entries(last_offset, position, self._max_timestamp)
+        self._unindexed += size
+        self.size = end
         return True
 
     def account(
@@ -277,17 +279,19 @@ class Segment(SegmentReader):
         if max_timestamp > largest:
             self._max_timestamp = largest = max_timestamp
             self._max_timestamp_offset = timestamp_offset
-        unindexed = self._unindexed
-        if unindexed > self.index_interval:
-            self.offset_index.append(last_offset, position)
-            self.time_index.maybe_append(largest, self._max_timestamp_offset)
-            self._entries_left -= 1
-            if self._entries_left <= 0:
-                self._count_entries()
-            unindexed = 0
-        self._unindexed = unindexed + size
+        if self._unindexed > self.index_interval:
+            self._add_index_entries(last_offset, position, largest)
+        self._unindexed += size
         self.cache_position(first_offset, position)
         self.size = position + size
+
+    def _add_index_entries(self, last_offset: int, position: int, max_timestamp: int) -> None:
+        self.offset_index.append(last_offset, position)
+        self.time_index.maybe_append(max_timestamp, self._max_timestamp_offset)
+        self._entries_left -= 1
+        if self._entries_left <= 0:
+            self._count_entries()
+        self._unindexed = 0
 
     def cache_position(self, offset: int, position: int) -> None:
         """Remember where a read from ``offset`` starts, which saves that read a search."""

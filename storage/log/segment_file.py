@@ -1,12 +1,17 @@
 """The write path of a segment's ``.log`` file: memory-mapped appends and preallocation.
 
-**Memory-mapped appends.** Small batches are copied into a *window*: a writable ``mmap`` of a part
-of the file. Its blocks are preallocated and then zero-filled with a normal write. The zero-fill
-makes it fast, because otherwise the first access to each page faults through the file system's
-journal. Total cost of a 1 KB append on ext4, Linux 6.18: 1.8 µs with ``pwrite``, 1.6–2.4 µs with a
-window that is not zero-filled, 0.3–0.6 µs with one that is.
+**Padding.** A ``pwrite`` past the written part of the file is padded with zeros to a multiple of
+:data:`FILL_STEP`. The kernel then caches the file in large, aligned chunks instead of single pages.
+Also, a later append into the padding changes no file metadata, which makes its sync cheaper
+(measured with a sync after every append: 10% more appends).
 
-Windows are small (:data:`WINDOW_SIZES`; larger ones are no faster), so resident memory does not
+**Memory-mapped appends.** Small batches that fit into the padding are copied into a *window*: a
+writable ``mmap`` of the file's end, which shares the page cache with ``pwrite``. Without the
+padding, the first access to each page would fault through the file system's journal. Total cost of
+a 1 KB append on ext4, Linux 6.18: 1.8 µs with ``pwrite``, 1.6–2.4 µs with a window that is not
+padded, 0.3–0.6 µs with one that is.
+
+Windows are small (:data:`WINDOW_SIZE`; larger ones are no faster), so resident memory does not
 grow with the segment. No window is used:
 * until the segment has had several appends, so thousands of idle partitions cost nothing;
 * on file systems where a mapped write to a full volume can raise SIGBUS (``FileSystem.map`` rejects
@@ -15,12 +20,6 @@ grow with the segment. No window is used:
   64 KB instead of 5 KB per append);
 * for encrypted topics, whose batches are encrypted here on their way to the file (see
   ``storage/encryption``).
-
-**Large appends.** Appends above :data:`MAPPED_APPEND_LIMIT` use ``pwrite``, which shares the page
-cache with the window. They are padded with zeros to a multiple of :data:`FILL_STEP`. The kernel
-then caches the file in large chunks instead of single pages. Also, a later append into the padding
-changes no file metadata, which makes its sync cheaper (measured with a sync after every append: 10%
-more appends).
 
 **Preallocation.** Blocks are reserved with ``posix_fallocate`` in growing steps. A full disk then
 raises OSError, whereas a mapped write into a hole would kill the process with SIGBUS. The call is
@@ -49,12 +48,12 @@ from kavka.storage.open_files import OpenFiles
 
 MAPPED_APPEND_LIMIT: Final = 4 << 10  # bytes; larger appends use pwrite
 FILL_STEP: Final = 1 << 16  # bytes; pwrite pads the file with zeros to a multiple of this
-LARGE_FILL_STEP: Final = 1 << 18  # the same, for appends that would fill most of a FILL_STEP
-WINDOW_SIZES: Final = (1 << 16, 1 << 18)  # bytes
-_SMALL_WINDOWS: Final = 32
-"""The number of small windows after the file was opened or got a savepoint; later ones are large.
+LARGE_FILL_STEP: Final = 1 << 18  # the same, for large appends and busy partitions
+WINDOW_SIZE: Final = 1 << 18  # bytes
+_SMALL_FILLS: Final = 32
+"""The number of small paddings after the file was opened or got a savepoint; later ones are large.
 
-Every sync and write-back also writes the rest of the window, which adds up for a slow partition.
+Every sync and write-back also writes the padding, which adds up for a slow partition.
 """
 APPENDS_BEFORE_WINDOW: Final = 16  # small appends that use pwrite before a window is mapped
 # Preallocation steps, in bytes. After the first, a step is an eighth of the file, so that reserved
@@ -64,7 +63,11 @@ LARGEST_RESERVE: Final = 1 << 24  # bytes; the largest step
 WRITES_AHEAD: Final = 4  # a step also covers this many writes of the current size
 KEPT_FREE: Final = 1 << 20  # bytes of each volume that records may never use
 
-_ZEROS: Final = memoryview(bytes(max(*WINDOW_SIZES, LARGE_FILL_STEP)))  # never written: no memory
+_ZEROS: Final = memoryview(bytes(LARGE_FILL_STEP))  # never written: no memory
+
+
+def _round_up(position: int, step: int) -> int:
+    return -(-position // step) * step
 
 
 class SegmentFile:
@@ -92,13 +95,13 @@ class SegmentFile:
         "base_offset",
         "directory",
         "exists",
+        "fills",
         "in_use",
         "is_writable",
         "mapped",
         "may_be_encrypted",
         "size",
         "suffix",
-        "windows",
     )
 
     def __init__(
@@ -133,8 +136,7 @@ class SegmentFile:
         self._reserve_step = max(FIRST_RESERVE, preallocate)
         self._window: memoryview | None = None
         self._window_start = 0
-        self.windows = 0  # see _SMALL_WINDOWS
-        self._window_end = 0  # 0 if there is no window
+        self._window_end = 0  # of the padded part of the window; 0 if there is no window
         self._appends = 0
         self._torn = False  # bytes of a failed write may follow the data
         self._keys = keys
@@ -147,6 +149,7 @@ class SegmentFile:
         If False, readers can skip :attr:`key_id`, which may have to read the file.
         """
         self._filled = 0  # the file has been written up to this position, with data or zeros
+        self.fills = 0  # see _SMALL_FILLS
 
     @property
     def path(self) -> str:
@@ -189,7 +192,7 @@ class SegmentFile:
         """Close the file and its mapping until they are needed again."""
         self._window = None
         self._window_end = 0
-        self._appends = self.windows = 0
+        self._appends = self.fills = 0
         self._file = None
 
     def pread(self, size: int, position: int) -> bytes:
@@ -259,20 +262,16 @@ class SegmentFile:
             self._cut(file, position)
         if end > self._reserved:
             self._reserve(file, end, WRITES_AHEAD * (end - position))
-        if self.mapped and end - position <= MAPPED_APPEND_LIMIT and end > self._window_end:
+        wants_window = self.mapped and end - position <= MAPPED_APPEND_LIMIT
+        if wants_window:
             self._appends += 1
-            if self._appends >= APPENDS_BEFORE_WINDOW:
-                self._move_window(file, position)
-        if end <= self._window_end and end - position <= MAPPED_APPEND_LIMIT:
-            assert self._window is not None
-            at = position - self._window_start
-            for part in parts:
-                self._window[at : at + len(part)] = part
-                at += len(part)
-            return end - position
-        if end > self._filled and end > FIRST_RESERVE:
-            step = LARGE_FILL_STEP if self.mapped and end - position > FILL_STEP // 2 else FILL_STEP
-            self._filled = min(-(-end // step) * step, self._reserved)
+            wants_window = self._appends >= APPENDS_BEFORE_WINDOW
+        if end > self._filled and (wants_window or end > FIRST_RESERVE):
+            is_large = end - position > FILL_STEP // 2
+            is_busy = wants_window and self.fills >= _SMALL_FILLS
+            step = LARGE_FILL_STEP if self.mapped and (is_large or is_busy) else FILL_STEP
+            self._filled = min(_round_up(end, step), self._reserved)
+            self.fills += 1
             parts = (*parts, _ZEROS[: self._filled - end])
         try:
             if len(parts) == 1:
@@ -285,21 +284,23 @@ class SegmentFile:
             self._torn = True
             self._cut(file, position)
             raise
+        if wants_window:
+            self._advance_window(file, end)
         return end - position
 
-    def _reserve(self, file: File, end: int, ahead: int = 0) -> None:
+    def _reserve(self, file: File, end: int, ahead: int) -> None:
         """Preallocate disk space for the file, at least up to the position ``end``.
 
         If there is room, the allocation grows by at least ``ahead`` bytes, so that the next writes
         need no allocation. Raises OSError if the disk is full.
         """
         step = max(self._reserve_step, min(max(self._reserved // 8, ahead), LARGEST_RESERVE))
-        target = -(-max(end, self._reserved + step) // PAGE_SIZE) * PAGE_SIZE
+        target = _round_up(max(end, self._reserved + step), PAGE_SIZE)
         try:
             self._allocate(file, target)
         except OSError:
             # The disk is nearly full, but the current write may still fit.
-            target = -(-end // PAGE_SIZE) * PAGE_SIZE
+            target = _round_up(end, PAGE_SIZE)
             self._allocate(file, target)
         self._reserved = target
         self._reserve_step = FIRST_RESERVE
@@ -316,30 +317,21 @@ class SegmentFile:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         self._fs.allocate(file, self._reserved, length)
 
-    def _move_window(self, file: File, position: int) -> None:
-        """Memory-map the next window, which is the part of the file that small appends go to.
-
-        The window starts at the page that contains ``position``. Its disk space is preallocated and
-        zero-filled before it is mapped.
-        """
-        size = WINDOW_SIZES[self.windows >= _SMALL_WINDOWS]
-        self.windows += 1
-        start = position // PAGE_SIZE * PAGE_SIZE
-        self._window = None
-        self._window_end = 0
-        if start + size > self._reserved:
+    def _advance_window(self, file: File, end: int) -> None:
+        """Open the padding after ``end`` for mapped appends, in a new window if necessary."""
+        if self._window is None or end >= self._window_start + len(self._window):
+            self._window, self._window_end = None, 0
+            start = end // FILL_STEP * FILL_STEP
+            if end >= self._reserved:
+                return
             try:
-                self._reserve(file, start + size)
+                size = min(WINDOW_SIZE, self._reserved - start)
+                self._window = self._fs.map(file, size, offset=start, write=True)
             except OSError:
-                return  # this append is already allocated; the next one may fail
-        self._fs.pwrite(file, _ZEROS[: start + size - position], position)
-        try:
-            self._window = self._fs.map(file, size, offset=start, write=True)
-        except OSError:
-            self.mapped = False  # unsafe on this file system, or too many mappings: use pwrite
-            return
-        self._window_start = start
-        self._window_end = self._filled = start + size
+                self.mapped = False  # unsafe on this file system, or too many mappings: use pwrite
+                return
+            self._window_start = start
+        self._window_end = min(self._filled, self._window_start + len(self._window))
 
     def cut_file(self) -> None:
         """Trim the file to the end of its data."""

@@ -16,7 +16,7 @@ from confluent_kafka import Producer
 
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.records.batch import Record, build_batch
-from kavka.storage.log.segment_file import WINDOW_SIZES
+from kavka.storage.log.segment_file import FILL_STEP
 from tests.process.disk_load import is_alive, read, send
 from tests.support.broker_process import BrokerProcess, running_broker, wait_for
 from tests.support.confluent import create
@@ -224,6 +224,6 @@ def test_a_failed_volume_leaves_the_other_directory_online(tmp_path):
                 os.sync()
                 shut_down(volume)
                 # Appends to the mapped window do not notice; the next system call does.
-                codes = {produce_one(client, 100) for _ in range(WINDOW_SIZES[0] // 70)}
+                codes = {produce_one(client, 100) for _ in range(FILL_STEP // 70)}
                 assert codes - {ErrorCode.NONE} == {ErrorCode.KAFKA_STORAGE_ERROR}
             assert not send(broker, "healthy", 1).errors

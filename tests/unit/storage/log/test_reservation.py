@@ -6,7 +6,7 @@ import pytest
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.fs import DiskSpace, File, FileSystem
-from kavka.storage.log.segment_file import FIRST_RESERVE, KEPT_FREE, WRITES_AHEAD
+from kavka.storage.log.segment_file import FILL_STEP, FIRST_RESERVE, KEPT_FREE, WRITES_AHEAD
 from tests.support.logs import PartitionDir, append, read_values
 
 TOTAL = 256 << 20
@@ -51,3 +51,37 @@ def test_records_cannot_use_the_last_mebibyte(tmp_path: Path) -> None:
     fs.free = TOTAL
     append(log, b"z")
     assert list(read_values(log).values()) == ["x" * 5000, "z"]
+
+
+class CountedMappings(FileSystem):
+    """A file system that counts mappings, and notes how far the ``.log`` file has been written."""
+
+    mappings = written = 0
+
+    def map(self, file, length, *, offset=0, write=False):
+        self.mappings += 1
+        return super().map(file, length, offset=offset, write=write)
+
+    def pwritev(self, file, buffers, offset):
+        self.written = max(self.written, offset + sum(map(len, buffers)))
+        super().pwritev(file, buffers, offset)
+
+
+def test_a_slow_partition_gets_little_padding_and_few_mappings(tmp_path: Path) -> None:
+    fs = CountedMappings()
+    log = PartitionDir(str(tmp_path), fs).open()
+    values = []
+    while log.size < 6 << 20:
+        if log.size > 4 << 20 > log.size - 4_100:
+            if not log.files.active.mapped:
+                pytest.skip("appends are not memory-mapped on this file system")
+            fs.mappings = 0  # from here on, each preallocation covers a whole window
+        values.append(f"{len(values):04000}")
+        append(log, values[-1].encode())
+        if len(values) % 200 == 0:
+            log.savepoints.request()
+            log.flush()
+        # A mapped write to a block that was never written could raise SIGBUS on a full disk.
+        assert len(values) < 20 or 0 <= fs.written - log.size < FILL_STEP
+    assert fs.mappings <= (2 << 20) // FILL_STEP // 2
+    assert list(read_values(log).values()) == values
