@@ -21,7 +21,7 @@ from tests.support.broker_process import free_port
 DELETE_DELAY: Final = {"log.segment.delete.delay.ms": "200"}  # see erase()
 READY: Final = re.compile(r"PLAINTEXT://(\S+?:\d+)")
 START_SECONDS: Final = 300
-KAFKA_RELEASE: Final = "4.3"
+KAFKA_RELEASE: Final = "4.4"
 # The heap and performance options of Kafka's bin/kafka-server-start.sh and kafka-run-class.sh.
 KAFKA_JVM: Final = (
     "-Xmx1G", "-Xms1G", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",

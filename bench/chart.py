@@ -20,7 +20,7 @@ BARS_LEFT: Final = 395
 BARS_WIDTH: Final = 250
 ROW_HEIGHT: Final = 26
 BAR_HEIGHT: Final = 16
-TITLE: Final = "Kavka relative to a warm Apache Kafka 4.3"
+TITLE: Final = "Kavka relative to a warm Apache Kafka 4.4"
 
 # The chart has its own background, because a page's theme may differ from the system's.
 STYLE: Final = """
