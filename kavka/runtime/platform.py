@@ -8,6 +8,7 @@ neither ``os.RWF_NOWAIT`` nor ``os.pidfd_open``.
 
 import contextlib
 import errno
+import mmap
 import os
 import select
 import signal
@@ -592,6 +593,15 @@ def lower_priority(increment: int) -> None:
     """
     if hasattr(os, "nice"):
         os.nice(increment)
+
+
+def table_memory(size: int) -> mmap.mmap:
+    """Return ``size`` zero bytes for random access. Pages use no memory until they are touched."""
+    memory = mmap.mmap(-1, max(size, 1), access=mmap.ACCESS_COPY)
+    if (advice := getattr(mmap, "MADV_HUGEPAGE", None)) is not None:
+        with contextlib.suppress(OSError):  # the kernel has no huge pages
+            memory.madvise(advice)  # far fewer page faults and TLB misses
+    return memory
 
 
 def usable_cores() -> int:

@@ -10,7 +10,7 @@ The exception is a batch that gets a delete horizon (KIP-534). The horizon repla
 timestamp, so each record's timestamp delta is re-encoded.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from kavka.config.limits import DECOMPRESSED_BATCH_BYTES_MAX
@@ -22,7 +22,6 @@ from kavka.protocol.records.batch import (
     BatchHeader,
     assemble_batch,
     build_batch,
-    records_payload,
 )
 from kavka.protocol.records.crc import Buffer
 from kavka.protocol.records.record import INT64_MAX, INT64_MIN, long_varint, put_varint, wrap_int64
@@ -30,9 +29,16 @@ from kavka.protocol.records.record import INT64_MAX, INT64_MIN, long_varint, put
 Keep = Callable[[int, bytes | None, bool], bool]
 """A predicate that decides whether to keep a record, called as ``keep(offset, key, has_value)``."""
 
+# A record's *mark* says what becomes of it.
+STAYS: Final = 0
+GOES: Final = 1
+TOMBSTONE: Final = 2  # stays, and needs a delete horizon
+
 _NOTHING: Final = b""
 _NO_VALUE: Final = 1  # the varint of size -1
-_SIGNED: Final = [(raw >> 1) ^ -(raw & 1) for raw in range(1 << 14)]  # varints of one or two bytes
+# Table lookups decode varints of one byte, and of two as [second][first], faster than arithmetic.
+_SIGNED: Final = [(raw >> 1) ^ -(raw & 1) for raw in range(1 << 14)]
+_SIGNED_PAIR: Final = [_SIGNED[start : start + 0x80] * 2 for start in range(0, 1 << 14, 0x80)]
 
 
 class FilteredBatch(NamedTuple):
@@ -44,46 +50,43 @@ class FilteredBatch(NamedTuple):
     max_timestamp: int
 
 
-RecordSpan = tuple[int, int, int, int, bytes | None, bool]
-"""The location and key of one record: (start, end, offset, timestamp delta, key, has value).
+BatchKeys = tuple[list[bytes | None], list[int], dict[int, bool]]
+"""The keys of a batch's records, without an object per record: (keys, offset deltas, nulls).
 
-Start and end are positions in the decompressed payload. This is a plain tuple for speed, since a
-log may have ten million records.
+``nulls`` maps the index of each record with a null key or value to whether it has a value.
 """
 
 
-def spans(payload: bytes, header: BatchHeader) -> Iterator[RecordSpan]:
-    """Yield the location and key of each record in ``payload``, the records of a v2 batch.
+def scan_keys(payload: bytes, count: int) -> BatchKeys:
+    """Return the keys of the ``count`` records in ``payload``, the records of a v2 batch.
 
-    Record values and headers are not decoded. Short varints are decoded inline, because this loop
-    runs for every record. Raises KafkaError INVALID_RECORD for a malformed record.
+    Timestamps, values and headers are not decoded. Short varints are decoded inline, because this
+    loop runs for every record. Raises KafkaError INVALID_RECORD for a malformed record.
     """
-    base_offset, size = header.base_offset, len(payload)
+    found: BatchKeys = ([], [], {})
+    keys, deltas, nulls = found
     end = 0
     try:
-        for _ in range(header.records_count):
-            start = end
-            if (raw := payload[start]) < 0x80:
-                length, at = _SIGNED[raw], start + 1
-            elif (high := payload[start + 1]) < 0x80:
-                length, at = _SIGNED[raw + (high - 1) * 0x80], start + 2
+        for _ in range(count):
+            if (raw := payload[end]) < 0x80:
+                length, at = _SIGNED[raw], end + 1
+            elif (high := payload[end + 1]) < 0x80:
+                length, at = _SIGNED_PAIR[high][raw], end + 2
             else:
-                length, at = _long_signed(payload, start, 5)
+                length, at = _long_signed(payload, end, 5)
             end = at + length
-            if length < 0 or end > size:
-                raise _invalid("a record does not fit into its batch")
-            if (raw := payload[at + 1]) < 0x80:  # after the attributes
-                time_delta, at = _SIGNED[raw], at + 2
-            elif (high := payload[at + 2]) < 0x80:
-                time_delta, at = _SIGNED[raw + (high - 1) * 0x80], at + 3
+            if payload[at + 1] < 0x80:  # the timestamp delta, after the attributes
+                at += 2
+            elif payload[at + 2] < 0x80:
+                at += 3
             else:
-                time_delta, at = _long_signed(payload, at + 1, 10)
+                _, at = _long_signed(payload, at + 1, 10)
             if (raw := payload[at]) < 0x80:
-                offset_delta, at = _SIGNED[raw], at + 1
+                delta, at = _SIGNED[raw], at + 1
             elif (high := payload[at + 1]) < 0x80:
-                offset_delta, at = _SIGNED[raw + (high - 1) * 0x80], at + 2
+                delta, at = _SIGNED_PAIR[high][raw], at + 2
             else:
-                offset_delta, at = _long_signed(payload, at, 5)
+                delta, at = _long_signed(payload, at, 5)
             if (raw := payload[at]) < 0x80:
                 length, at = _SIGNED[raw], at + 1
             else:
@@ -95,14 +98,40 @@ def spans(payload: bytes, header: BatchHeader) -> Iterator[RecordSpan]:
                 key, value_at = None, at
             else:
                 raise _invalid("a key has a negative size")
-            if value_at >= end:
+            if value_at >= end:  # also if the record's length is negative
                 raise _invalid("a key extends past the end of its record")
-            has_value = payload[value_at] != _NO_VALUE
-            yield start, end, base_offset + offset_delta, time_delta, key, has_value
+            if payload[value_at] == _NO_VALUE or key is None:
+                nulls[len(keys)] = payload[value_at] != _NO_VALUE
+            keys.append(key)
+            deltas.append(delta)
     except IndexError:
         raise _invalid("a record ends too early") from None
-    if end != size:
-        raise _invalid("bytes are left after a batch's last record")
+    if end != len(payload):
+        raise _invalid("a batch's last record does not end with the batch")
+    return found
+
+
+def _retained(payload: bytes, marks: bytes) -> tuple[list[bytes], list[int]]:
+    """Return the encoded records that stay, and their timestamp deltas. Skips the others."""
+    records, deltas, end = [], [], 0
+    for mark in marks:
+        start = end
+        if (raw := payload[start]) < 0x80:
+            length, at = _SIGNED[raw], start + 1
+        elif (high := payload[start + 1]) < 0x80:
+            length, at = _SIGNED_PAIR[high][raw], start + 2
+        else:
+            length, at = _long_signed(payload, start, 5)
+        end = at + length
+        if mark != GOES:
+            records.append(payload[start:end])
+            if (raw := payload[at + 1]) < 0x80:
+                deltas.append(_SIGNED[raw])
+            elif (high := payload[at + 2]) < 0x80:
+                deltas.append(_SIGNED_PAIR[high][raw])
+            else:
+                deltas.append(_long_signed(payload, at + 1, 10)[0])
+    return records, deltas
 
 
 def _long_signed(payload: bytes, at: int, max_bytes: int) -> tuple[int, int]:
@@ -112,75 +141,72 @@ def _long_signed(payload: bytes, at: int, max_bytes: int) -> tuple[int, int]:
 
 
 def filter_batch(
-    data: Buffer, position: int, header: BatchHeader, keep: Keep, horizon: int | None = None
+    batch: Buffer, header: BatchHeader, payload: bytes, marks: bytes, horizon: int | None = None
 ) -> FilteredBatch:
-    """Return the v2 batch at ``position`` with only the records that ``keep`` accepts.
+    """Return a v2 batch without the records whose mark is ``GOES``.
 
+    ``payload`` is the batch's decompressed records, which :func:`scan_keys` must have accepted.
     ``horizon`` is stored as the batch's delete horizon (KIP-534) if the batch keeps a tombstone or
     a transaction marker and has no delete horizon yet. The base offset, last offset, sequences,
-    epochs and codec are preserved. Raises KafkaError CORRUPT_MESSAGE or INVALID_RECORD if the batch
-    cannot be decoded.
+    epochs and codec are preserved.
     """
-    payload = records_payload(data, position, header, DECOMPRESSED_BATCH_BYTES_MAX)
-    kept = [
-        (start, end, header.first_timestamp + delta, has_value)
-        for start, end, offset, delta, key, has_value in spans(payload, header)
-        if keep(offset, key, has_value)
-    ]
     last_offset, max_timestamp = header.last_offset, header.max_timestamp
-    if not kept:
+    count = len(marks) - marks.count(GOES)
+    if not count:
         return FilteredBatch(_NOTHING, 0, last_offset, max_timestamp)
     attributes, first_timestamp = header.attributes, header.first_timestamp
     if (
         horizon is not None
         and header.delete_horizon is None
-        and (header.is_control or not all(has_value for _, _, _, has_value in kept))
+        and (header.is_control or TOMBSTONE in marks)
     ):
         attributes, first_timestamp = attributes | DELETE_HORIZON_MASK, horizon
-    elif len(kept) == header.records_count:
-        whole = memoryview(data)[position : position + header.size]
-        return FilteredBatch(whole, len(kept), last_offset, max_timestamp)
+    elif count == header.records_count:
+        return FilteredBatch(batch, count, last_offset, max_timestamp)
+    records, deltas = _retained(payload, marks)
+    times = [header.first_timestamp + delta for delta in deltas]
+    if min(times) < INT64_MIN or max(times) > INT64_MAX:
+        times = [*map(wrap_int64, times)]
     if not header.attributes & TIMESTAMP_TYPE_MASK:
-        times = [t if INT64_MIN <= t <= INT64_MAX else wrap_int64(t) for _, _, t, _ in kept]
         max_timestamp = max(NO_TIMESTAMP, *times)
     body: Buffer
     if first_timestamp == header.first_timestamp:
-        body = b"".join([payload[start:end] for start, end, _, _ in kept])
+        body = b"".join(records)
     else:
         body = bytearray()
-        for start, end, timestamp, _ in kept:
-            _copy_with_delta(body, payload, start, end, wrap_int64(timestamp - first_timestamp))
+        for record, timestamp in zip(records, times, strict=True):
+            _copy_with_delta(body, record, wrap_int64(timestamp - first_timestamp))
     if header.codec:
         from kavka.protocol.records.compression import compress
 
         body = compress(header.codec, body)
-    batch = assemble_batch(
+    rebuilt = assemble_batch(
         body,
         base_offset=header.base_offset,
         attributes=attributes,
         last_offset_delta=header.last_offset_delta,
         first_timestamp=first_timestamp,
         max_timestamp=max_timestamp,
-        records_count=len(kept),
+        records_count=count,
         producer_id=header.producer_id,
         producer_epoch=header.producer_epoch,
         base_sequence=header.base_sequence,
         leader_epoch=header.leader_epoch,
     )
-    return FilteredBatch(batch, len(kept), last_offset, max_timestamp)
+    return FilteredBatch(rebuilt, count, last_offset, max_timestamp)
 
 
-def _copy_with_delta(out: bytearray, payload: bytes, start: int, end: int, delta: int) -> None:
-    """Append the record in ``payload[start:end]`` to ``out``, with timestamp delta ``delta``."""
-    at = start
-    while payload[at] >= 0x80:  # the record's length
+def _copy_with_delta(out: bytearray, record: bytes, delta: int) -> None:
+    """Append the encoded ``record`` to ``out``, with timestamp delta ``delta``."""
+    at = 0
+    while record[at] >= 0x80:  # the record's length
         at += 1
-    front = bytearray(payload[at + 1 : at + 2])  # its attributes
+    front = bytearray(record[at + 1 : at + 2])  # its attributes
     put_varint(front, delta)
     at += 2
-    while payload[at] >= 0x80:  # its old delta
+    while record[at] >= 0x80:  # its old delta
         at += 1
-    rest = payload[at + 1 : end]
+    rest = record[at + 1 :]
     put_varint(out, len(front) + len(rest))
     out += front
     out += rest

@@ -49,14 +49,17 @@ from kavka.storage.compaction.job import (
     SourceSegment,
 )
 from kavka.storage.compaction.new_segment import NewSegment
-from kavka.storage.compaction.offset_map import LATEST, SUPERSEDED, OffsetMap
+from kavka.storage.compaction.offset_map import KEYLESS, OffsetMap
 from kavka.storage.compaction.record_filter import (
+    GOES,
+    STAYS,
+    TOMBSTONE,
+    BatchKeys,
     FilteredBatch,
-    Keep,
     emptied_batch,
     filter_batch,
     filter_message_set,
-    spans,
+    scan_keys,
 )
 from kavka.storage.compaction.transactions import CleanedTransactions
 from kavka.storage.encryption.batches import FRONT_SIZE, decrypt, key_id_of, whole_batches
@@ -306,7 +309,7 @@ class Rewriter:
         if magic < 2:
             for each in read_records(data, at, size, magic, DECOMPRESSED_BATCH_BYTES_MAX):
                 # The order of these offsets is unchecked; an empty range turns the marks off.
-                if self._map.put([(0, 0, each.offset, 0, each.key, True)], 0, -1) is not None:
+                if self._map.put(([each.key], [each.offset], {}), 0, -1) is not None:
                     return False
                 self._end = max(self._end, each.offset + 1)
             return True
@@ -324,7 +327,8 @@ class Rewriter:
             if header.is_transactional and header.records_count:
                 self._mapped.add(header.producer_id)
             payload = records_payload(data, at, header, DECOMPRESSED_BATCH_BYTES_MAX)
-            rest = self._map.put(spans(payload, header), header.base_offset, header.last_offset)
+            keys = scan_keys(payload, header.records_count)
+            rest = self._map.put(keys, header.base_offset, header.last_offset)
             if rest is not None:
                 self._end = max(self._end, first_dirty + 1, min(rest, header.last_offset))
                 return False
@@ -385,19 +389,17 @@ class Rewriter:
                 target.add_aborted(aborted)
             if may_go and header.base_offset < self._end:
                 if self._keeps_deletes or must_stay:
-                    left = self._filter(data, at, header, _keep_all)
+                    left = self._filter(whole, header, b"")
                 else:
                     left, self._purged_to = _REMOVED, header.next_offset
         elif transactions.on_data(header):
             left = _REMOVED
         elif header.base_offset < self._end:
             marks = self._map.marks(header.base_offset, left.last_offset)
-            if not marks:
-                left = self._filter(data, at, header, self._keep)
-            elif marks.count(SUPERSEDED) == left.records:
+            if marks and marks.count(GOES) == left.records:
                 left = _REMOVED
-            elif marks.count(LATEST) < len(marks):
-                left = self._filter(data, at, header, self._keep_marked(marks, header.base_offset))
+            elif not marks or marks.count(STAYS) < len(marks):
+                left = self._filter(whole, header, marks)
         self._records_kept += left.records
         if left.records:
             target.add_batch(left.data, header, left.max_timestamp)
@@ -421,28 +423,40 @@ class Rewriter:
             return last.last_offset == header.last_offset
         return header.is_control and last.epoch == header.producer_epoch
 
-    def _filter(self, data: bytes, at: int, header: BatchHeader, keep: Keep) -> FilteredBatch:
-        """Remove the records that ``keep`` rejects, and set the batch's delete horizon if needed.
+    def _filter(self, batch: memoryview, header: BatchHeader, marks: bytes) -> FilteredBatch:
+        """Remove records from a batch, given the map's marks, and set its delete horizon if needed.
 
         Setting the delete horizon can make the batch larger, because the records' timestamp deltas
         get longer. If the new segment has no room for the extra bytes, a later cleaning pass sets
         the horizon instead.
         """
+        payload = records_payload(batch, 0, header, DECOMPRESSED_BATCH_BYTES_MAX)
+        has_every_mark = 0 < len(marks) == header.records_count  # not if offsets are missing
+        if not (has_every_mark and self._keeps_deletes) or KEYLESS in marks:
+            marks = self._decide(scan_keys(payload, header.records_count), header)
         horizon = self._new_horizon if header.last_offset < self._end else None
-        left = filter_batch(data, at, header, keep, horizon)
+        left = filter_batch(batch, header, payload, marks, horizon)
         if len(left.data) - header.size > self._spare_bytes:
-            left = filter_batch(data, at, header, keep)
+            left = filter_batch(batch, header, payload, marks)
         self._spare_bytes -= len(left.data) - header.size
         return left
 
-    def _keep_marked(self, marks: bytes, base_offset: int) -> Keep:
-        """Return the equivalent of :meth:`_keep` for a batch with these marks."""
-
-        def keep(offset: int, key: bytes | None, has_value: bool) -> bool:
-            mark = marks[offset - base_offset]
-            return mark == LATEST or (mark != SUPERSEDED and self._keep(offset, key, has_value))
-
-        return keep
+    def _decide(self, batch: BatchKeys, header: BatchHeader) -> bytes:
+        """Return the marks of a batch's records, by looking up their keys."""
+        keys, deltas, nulls = batch
+        if header.is_control:
+            return bytes(len(keys))
+        base = header.base_offset
+        marks = self._map.superseded(keys, deltas, base)
+        # For a key with a value in the map's range, the lookup is all that _keep would do.
+        is_covered = base + max(deltas, default=0) < self._end
+        for index in nulls if is_covered else range(len(keys)):
+            has_value = nulls.get(index, True)
+            if self._keep(base + deltas[index], keys[index], has_value):
+                marks[index] = STAYS if has_value else TOMBSTONE
+            else:
+                marks[index] = GOES
+        return bytes(marks)
 
     def _keep(self, offset: int, key: bytes | None, has_value: bool) -> bool:
         if offset >= self._end:
@@ -453,8 +467,4 @@ class Rewriter:
         if not (has_value or self._keeps_deletes):
             self._purged_to = offset + 1
             return False
-        return offset >= self._map.get(key)
-
-
-def _keep_all(offset: int, key: bytes | None, has_value: bool) -> bool:
-    return True
+        return self._map.superseded([key], [0], offset)[0] != GOES

@@ -152,14 +152,14 @@ def test_a_tombstone_beyond_a_full_key_map_gets_no_horizon(tmp_path):
     )
     cleaning = Cleaning(
         partition_dir, log_cleaner_io_buffer_load_factor="0.01"
-    )  # one key in each pass
+    )  # two keys in each pass
     put(cleaning.log, (b"a", b"1"))
-    put(cleaning.log, (b"b", b"1"), (b"a", None))
+    put(cleaning.log, (b"b", b"1"), (b"c", b"1"), (b"a", None))
     cleaning.log.roll()
     while 0 in contents(cleaning.log):
         assert headers(raw(cleaning.log))[-1].delete_horizon is None
         assert cleaning.clean()
-    assert contents(cleaning.log)[2] == (b"a", None)
+    assert contents(cleaning.log)[3] == (b"a", None)
 
 
 def test_horizons_do_not_grow_a_segment_beyond_what_an_index_can_address(tmp_path, monkeypatch):

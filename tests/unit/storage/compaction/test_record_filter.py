@@ -17,12 +17,15 @@ from kavka.protocol.records.batch import (
     iter_batches,
     iter_records,
     read_header,
+    records_payload,
 )
 from kavka.storage.compaction.record_filter import (
+    GOES,
+    STAYS,
     emptied_batch,
     filter_batch,
     filter_message_set,
-    spans,
+    scan_keys,
 )
 from tests.support.scale import scaled
 
@@ -73,13 +76,11 @@ def test_retained_records_are_unchanged(
     )
     header = read_header(data, 6)
     before = [*iter_records(data, 6, header, LIMIT)]
-    seen = []
-
-    def keep(offset: int, key: bytes | None, has_value: bool) -> bool:
-        seen.append((offset, key, has_value))
-        return selected[offset]
-
-    left = filter_batch(data, 6, header, keep)
+    payload = records_payload(data, 6, header, LIMIT)
+    keys, deltas, nulls = scan_keys(payload, header.records_count)
+    seen = [(base_offset + deltas[n], key, nulls.get(n, True)) for n, key in enumerate(keys)]
+    marks = bytes(STAYS if keep else GOES for keep in selected.values())
+    left = filter_batch(data[6:], header, payload, marks)
     assert seen == [(each.offset, each.key, each.value is not None) for each in before]
     kept = [each for each in before if selected[each.offset]]
     assert left.records == len(kept)
@@ -102,7 +103,7 @@ def test_retained_records_are_unchanged(
 def test_a_delete_horizon_stays() -> None:
     records = [Record(number, 1_000 + number, b"k", None) for number in range(3)]
     data = build_batch(records, base_offset=0, delete_horizon=5_000)
-    left = filter_batch(data, 0, read_header(data), lambda offset, *_: offset == 1)
+    left = filter_batch(data, read_header(data), data[61:], bytes([GOES, STAYS, GOES]))
     after = read_header(left.data)
     assert after.attributes & DELETE_HORIZON_MASK
     assert after.delete_horizon == 5_000
@@ -140,7 +141,7 @@ def test_malformed_records_are_rejected(cut: int) -> None:
     payload = data[61:]
     for broken in (payload[:-cut], payload + bytes(cut), b"\xff" * 12 + payload):
         with pytest.raises(KafkaError) as caught:
-            [*spans(broken, header)]
+            scan_keys(broken, header.records_count)
         assert caught.value.code == ErrorCode.INVALID_RECORD
 
 
