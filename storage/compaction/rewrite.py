@@ -465,6 +465,6 @@ class Rewriter:
             self._keyless += 1
             return False
         if not (has_value or self._keeps_deletes):
-            self._purged_to = offset + 1
+            self._purged_to = max(self._purged_to, offset + 1)  # offsets may be out of order
             return False
         return self._map.superseded([key], [0], offset)[0] != GOES

@@ -89,9 +89,9 @@ class ReferencePass:
             elif record.key is None:
                 self.keyless += 1
             elif record.value is None and not keeps_tombstones:
-                self.purged_to = record.offset + 1
+                self.purged_to = max(self.purged_to, record.offset + 1)
                 if is_latest:
-                    self.least_purged_to = self.purged_to
+                    self.least_purged_to = max(self.least_purged_to, record.offset + 1)
             elif is_latest:
                 kept.append(record)
         return kept

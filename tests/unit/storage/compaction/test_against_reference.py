@@ -172,8 +172,9 @@ class RandomLog:
         return ReferencePass(job, segments, most, lambda base: self.mtimes[base] > horizon)
 
 
-@pytest.mark.parametrize("seed", range(scaled(1_000, default=100)))
+@pytest.mark.parametrize("seed", sorted({*range(scaled(1_000, default=100)), 339}))
 def test_each_pass_matches_the_reference(tmp_path, seed):
+    """With seed 339, expired tombstones have offsets that are out of order."""
     log = RandomLog(tmp_path, seed)
     for end in [*log.segments, log.end][log.rng.randint(1, 3) :]:  # transactions span these ends
         while log.first_dirty < end:
