@@ -596,7 +596,10 @@ def lower_priority(increment: int) -> None:
 
 
 def table_memory(size: int) -> mmap.mmap:
-    """Return ``size`` zero bytes for random access. Pages use no memory until they are touched."""
+    """Return ``size`` zero bytes for random access.
+
+    Pages use no memory until they are touched, but a few scattered writes touch every huge page.
+    """
     memory = mmap.mmap(-1, max(size, 1), access=mmap.ACCESS_COPY)
     if (advice := getattr(mmap, "MADV_HUGEPAGE", None)) is not None:
         with contextlib.suppress(OSError):  # the kernel has no huge pages

@@ -58,7 +58,7 @@ def test_the_map_uses_its_memory_and_keeps_one_slot_free(span: int) -> None:
     assert not any(offsets.superseded([b"one too many"], [0], 0))
 
 
-def test_few_keys_take_little_memory() -> None:
+def test_few_records_take_little_memory() -> None:
     assert 1_000 < OffsetMap(1 << 30, 0.9, 0, 1_000).slots <= 2_000
 
 
@@ -67,6 +67,15 @@ def test_overlapping_batches_have_no_marks() -> None:
     add(offsets, b"a", 0)
     assert offsets.marks(0, 0)
     add(offsets, b"b", 0)
+    assert not offsets.marks(0, 0)
+
+
+@pytest.mark.parametrize("deltas", [[-1, 1], [0, 2], [1, 1], [1, 0]])
+def test_a_wrong_offset_turns_the_marks_off(deltas: list[int]) -> None:
+    """Otherwise, superseding the record would mark another one that has the same offset."""
+    offsets = OffsetMap(65_536, 0.9, 0, 10)
+    add(offsets, b"a", 0)
+    offsets.put(([b"b", b"c"], deltas, {}), 1, 2)
     assert not offsets.marks(0, 0)
 
 
