@@ -343,13 +343,13 @@ class Log:
         ):
             return None
         _stamp(view, 0, first, length, leader_epoch)
-        if segment.try_append_mapped(view, size, last, timestamp):
-            self.segments.size += size
-        else:
-            try:
+        try:
+            if segment.try_append_mapped(view, size, last, timestamp):
+                self.segments.size += size
+            else:
                 self.segments.size += segment.append((view,), size, first, last, timestamp, last)
-            except OSError as error:
-                raise self.health.handle_error(error, "append to") from error
+        except OSError as error:
+            raise self.health.handle_error(error, "append to") from error
         self.log_end_offset = self.producers.end_offset = last + 1
         self.savepoints.backlog += size + BATCH_COST
         if producer is not None:

@@ -285,7 +285,7 @@ class SegmentFile:
             self._cut(file, position)
             raise
         if wants_window:
-            self._advance_window(file, end)
+            self._advance_window(file, position, end)
         return end - position
 
     def _reserve(self, file: File, end: int, ahead: int) -> None:
@@ -317,18 +317,21 @@ class SegmentFile:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         self._fs.allocate(file, self._reserved, length)
 
-    def _advance_window(self, file: File, end: int) -> None:
-        """Open the padding after ``end`` for mapped appends, in a new window if necessary."""
+    def _advance_window(self, file: File, position: int, end: int) -> None:
+        """Open the padding for mapped appends, after a write to ``[position, end)``.
+
+        A new window includes ``position``, where the next append goes if this one still fails.
+        """
         if self._window is None or end >= self._window_start + len(self._window):
             self._window, self._window_end = None, 0
-            start = end // FILL_STEP * FILL_STEP
-            if end >= self._reserved:
-                return
+            start = position // PAGE_SIZE * PAGE_SIZE
+            stop = min(end // FILL_STEP * FILL_STEP + WINDOW_SIZE, self._reserved)
             try:
-                size = min(WINDOW_SIZE, self._reserved - start)
-                self._window = self._fs.map(file, size, offset=start, write=True)
-            except OSError:
-                self.mapped = False  # unsafe on this file system, or too many mappings: use pwrite
+                self._window = self._fs.map(file, stop - start, offset=start, write=True)
+            except (OSError, ValueError):
+                # It is unsafe on this file system, there are too many mappings, or the file is too
+                # short because nothing could be preallocated.
+                self.mapped = False
                 return
             self._window_start = start
         self._window_end = min(self._filled, self._window_start + len(self._window))

@@ -1,11 +1,14 @@
 """Segment preallocation, which must not fill a small disk with empty space."""
 
+import errno
+import random
 from pathlib import Path
 
 import pytest
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.fs import DiskSpace, File, FileSystem
+from kavka.storage.log.segment import Segment
 from kavka.storage.log.segment_file import FILL_STEP, FIRST_RESERVE, KEPT_FREE, WRITES_AHEAD
 from tests.support.logs import PartitionDir, append, read_values
 
@@ -85,3 +88,34 @@ def test_a_slow_partition_gets_little_padding_and_few_mappings(tmp_path: Path) -
         assert len(values) < 20 or 0 <= fs.written - log.size < FILL_STEP
     assert fs.mappings <= (2 << 20) // FILL_STEP // 2
     assert list(read_values(log).values()) == values
+
+
+def test_small_appends_work_where_nothing_can_be_preallocated(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(FileSystem, "allocate", lambda *_: None)
+    log = PartitionDir(str(tmp_path)).open()
+    values = [f"{number:04000}" for number in range(300)]
+    for value in values:
+        append(log, value.encode())
+    assert list(read_values(log).values()) == values
+
+
+@pytest.mark.parametrize("failing", ["account", "_add_index_entries"])
+def test_an_append_that_fails_after_its_write_leaves_no_trace(
+    tmp_path: Path, monkeypatch, failing: str
+) -> None:
+    def fail(*_):
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    log, values, failures = PartitionDir(str(tmp_path)).open(), [], 0
+    rng = random.Random(1)
+    for number in range(3_000):
+        with monkeypatch.context() as patched:
+            if rng.random() < 0.5:
+                patched.setattr(Segment, failing, fail)
+            value = f"{number:0{rng.choice([300, 3_000])}}"
+            try:
+                append(log, value.encode())
+                values.append(value)
+            except KafkaError:
+                failures += 1
+    assert failures and list(read_values(log).values()) == values
