@@ -191,7 +191,9 @@ def test_the_verb_alter_changes_settings() -> None:
 def test_the_example_for_purge_empties_a_topic() -> None:
     output("topics create purged -p 2")
     output("produce purged --value a --value b")
-    example = output("topics purge purged", 2).partition("Empty a topic: kavka ")[2]
+    example = output("topics purge purged", 2).partition("emptying a topic: kavka ")[2]
+    example = example.partition("|")[0].replace("TOPIC", "purged").strip()
+    output(example)
     assert len(output("records find purged").splitlines()) == 2
-    output(example.partition("|")[0].replace("TOPIC", "purged").strip())
+    output(f"{example} --execute")
     assert output("records find purged") == ""

@@ -168,7 +168,7 @@ def copy(
     differs.
     \f
     --from localhost:9092 --to ./backup  # Create a backup; snapshot save dump
-    --from ./backup --to localhost:9092  # Restore a backup; load
+    --from ./backup --to localhost:9092  # Restore a backup; load undelete undo
     --from HOST:9092 --to localhost:9092  # Copy a cluster; mirror maker migrate sync
     --from HOST:9092 --to HOST:9092 -t TOPIC --as NEW  # Copy a topic; rename clone cp mv
     """

@@ -158,9 +158,9 @@ def groups(
     list  # List the groups; consumers
     describe GROUP  # Show a group's lag and offsets; status
     describe GROUP --members  # Show a group's members; clients
-    reset-offsets GROUP -t TOPIC --to-earliest --execute  # Rewind a group; seek replay start oldest
-    reset-offsets GROUP --all-topics --to-latest --execute  # Skip a group to the end; seek
-    reset-offsets GROUP -t TOPIC:0 --to-offset 5 --execute  # Set a group's offset; seek commit
+    reset-offsets GROUP -t TOPIC --to-earliest  # Preview a rewind; execute seek replay start oldest
+    reset-offsets GROUP -t TOPIC --to-latest  # Preview a skip to the end; execute seek
+    reset-offsets GROUP -t TOPIC:0 --to-offset 5  # Preview a new offset; execute set seek commit
     delete GROUP  # Delete a group
     delete-offsets GROUP -t TOPIC  # Delete a group's offsets
     """

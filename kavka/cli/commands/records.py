@@ -55,8 +55,8 @@ def records() -> None:
     find TOPIC --newest -n 10  # Show the last records; consume tail -N -o
     find TOPIC --since 2026-01-31T08:00  # Read from a time; consume timestamp date from
     offsets TOPIC  # Show end offsets; count size watermarks kafka-get-offsets -Q -p
-    delete TOPIC --before-time 2100-01-01 --execute  # Empty a topic; purge truncate clear clean
-    delete TOPIC -p 0 --before-offset 5 --execute  # Delete old records; trim prefix prune
+    delete TOPIC --before-time 2100-01-01  # Preview emptying a topic; purge truncate clear empty
+    delete TOPIC -p 0 --before-offset 5  # Preview deleting old records; trim prefix prune
     """
 
 

@@ -127,8 +127,8 @@ def topics(
     create TOPIC -p 3 -r 1  # Create a topic; partitions replication factor rf
     create TOPIC -c cleanup.policy=compact  # Create a topic with a setting; retention
     alter TOPIC --partitions 6  # Add partitions, up to this total; resize scale grow -n
-    alter TOPIC --config retention.ms=86400000  # Change a setting; compact cleanup policy ttl
-    delete TOPIC  # Delete a topic; force yes
+    alter TOPIC --config KEY=VALUE  # Change a setting; retention ms compact cleanup policy ttl
+    delete TOPIC  # Delete a topic
     list -b HOST:9092 --command-config FILE  # Connect; host broker zookeeper context login tls
     """
     action = select_action(
@@ -298,12 +298,11 @@ async def _alter(
     settings: dict[str, str],
     if_exists: bool,
 ) -> int:
+    from kavka.cli.commands.config_entities import ConfigChanges, ConfigEntity, alter
     from kavka.client.admin.topics import add_partitions
 
     matches = await _matching_topics(cluster, selector, required=not if_exists)
     for topic in matches if settings else ():
-        from kavka.cli.commands.config_entities import ConfigChanges, ConfigEntity, alter
-
         await alter(cluster, ConfigEntity(("topics",), (topic.name,)), ConfigChanges(settings, ()))
     if partitions is None:
         return 0

@@ -48,7 +48,7 @@ groups offsets g                       groups describe GROUP
 groups rm g                            groups delete GROUP
 group offset-delete g                  groups delete-offsets
 reset offset g                         groups reset-offsets
-groups reset-offsets g --to end        groups reset-offsets GROUP --all-topics --to-latest
+groups reset-offsets g --to end        groups reset-offsets GROUP -t TOPIC --to-latest
 topic trim-prefix t                    records delete TOPIC -p 0 --before-offset
 topic describe t -c                    configs describe -t TOPIC --all
 topics set-config t                    configs alter -t TOPIC --add-config
@@ -119,6 +119,23 @@ def test_a_guess_shows_a_command_and_runs_none(row: str) -> None:
     done = run(*guess.split())
     assert (done.returncode, done.stdout, done.stderr.count("\n")) == (2, "", 1)
     assert f": kavka {meant.strip()}" in done.stderr
+
+
+@pytest.mark.parametrize(
+    "guess",
+    [
+        "topics list --force",
+        "topics describe t --yes",
+        "topics undelete t",
+        "topics compact t",
+        "groups reset-offsets g -t t --to-latest --dryrun",
+        "delete record t 5",
+    ],
+)
+def test_no_example_destroys_more_than_the_guess_asked_for(guess: str) -> None:
+    done = run(*guess.split())
+    assert done.returncode == 2
+    assert not any(each in done.stderr for each in ("--execute", "topics delete", "retention.ms="))
 
 
 @pytest.mark.parametrize("word", ["frobnicate", "", "主题", "(*", "--"])
