@@ -25,9 +25,8 @@ _DISCONNECTS: Final = (Event.LOST_ACK, Event.LOST_WRITE, Event.LOST_END_ACK, Eve
 _LIBRDKAFKA, _KAFKAJS, _KAFKA_PYTHON = "librdkafka", "KafkaJS", "kafka-python"
 
 _NOT_IDEMPOTENT: Final = (
-    "Unless the application sent it twice, the producer retried without idempotence: set "
-    "enable.idempotence=true. If its library has no such setting, tolerate duplicates, or exclude "
-    "lost-ack and lost-write. This explains no missing record"
+    "If the producer retried, set enable.idempotence=true.\n    Without such a setting, tolerate "
+    "duplicates, or exclude lost-ack and lost-write"
 )
 _ALSO_LOST: Final = "Other records were lost, so look into that first"
 _NEW_EPOCH: Final = "The producer sent it again under a new epoch, which no broker can recognize"

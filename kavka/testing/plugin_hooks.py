@@ -290,7 +290,8 @@ def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> Non
                 counts[report.nodeid] = max(report.kavka_events, counts.get(report.nodeid, 0))
     write = terminalreporter.write_line
     if counts:
-        write(f"Kavka chaos: {sum(counts.values())} events in {len(counts)} tests")
+        total, tests = sum(counts.values()), len(counts)
+        write(f"Kavka chaos: {total} event{'s' * (total != 1)} in {tests} test{'s' * (tests != 1)}")
     elif _chaos_options(config).enabled:
         write("Kavka chaos: no event fired, as no test got a Kavka or KavkaCluster from a fixture")
     if quiet := [test for test, count in counts.items() if not count]:
