@@ -425,6 +425,7 @@ def cluster_for(
         is_responsive=is_responsive,
         accepts_partial=accepts_partial,
         has_registry=brokers.has_registry,
+        no_response=tr("no response: if it runs Apache Kafka, use the kavka commands"),
     )
 
 

@@ -148,6 +148,7 @@ class ClusterClient:
         is_responsive: Callable[[int], Awaitable[bool]] | None = None,
         accepts_partial: bool = False,
         has_registry: bool = False,
+        no_response: str = _NO_API_VERSIONS,
         choose_broker: Callable[[], Awaitable[BrokerAddress]] | None = None,
     ) -> None:
         """Create a client without connecting.
@@ -166,6 +167,7 @@ class ClusterClient:
         If true, lists omit the data of unresponsive brokers, and requests do not wait for a leader
         to be elected.
         """
+        self._no_response = no_response  # the error for an unanswered first request
         self.has_registry = has_registry
         """Whether the caller knows that a broker runs the built-in schema registry."""
         self.timeout = timeout
@@ -383,7 +385,7 @@ class ClusterClient:
                     tr("the server is not a Kafka broker: %(error)s", error=error)
                 ) from None
             if isinstance(error, ResponseLost):  # only ApiVersions was sent, so a retry is safe
-                raise BrokerUnavailable(_NO_API_VERSIONS) from None
+                raise BrokerUnavailable(self._no_response) from None
             raise
         return _Peer(
             (address.host, address.port),

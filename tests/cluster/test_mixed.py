@@ -12,10 +12,11 @@ from kazoo.client import KazooClient
 from kavka.protocol.messages import k10_find_coordinator as k10
 from kavka.protocol.messages import k43_elect_leaders as k43
 from tests import encryption
-from tests.cluster.kafka_cluster import Cluster
+from tests.cluster.kafka_cluster import Cluster, running_cluster
 from tests.cluster.verifiable_writer import Writer, log_bytes, verify_records
 from tests.java import class_path
 from tests.support.broker_process import free_port, wait_for
+from tests.support.browser import Browser
 from tests.support.kafka_process import running_kafka
 from tests.support.wire import WireClient
 from tests.support.zookeeper import ZooKeeper, needs_zookeeper
@@ -268,3 +269,17 @@ def test_a_mixed_cluster_with_kafka_works_under_either_controller(mixed: Mixed) 
             return len(copies) == 1 and bool(copies.pop())
 
         wait_for(f"three equal copies of {name}", equal)
+
+
+@pytest.mark.long
+def test_the_console_says_that_it_cannot_ask_kafka(zookeeper: ZooKeeper, tmp_path: Path) -> None:
+    class_path("2.3")
+    settings = {"inter.broker.protocol.version": "2.3", "management.listener": "127.0.0.1:0"}
+    with running_cluster(zookeeper, tmp_path, 2, settings) as ours:
+        cluster = Mixed(ours, tmp_path / "kafka")
+        try:
+            cluster.start()
+            page = Browser(ours[1].console).get("/consumers").text
+        finally:
+            cluster.kill()
+    assert "if it runs Apache Kafka" in page and "security.protocol" not in page
