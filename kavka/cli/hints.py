@@ -17,27 +17,31 @@ _SYNONYMS: Final = (  # the first word of each group stands for the others, in e
     "describe inspect info show get detail view stat, record message msg, "
     "alter edit update set change modify increase, config configuration setting property"
 )
+_ADDRESS: Final = re.compile(r"(?<!\S)(-b|--boot\S*|\S*:\d+)(?!\S)")  # says nothing of the task
+_ARGUMENT, _NOUN, _REJECTED = 2, 3, 4  # the weight of a word, by its place in the line
+_NEARLY_AS_GOOD: Final = 0.8
 
 
 def search(context: click.Context, arguments: Sequence[str], message: str) -> list[Example]:
-    """Return the best examples for a line. Rare words count most, and those in the error."""
+    """Return up to three best examples for a line, and the best one of its own command."""
     path, order = path_of(context), " ".join(SECTIONS.values())  # the order breaks ties
     examples = sorted(_examples(context.find_root()), key=lambda e: order.find(e.line.split()[0]))
     index = {each: _terms(" ".join(each)) for each in examples}
     counts = Counter(term for terms in index.values() for term in terms)
-    typed = _terms(re.sub(r"(?<!\S)(-b|--boot\S*|\S*:\d+)(?!\S)", "", " ".join(arguments)))
-    weights = dict.fromkeys(typed, 2) | dict.fromkeys(noun := _terms(path), 3)
-    for term in typed & _terms(message.partition(". ")[0]) - noun:
+    typed, noun = _terms(_ADDRESS.sub("", " ".join(arguments))), _terms(path)
+    weights = dict.fromkeys(typed, _ARGUMENT) | dict.fromkeys(noun, _NOUN)
+    for term in typed & _terms(message.partition(". ")[0]) - noun:  # perhaps mistyped or cut short
         longer = sorted(each for each in counts if term[2:] and each.startswith(term))
-        weights |= dict.fromkeys(get_close_matches(term, counts, 1, 0.8) or longer[:1], 4)
+        weights |= dict.fromkeys(get_close_matches(term, counts, 1, 0.8) or longer[:1], _REJECTED)
     scores = Counter[Example]()
     for each, terms in index.items():
         named = _terms(re.split("-| [^a-z]", f"kavka {each.line}")[0])  # the noun and the verb
         for term in terms & weights.keys():
+            # Rare words and a command's own name count most. Examples with keywords come first.
             points = 10 * log(len(index) / counts[term]) + 30 * (term in named) / len(named)
             scores[each] += weights[term] * int(points * (1 if each.keywords else 0.8))
     ranked = [each for each, _ in scores.most_common()]
-    best = [each for each in ranked[:3] if scores[each] > 0.8 * scores[ranked[0]]]
+    best = [each for each in ranked[:3] if scores[each] > _NEARLY_AS_GOOD * scores[ranked[0]]]
     own = [e for e in ranked if e.line.startswith(f"{path} ") and index[e] & typed - noun]
     return list(dict.fromkeys(best + own[:1]))
 

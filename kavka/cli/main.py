@@ -121,8 +121,8 @@ def cli() -> None:
 
     Commands have the form NOUN VERB [NAME], as in: kavka topics create orders
 
-    Name the cluster with -b HOST:PORT or $KAVKA_BOOTSTRAP_SERVER. For examples, run: kavka help
-    COMMAND
+    Name the cluster with -b HOST:PORT or $KAVKA_BOOTSTRAP_SERVER. Commands that use the console or
+    a local broker's files have their own options. For examples, run: kavka help COMMAND
     \f
     --version  # Print the version; -v -V
     """

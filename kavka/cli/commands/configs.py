@@ -1,5 +1,6 @@
 """The ``kavka configs`` command: a settings reference and a replacement for kafka-configs.sh."""
 
+import sys
 from typing import Final
 
 import click
@@ -139,9 +140,9 @@ def configs(
     retention  # Explain the settings with this word; help
     describe -t TOPIC --all  # Show a topic's settings; retention -c
     describe --entity-type brokers --all  # Show the brokers' settings; cluster
-    alter -t TOPIC --add-config retention.ms=-1  # Change a topic's setting
+    alter -t TOPIC --add-config retention.ms=MILLIS  # Change a topic's setting
     alter -t TOPIC --delete-config retention.ms  # Go back to a default; unset reset
-    alter --broker 1 --add-config log.retention.ms=-1  # Change a broker's setting; cluster
+    alter --broker 1 --add-config log.retention.ms=MILLIS  # Change a broker's setting; cluster
     alter --user NAME --add-config producer_byte_rate=1048576  # Set a quota; limit throttle
     """
     changes = {"add-config": add_config, "add-config-file": add_config_file}
@@ -201,4 +202,7 @@ def _list(names: tuple[str, ...], topics: bool, groups: bool, markdown: bool) ->
         click.echo(listing.markdown(options), nl=False)
     else:
         click.echo("\n".join(filter(None, (listing.text(options), others))), nl=False)
+    if names and sys.stderr.isatty():
+        hint = "kavka configs describe --entity-type brokers --all, or describe -t TOPIC --all"
+        click.echo(f"These are defaults. For a cluster's values, run: {hint}", err=True)
     return 0

@@ -151,6 +151,14 @@ def test_a_terminal_gets_the_lines_in_the_manual(capsys, monkeypatch: pytest.Mon
     assert f"```text\n{capsys.readouterr().err}```" in manual
 
 
+def test_a_terminal_is_told_that_a_search_shows_only_defaults(capsys, monkeypatch) -> None:
+    assert execute(["config", "get", "log.retention.hours"]) == 0
+    assert not capsys.readouterr().err
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    assert execute(["config", "get", "log.retention.hours"]) == 0
+    assert "kavka configs describe" in capsys.readouterr().err
+
+
 def test_scripts_show_no_examples() -> None:
     with as_script():
         assert "TOPIC  #" not in run("topics", "--help").stdout
