@@ -228,8 +228,9 @@ def test_a_broker_creates_its_topics_and_then_reports_readiness(address, tmp_pat
 )
 def test_the_output_is_that_of_kafkas_tool(address, capsys, script, tool, words):
     arguments = [*words, "--bootstrap-server", address]
-    expected = run_tool("4.3", f"org.apache.kafka.tools.{tool}", *arguments, alone=True).stdout
+    expected = run_tool("4.4", f"org.apache.kafka.tools.{tool}", *arguments, alone=True).stdout
     assert scripts.run(script, arguments) == 0
     # The lines that differ describe what Java's client lacks or has, and not the broker.
     of_client = re.compile(r"\t.*(UNSUPPORTED|\([4-7]\):).*\n")
-    assert of_client.sub("", capsys.readouterr().out) == of_client.sub("", expected)
+    expected = of_client.sub("", expected).replace(",\n)", "\n)")  # its last lines are among them
+    assert of_client.sub("", capsys.readouterr().out) == expected
