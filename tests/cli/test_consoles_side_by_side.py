@@ -218,8 +218,11 @@ def test_formatters_and_deserializers_print_the_same():
             options = f"--partition 0 --from-beginning --topic {line} --timeout-ms".split()
             with as_script():
                 ours = kavka(k, "consume", *options, "200")
-            theirs = run_tool(
-                "4.3", MAIN, "--bootstrap-server", k.bootstrap_servers, *options, "4000"
-            )
+            for timeout in ("4000", "60000"):  # Java's timeout includes connecting
+                theirs = run_tool(
+                    "4.3", MAIN, "--bootstrap-server", k.bootstrap_servers, *options, timeout
+                )
+                if len(theirs.stdout) >= len(ours.stdout):
+                    break
             assert (ours.returncode, ours.stdout) == (0, theirs.stdout), line
             assert ours.stdout or not line.startswith("__")
