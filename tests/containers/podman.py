@@ -91,11 +91,14 @@ def cached(name: str, inputs: object, make: Callable[[Path], object]) -> Path:
     """Return a directory that ``make`` has filled, now or in an earlier run with these inputs."""
     path = CACHE / f"{name}-{hashlib.sha256(repr(inputs).encode()).hexdigest()[:12]}"
     done = path.with_suffix(".done")
-    if not done.exists():
-        shutil.rmtree(path, ignore_errors=True)
-        path.mkdir(parents=True)
-        make(path)
-        done.touch()
+    CACHE.mkdir(parents=True, exist_ok=True)
+    with path.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # the test files may run in parallel
+        if not done.exists():
+            shutil.rmtree(path, ignore_errors=True)
+            path.mkdir()
+            make(path)
+            done.touch()
     return path
 
 
