@@ -138,7 +138,7 @@ class Site:
         self.await_sync()
 
     def await_sync(self) -> None:
-        line = "topics --describe --under-replicated-partitions"
+        line = "topics describe --under-replicated-partitions"
         wait_for("full ISRs", lambda: not manual(line).stdout)
         self.writer.progress()
 
@@ -178,7 +178,7 @@ def test_a_first_year(site: Site) -> None:
     print(f"{site.writer.count} records, longest pause {site.writer.slowest:.1f} s")
     site.cluster[1].stop()
     site.cluster.wait_for_brokers({2, 3})
-    assert "orders" in manual("groups --describe --group billing").stdout
+    assert "orders" in manual("groups describe billing").stdout
     Producer({**site.client, "transactional.id": "t"}).init_transactions(120)
     assert "still holds replicas" in manual("cluster unregister --id", "1").stderr
 
