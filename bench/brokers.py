@@ -206,6 +206,7 @@ class Kafka:
             self._java.run_tool(
                 KAFKA_RELEASE, "kafka.tools.StorageTool", "format",
                 "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", str(self._config),
+                alone=True,  # the tool exits the JVM
             )  # fmt: skip
             self._formatted = True
 
