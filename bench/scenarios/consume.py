@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from bench.background import Background
-from bench.brokers import Broker, erase
+from bench.brokers import Broker, erase, jvms_of
 from bench.measure import cpu_seconds
 from bench.run import Run, all_running
 from bench.wire import (
@@ -35,6 +35,26 @@ def run(run: Run) -> None:
         for broker in brokers * run.rounds:
             for label, value in measure(broker).items():
                 run.results.add(label, broker.name, value)
+        for broker in brokers:
+            if not jvms_of([broker]):  # a restart would undo the warm-up
+                _measure_old_backlog(run, broker)
+
+
+def _measure_old_backlog(run: Run, broker: Broker) -> None:
+    """Read cached records from before a restart, which Kavka verifies like all older ones."""
+    batch, topic = batch_of(BATCH), new_topic_name()
+    count = int(MEGABYTES * run.options.scale * 1e6) // len(batch)
+    with Client(broker.bootstrap) as client:
+        client.create_topic(topic)
+        client.pump(times(produce_frame(topic, 0, batch), count), 8, topic)
+    broker.stop()
+    broker.start()
+    read_all(broker.bootstrap, topic)
+    for _ in range(run.rounds):
+        cpu = cpu_seconds(broker.pid)
+        megabytes = read_all(broker.bootstrap, topic)
+        cost = (cpu_seconds(broker.pid) - cpu) * 1000 / megabytes
+        run.results.add("hot, older than two minutes: CPU ms per MB", broker.name, cost)
 
 
 def _measure(scale: float, broker: Broker) -> dict[str, float]:
