@@ -38,8 +38,7 @@ def scrub(connection: ConnectionOptions, broker: int | None, start: bool, wait: 
             continue
         for each in report.scrubs:
             ended = format_time(each.ended_ms) if each.ended_ms >= 0 else "never"
-            state = "off" if each.is_off and each.state == "idle" else each.state
-            rows.append((node, each.path, state, ended, each.verified_bytes))
+            rows.append((node, each.path, each.state, ended, each.verified_bytes))
         if report.damaged_partitions:
             problems.append(f"Broker {node} has damaged partitions: {report.damaged_partitions}")
             problems += (f"  {place}" for place in report.damaged_places)
