@@ -42,11 +42,7 @@ def run(run: Run) -> None:
 
 def _measure_old_backlog(run: Run, broker: Broker) -> None:
     """Read cached records from before a restart, which Kavka verifies like all older ones."""
-    batch, topic = batch_of(BATCH), new_topic_name()
-    count = int(MEGABYTES * run.options.scale * 1e6) // len(batch)
-    with Client(broker.bootstrap) as client:
-        client.create_topic(topic)
-        client.pump(times(produce_frame(topic, 0, batch), count), 8, topic)
+    topic, _, _ = _fill(run.options.scale, broker)
     broker.stop()
     broker.start()
     read_all(broker.bootstrap, topic)
@@ -57,12 +53,18 @@ def _measure_old_backlog(run: Run, broker: Broker) -> None:
         run.results.add("hot, older than two minutes: CPU ms per MB", broker.name, cost)
 
 
-def _measure(scale: float, broker: Broker) -> dict[str, float]:
+def _fill(scale: float, broker: Broker) -> tuple[str, bytes, int]:
+    """Create a topic with a backlog. Return its name, its batch and the number of batches."""
     batch, topic = batch_of(BATCH), new_topic_name()
     count = int(MEGABYTES * scale * 1e6) // len(batch)
     with Client(broker.bootstrap) as client:
         client.create_topic(topic)
         client.pump(times(produce_frame(topic, 0, batch), count), 8, topic)
+    return topic, batch, count
+
+
+def _measure(scale: float, broker: Broker) -> dict[str, float]:
+    topic, batch, count = _fill(scale, broker)
     cases: dict[str, Callable[[], float]] = {
         "hot": lambda: read_all(broker.bootstrap, topic),
         "cold": lambda: read_cold(broker, topic),

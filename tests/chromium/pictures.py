@@ -61,7 +61,7 @@ def fill_charts(browser: Browser, url: str, seconds: int) -> None:
     watcher.log_in("alice")
     watcher.page.goto("/monitoring")  # starts the sampling every 10 seconds
     watcher.context.close()
-    time.sleep(seconds)
+    time.sleep(seconds)  # the charts show real time, so there is no condition to wait for
 
 
 def photograph(page: Page, name: str, directory: Path, *, axe: bool) -> list[str]:
