@@ -89,17 +89,11 @@ class Segments(Sequence[Segment]):
     def add(self, segment: Segment) -> None:
         """Append a new segment."""
         assert not self._bases or segment.base_offset > self._bases[-1]
-        self._segments.append(segment)
-        self._bases.append(segment.base_offset)
-        self.size += segment.size
-        self._link(len(self) - 2, len(self))
+        self._splice(len(self), len(self), segment)
 
-    def remove_first(self) -> Segment:
-        """Remove and return the oldest segment."""
-        del self._bases[0]
-        segment = self._segments.pop(0)
-        self.size -= segment.size
-        return segment
+    def remove_first(self) -> None:
+        """Remove the oldest segment."""
+        self._splice(0, 1)
 
     def position_of(self, run: Sequence[Segment]) -> int | None:
         """Return the index in this sequence at which a run of consecutive segments starts.
@@ -114,16 +108,18 @@ class Segments(Sequence[Segment]):
         start = self.position_of(run)
         assert start is not None
         assert new.base_offset == run[0].base_offset
-        self._segments[start : start + len(run)] = [new]
-        self._bases[start : start + len(run)] = [new.base_offset]
-        self.size += new.size - sum(segment.size for segment in run)
-        self._link(start, start + 1)
+        self._splice(start, start + len(run), new)
 
-    def remove_from(self, offset: int) -> list[Segment]:
-        """Remove and return all segments that start at or past ``offset``."""
-        index = bisect_left(self._bases, offset)
-        gone = self._segments[index:]
-        del self._segments[index:], self._bases[index:]
-        self.size -= sum(segment.size for segment in gone)
-        self._link(index - 1, index)
-        return gone
+    def remove_from(self, offset: int) -> None:
+        """Remove all segments that start at or past ``offset``."""
+        self._splice(bisect_left(self._bases, offset), len(self))
+
+    def _splice(self, start: int, end: int, *new: Segment) -> None:
+        """Replace the segments from index ``start`` up to ``end`` with ``new``."""
+        for segment in self._segments[start:end]:
+            self.size -= segment.size
+            segment.on_damage = None  # a task may still read it after its file is deleted
+        self._segments[start:end] = new
+        self._bases[start:end] = [segment.base_offset for segment in new]
+        self.size += sum(segment.size for segment in new)
+        self._link(start - 1, start + len(new))

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 import pytest
 
+from kavka.protocol.errors import KafkaError
 from kavka.storage.log.deletion import delete_old_segments
 from kavka.storage.log.retention import LogBounds, RetentionRules, deletable
 from tests.support.logs import PartitionDir, append, read_values, topic_config
@@ -140,6 +141,27 @@ def test_files_of_a_deleted_segment_are_renamed_until_removed(partition_dir: Par
     assert not partition_dir.files(".deleted")
     assert bytes(part.view()) == before, "who was reading it goes on"
     deletion.run(partition_dir.fs)
+
+
+def test_only_a_segment_of_the_log_is_reported_as_missing(partition_dir: PartitionDir) -> None:
+    """A repair keeps its segment while it waits for another replica."""
+    log, _ = fill(partition_dir)
+    log.advance_high_watermark(20)
+    reported = []
+    log.on_damage = reported.append
+    deleted, kept = log.segments[:2]
+    partition_dir.clock.advance(10.5)
+    (deletion,) = delete_old_segments(log, partition_dir.clock.wall_ms())
+    deletion.run(partition_dir.fs)
+    with pytest.raises(KafkaError):
+        deleted.file()
+    assert not reported
+
+    kept.close_file()
+    Path(kept.path).unlink()
+    with pytest.raises(KafkaError):
+        kept.file()
+    assert reported == [log]
 
 
 def test_an_expired_active_segment_is_rolled_and_deleted(partition_dir: PartitionDir) -> None:
