@@ -14,6 +14,7 @@ from kavka.protocol.messages import k44_incremental_alter_configs as k44
 from kavka.protocol.messages.k00_produce import ProduceResponse
 from kavka.protocol.records.batch import Record, build_batch, read_header
 from kavka.protocol.topics import TopicPartition
+from kavka.wire_client import BrokerUnavailable
 from tests import encryption
 from tests.simulator import admin
 from tests.simulator.cluster import Cluster
@@ -142,15 +143,21 @@ class Run:
             raise Killed
 
     def _call(self, *request):
-        if self.node.fs.dead:  # right after its last response
-            raise Killed
-        task = self.cluster.outside.start(self.cluster.request(self.node.broker_id, *request))
+        task = self.cluster.outside.start(self._send(*request))
         try:
             self._wait(task.done)
         except Killed:
-            if task.cancel():
+            if task.cancel() or task.result() is None:
                 raise
         return task.result()
+
+    async def _send(self, *request):
+        """Return the response, or None if the broker was killed before the request reached it."""
+        try:
+            return await self.cluster.request(self.node.broker_id, *request)
+        except BrokerUnavailable:
+            if not self.node.fs.dead:
+                raise
 
     # -- the model ----------------------------------------------------------------------------
 
@@ -224,13 +231,13 @@ class Run:
     def change_policy(self):
         compacts = "compact" in self.config["cleanup.policy"]
         policy = "delete" if compacts else self.rng.choice(("compact", "compact,delete"))
-        self._alter("cleanup.policy", policy)
+        self.alter("cleanup.policy", policy)
 
     def change_config(self):
         name = self.rng.choice(list(CONFIGS))
-        self._alter(name, self.rng.choice(CONFIGS[name]))
+        self.alter(name, self.rng.choice(CONFIGS[name]))
 
-    def _alter(self, name, value):
+    def alter(self, name, value):
         configs = [k44.AlterableConfig(name=name, value=value)]
         topic = k44.AlterConfigsResource(resource_type=2, resource_name=TP.topic, configs=configs)
         request = k44.IncrementalAlterConfigsRequest(resources=[topic])
