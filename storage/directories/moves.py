@@ -314,9 +314,10 @@ class LogDirMover:
         future.leader_epochs.merge(current.leader_epochs)  # they confirm the start offset
         future.leader_epochs.truncate_from_start(current.deleted_before)
         first, earliest = future.segments.first.base_offset, future.leader_epochs.earliest
-        if current.deleted_before < min(first, earliest.start_offset if earliest else first):
-            future.leader_epochs.truncate_from_start(first)
+        if current.deleted_before < first:  # the oldest segments were lost
             deny_start(future, first, current.deleted_before)
+            if earliest and earliest.start_offset > current.deleted_before:
+                future.leader_epochs.truncate_from_start(first)
         future.close()
         if target is not home and current.log_start_offset > future.log_start_offset:
             future.start_at(current.log_start_offset)

@@ -5,7 +5,7 @@ import itertools
 import pytest
 
 from tests.simulator.cleaning import cleaning_in_steps
-from tests.simulator.healthy_disks import Run
+from tests.simulator.healthy_disks import TP, Run
 from tests.support.scale import scaled
 
 pytestmark = pytest.mark.simulator
@@ -27,6 +27,24 @@ def after_delete_records():
 
 def test_a_kill_after_delete_records():
     after_delete_records().attempt(Run.kill)
+
+
+@cleaning_in_steps()
+def test_an_interrupted_deletion_is_no_damage_after_compaction_and_a_move():
+    """Until the leader epochs are flushed, the deleted segment looks like a lost one."""
+    run = Run(1)
+    run.alter("segment.bytes", "2000")
+    while len(run.node.log(TP).segments) < 3:
+        run.produce()
+    run.attempt(Run.stop)
+    run.kill_at(3, "rename")
+    assert not run.attempt(lambda run: run.delete_records(1000))
+    assert run.node.log(TP).deleted_before < run.node.log(TP).log_start_offset
+    run.alter("cleanup.policy", "compact")
+    run.produce()
+    run.idle()
+    run.move()
+    run.attempt(Run.kill)
 
 
 def test_a_kill_at_each_rename_of_a_move():
