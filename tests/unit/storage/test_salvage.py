@@ -172,6 +172,11 @@ def test_only_what_is_shown_is_lost(tmp_path, monkeypatch, kind, history, seed):
     assert not guesses or history != "stopped" or kind in ("cut", "missing"), shown.stdout
 
 
+def test_an_index_rebuilt_after_a_loss_proves_no_abort(tmp_path, monkeypatch):
+    """Producer 3's commit and its next abort are lost, and a later abort seems to span both."""
+    test_only_what_is_shown_is_lost(tmp_path, monkeypatch, "missing", "reindexed", seed=8)
+
+
 @pytest.mark.parametrize("renames", range(5))
 def test_an_interrupted_salvage_can_be_repeated(tmp_path, monkeypatch, renames):
     rng = random.Random(renames)
