@@ -34,8 +34,9 @@ _LIBRDKAFKA_4953: Final = (
     f"{_NEW_EPOCH}. This is the client bug librdkafka#4953, on Kafka too: set max.in.flight=1"
 )
 _HANG: Final = (
-    "Producer {!r} has not completed send_offsets_to_transaction since a connection closed. This "
-    "is a client bug of librdkafka 2.16, on Kafka too: set metadata.recovery.strategy=none"
+    "Producer {!r} has not completed send_offsets_to_transaction since a connection closed or a "
+    "coordinator moved. These are client bugs of librdkafka 2.16, on Kafka too: set "
+    "metadata.recovery.strategy=none and connections.max.idle.ms=10000"
 )
 _NO_REJOIN: Final = (
     "A consumer has not rejoined group {!r} since ILLEGAL_GENERATION. Up to KafkaJS 2.2.3, this is "
@@ -79,6 +80,7 @@ class Consequences:
         self._libraries: dict[str, str] = {}  # by client id
         self._disconnected: dict[str, None] = {}  # client ids
         self._disturbed: dict[str, None] = {}  # group ids
+        self._has_moved = False  # any coordinator, at the request of any client
         self._writers: dict[tuple[str, Target], _Writer] = {}
         self._readers: dict[tuple[str, Target], _Reader] = {}
         self._latest_groups: dict[tuple[str, Target], str | None] = {}
@@ -90,6 +92,7 @@ class Consequences:
         self._findings.clear()
         self._disconnected.clear()
         self._disturbed.clear()
+        self._has_moved = False
         self._writers.clear()
         self._sending_offsets.clear()
 
@@ -98,7 +101,8 @@ class Consequences:
         hanging = [
             _HANG.format(name)
             for name, client in self._sending_offsets.items()
-            if client in self._disconnected and self._libraries.get(client) == _LIBRDKAFKA
+            if (self._has_moved or client in self._disconnected)
+            and self._libraries.get(client) == _LIBRDKAFKA
         ]
         return [*hanging, *self._findings.values()]
 
@@ -128,6 +132,7 @@ class Consequences:
     def on_event(self, event: Event, request: ClientRequest) -> None:
         """Note an event that has fired at a request."""
         client = request.client_id
+        self._has_moved |= event is Event.COORDINATOR_MOVE
         if event in _DISCONNECTS:
             _put(self._disconnected, client, None)
         elif event not in KEEP_GROUP and hasattr(request.body, "group_id"):
