@@ -65,6 +65,7 @@ async def crash(manager: LogManager) -> None:
     for log in manager:
         log.abandon()
     for directory in manager.directories:
+        manager.directories.disk_of(directory.path).stop()
         directory.unlock()
 
 
