@@ -35,19 +35,6 @@ class _Run(NamedTuple):
     last: BatchPosition
 
 
-def _proves_abort(entry: AbortedTxn, producer: int, offset: int, lost: list[Loss]) -> bool:
-    """Return whether an index entry shows that the batch at ``offset`` was aborted.
-
-    An index that was rebuilt after a loss has missed its markers, and joins two transactions. An
-    entry whose own marker is lost is older than that loss.
-    """
-    return (
-        entry.producer_id == producer
-        and entry.first_offset <= offset < entry.last_offset
-        and all(each.is_indexed or entry.last_offset in each.offsets for each in lost)
-    )
-
-
 class MarkerPlan:
     """The markers for one log's losses. Raises KafkaError and OSError."""
 
@@ -124,11 +111,17 @@ class MarkerPlan:
         has_evidence = self._has_indexes and (ending, self._log.producers) != (None, None)
         for run in reversed(self._runs.pop(producer, [])):
             at, guessed = run.last.last_offset, None
-            if not (lost := self._lost_between(at, end)):
+            lost = self._lost_between(at, end)
+            # An index that was rebuilt after a loss has missed its markers, and joins transactions.
+            is_indexed = all(each.is_indexed for each in lost)
+            if not lost:
                 outcome = ending
-            elif any(_proves_abort(each, producer, at, lost) for each in self._aborts):
+            elif is_indexed and any(
+                each.producer_id == producer and each.first_offset <= at < each.last_offset
+                for each in self._aborts
+            ):
                 outcome = ControlType.ABORT
-            elif not (has_evidence and all(each.is_indexed for each in lost)):
+            elif not (is_indexed and has_evidence):
                 outcome, guessed = ControlType.ABORT, range(run.first_offset, at + 1)
             elif ending is None and entry is not None and 0 <= entry.txn_first_offset <= at:
                 outcome = None

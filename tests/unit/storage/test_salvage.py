@@ -22,7 +22,8 @@ from tests.support.logs import TP, new_manager, topic_config
 from tests.support.scale import scaled
 from tests.unit.storage.cleaner_support import end_transaction, put
 
-KINDS = ("flipped", "marker", "last", "zeroed", "sector", "cut", "missing")
+KINDS = ("flipped", "marker", "last", "zeroed", "sector", "cut", "missing", "vanished")
+HISTORIES = ("stopped", "restarted", "reindexed")
 
 
 @pytest.fixture(autouse=True)
@@ -129,7 +130,8 @@ def damage(kind, batches, rng, monkeypatch):
         path.write_bytes(data[:start])
     else:
         start, end = 0, len(data)
-        path.unlink()
+        for each in [*path.parent.glob(f"{path.stem}.*")] if kind == "vanished" else [path]:
+            each.unlink()
     own = (batch for each, batch in batches if each == path)
     return {each.base_offset for each in own if start - each.size < each.position < end}
 
@@ -139,26 +141,49 @@ def contents(root):
 
 
 @pytest.mark.parametrize("seed", range(scaled(20, default=1)))
-@pytest.mark.parametrize("history", ["stopped", "restarted", "reindexed"])
+@pytest.mark.parametrize("history", HISTORIES)
 @pytest.mark.parametrize("kind", KINDS)
 def test_only_what_is_shown_is_lost(tmp_path, monkeypatch, kind, history, seed):
     rng = random.Random(f"{kind}{history}{seed}")
     batches, before = with_log(tmp_path, lambda log: fill(log, rng))
     hit = damage(kind, batches, rng, monkeypatch)
+    go_through(history, tmp_path)
+    has_guesses = salvage_and_compare(tmp_path, batches, before, hit)
+    assert not has_guesses or history != "stopped" or kind in ("cut", "missing", "vanished")
+
+
+@pytest.mark.parametrize("seed", range(scaled(400, default=4)))
+def test_only_what_is_shown_is_lost_after_several_losses(tmp_path, monkeypatch, seed):
+    rng, hit = random.Random(seed), set()
+    batches, before = with_log(tmp_path, lambda log: fill(log, rng))
+    for _ in range(rng.randint(2, 3)):
+        left = [each for each in batches if each[1].base_offset not in hit]
+        kind = rng.choice(["flipped", "marker", "cut", "missing", "vanished"])
+        hit |= damage(kind, left, rng, monkeypatch)
+        go_through(rng.choice(HISTORIES), tmp_path)
+    salvage_and_compare(tmp_path, batches, before, hit)
+
+
+def go_through(history, root):
     if history == "reindexed":
-        for path in tmp_path.glob("*/*.index"):
+        for path in root.glob("*/*.index"):
             path.unlink()
     if history != "stopped":
-        with_log(tmp_path, lambda log: None)
-    files = contents(tmp_path)
-    shown = run("salvage", str(tmp_path))
+        with_log(root, lambda log: None)
+
+
+def salvage_and_compare(root, batches, before, hit):
+    """Check that salvage loses only what it shows. Return whether it guessed an outcome."""
+    files = contents(root)
+    shown = run("salvage", str(root))
+    print(shown.stdout)  # shown after a failure
     assert (shown.returncode, shown.stderr) == (0, "")
-    assert contents(tmp_path) == files
-    done = run("salvage", str(tmp_path), "--execute")
+    assert contents(root) == files
+    done = run("salvage", str(root), "--execute")
     assert (done.returncode, done.stderr) == (0, "")
-    checked = run("check", str(tmp_path), "--deep")
+    checked = run("check", str(root), "--deep")
     assert (checked.returncode, checked.stdout) == (0, "")
-    after, end = with_log(tmp_path, lambda log: (committed(log), log.log_end_offset))
+    after, end = with_log(root, lambda log: (committed(log), log.log_end_offset))
     guesses = re.findall(r"Producer (\d+): its records in offsets (\d+) to (\d+)", shown.stdout)
     guessed = {
         batch.base_offset
@@ -167,14 +192,69 @@ def test_only_what_is_shown_is_lost(tmp_path, monkeypatch, kind, history, seed):
         if batch.header.producer_id == int(producer)
         and int(first) <= batch.base_offset <= int(last)
     }
-    assert before - hit - guessed <= after <= before - guessed, shown.stdout
+    assert before - hit - guessed <= after <= before - guessed
     assert end == batches[-1][1].last_offset + 1
-    assert not guesses or history != "stopped" or kind in ("cut", "missing"), shown.stdout
+    return bool(guesses)
 
 
-def test_an_index_rebuilt_after_a_loss_proves_no_abort(tmp_path, monkeypatch):
-    """Producer 3's commit and its next abort are lost, and a later abort seems to span both."""
-    test_only_what_is_shown_is_lost(tmp_path, monkeypatch, "missing", "reindexed", seed=8)
+def segment_files(root):
+    return sorted(root.glob("*/*.log"))
+
+
+def assert_first_outcome_is_unknown(root):
+    done = run("salvage", str(root), "--execute")
+    assert "Producer 1: its records in offsets 0 to 1 get ABORTED" in done.stdout
+    assert 0 not in with_log(root, committed)
+
+
+@pytest.mark.parametrize("loses_abort", [False, True])
+def test_an_index_rebuilt_after_a_loss_proves_no_abort(tmp_path, loses_abort):
+    """It has missed the commit, so the later abort seems to cover both transactions."""
+
+    def work(log):
+        write(log, 1)
+        log.roll()
+        end_transaction(log, 1, commit=True)
+        write(log, 1)
+        end_transaction(log, 1, commit=False)
+        log.roll()
+        write(log, 1)
+        end_transaction(log, 1, commit=False)
+        log.roll()
+        write(log, 0)
+
+    with_log(tmp_path, work)
+    _, with_commit, with_abort, _ = segment_files(tmp_path)
+    for path in (with_commit, *tmp_path.glob("*/*.index")):
+        path.unlink()
+    with_log(tmp_path, lambda log: None)
+    if loses_abort:
+        with_abort.unlink()
+    assert_first_outcome_is_unknown(tmp_path)
+
+
+@pytest.mark.parametrize("is_newest", [False, True])
+@pytest.mark.parametrize("is_cut", [False, True])
+def test_an_index_that_vanished_behind_damage_proves_no_commit(tmp_path, is_cut, is_newest):
+    def work(log):
+        write(log, 1)
+        write(log, 0)
+        log.roll()
+        end_transaction(log, 1, commit=False)
+        write(log, 0)
+        if not is_newest:
+            log.roll()
+            write(log, 0)
+
+    with_log(tmp_path, work)
+    damaged, vanished, *_ = segment_files(tmp_path)
+    if is_cut:
+        os.truncate(damaged, damaged.stat().st_size - 30)
+    else:
+        flip(damaged, -3)
+    for path in [*vanished.parent.glob(f"{vanished.stem}.*")]:
+        path.unlink()
+    assert_first_outcome_is_unknown(tmp_path)
 
 
 @pytest.mark.parametrize("renames", range(5))
