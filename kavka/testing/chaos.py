@@ -244,6 +244,8 @@ class ChaosRun:
             fault = self._restart(request) or self._disruptions.fault(request)
             event, plan, until = fault or self._single_fault(request) or (None, None, 0.0)
             self._follow_members(request, event)
+            if plan:
+                self._consequences.on_fault(request)
             if request.api == "Produce" and request.targets:
                 if event and plan and plan.action in (ERROR, DISCONNECT):
                     inputs = self._consequences.inputs()

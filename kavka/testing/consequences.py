@@ -175,6 +175,11 @@ class Consequences:
                 self._findings.pop((_DROPPED_JOIN, client), None)
                 self._on_fetch(request)
 
+    def on_fault(self, request: ClientRequest) -> None:
+        """Note that a request gets a fault."""
+        if request.api == "TxnOffsetCommit" and request.targets:  # the call has not ended
+            _put(self._sending_offsets, request.body.transactional_id, request.client_id)
+
     def on_delivery(self, request: ClientRequest, target: Target, records: Any) -> None:
         """Observe the records that a client gets from a partition."""
         if (reader := self._readers.get((request.client_id, target))) is None:
