@@ -80,7 +80,7 @@ class Consequences:
         self._libraries: dict[str, str] = {}  # by client id
         self._disconnected: dict[str, None] = {}  # client ids
         self._disturbed: dict[str, None] = {}  # group ids
-        self._has_moved = False  # any coordinator, at the request of any client
+        self._failed_lookups: dict[str, None] = {}  # client ids, since their last AddOffsetsToTxn
         self._writers: dict[tuple[str, Target], _Writer] = {}
         self._readers: dict[tuple[str, Target], _Reader] = {}
         self._latest_groups: dict[tuple[str, Target], str | None] = {}
@@ -92,7 +92,7 @@ class Consequences:
         self._findings.clear()
         self._disconnected.clear()
         self._disturbed.clear()
-        self._has_moved = False
+        self._failed_lookups.clear()
         self._writers.clear()
         self._sending_offsets.clear()
 
@@ -101,7 +101,7 @@ class Consequences:
         hanging = [
             _HANG.format(name)
             for name, client in self._sending_offsets.items()
-            if (self._has_moved or client in self._disconnected)
+            if (client in self._disconnected or client in self._failed_lookups)
             and self._libraries.get(client) == _LIBRDKAFKA
         ]
         return [*hanging, *self._findings.values()]
@@ -132,7 +132,6 @@ class Consequences:
     def on_event(self, event: Event, request: ClientRequest) -> None:
         """Note an event that has fired at a request."""
         client = request.client_id
-        self._has_moved |= event is Event.COORDINATOR_MOVE
         if event in _DISCONNECTS:
             _put(self._disconnected, client, None)
         elif event not in KEEP_GROUP and hasattr(request.body, "group_id"):
@@ -163,6 +162,7 @@ class Consequences:
                     _put(self._libraries, client, _KAFKAJS)  # it does not send its name
             case "AddOffsetsToTxn" if request.targets:
                 _put(self._sending_offsets, request.body.transactional_id, client)
+                self._failed_lookups.pop(client, None)
             case "TxnOffsetCommit" | "EndTxn" | "InitProducerId" if request.targets:
                 self._sending_offsets.pop(request.body.transactional_id, None)
             case "Produce":
@@ -177,7 +177,9 @@ class Consequences:
 
     def on_fault(self, request: ClientRequest) -> None:
         """Note that a request gets a fault."""
-        if request.api == "TxnOffsetCommit" and request.targets:  # the call has not ended
+        if request.api == "FindCoordinator":
+            _put(self._failed_lookups, request.client_id, None)
+        elif request.api == "TxnOffsetCommit" and request.targets:  # the call has not ended
             _put(self._sending_offsets, request.body.transactional_id, request.client_id)
 
     def on_delivery(self, request: ClientRequest, target: Target, records: Any) -> None:
