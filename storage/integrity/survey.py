@@ -36,6 +36,10 @@ class Damage(NamedTuple):
     """If the producer state was built without this range: the first offset of the transactions
     that were open there, whose outcome is unknown, or else ``base_offset``."""
 
+    def includes(self, offset: int) -> bool:
+        """Return whether the range has ``offset``, or has no offset and lies just before it."""
+        return self.base_offset <= offset <= max(self.last_offset, self.base_offset)
+
 
 def read_around_errors(fs: FileSystem, file: File, size: int, position: int) -> bytes:
     """Read a range, with zeros in place of a few bad sectors. Raises OSError if the disk failed."""

@@ -112,7 +112,7 @@ class LogRecovery:
         for offset, unreplayed_from in self.witnesses.known.items():
             if base <= offset < segment.offset_limit:
                 segment.verify(offset)
-                found = [each for each in segment.damage if each.base_offset == offset]
+                found = [each for each in segment.damage if each.includes(offset)]
                 if found:
                     segment.mark(found[0]._replace(unreplayed_from=unreplayed_from))
                 elif unreplayed_from >= 0 and offset < end:
@@ -208,8 +208,8 @@ class LogRecovery:
         elif is_loss and not rest.size:
             aborts = self._files.lost_aborts
             begun = (each.first_offset for each in aborts if end <= each.last_offset < following)
-            known = self.witnesses.known.get(end, -1)
-            rest = rest._replace(unreplayed_from=min(begun, default=known))
+            known = self.witnesses.unreplayed_in(rest)
+            rest = rest._replace(unreplayed_from=min([*begun, *known], default=-1))
             segment.mark(rest)
             if segment.base_offset in self.replayer.recovered:
                 skip_in_replay(self.producers, segment, rest)

@@ -75,6 +75,10 @@ class Witnesses:
                 return int(self._fs.read_bytes(f"{self._directory}/{name}"))
         return None
 
+    def unreplayed_in(self, found: Damage) -> list[int]:
+        """Return ``unreplayed_from`` of the known ranges in ``found``, which may have grown."""
+        return [since for at, since in self.known.items() if since >= 0 and found.includes(at)]
+
     def vouch_for_end(self, segment: Segment) -> None:
         """Tell a segment where the log ends, so that it can verify the last batch's offset."""
         segment.known_end = self.evidence.known_end

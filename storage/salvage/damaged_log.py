@@ -91,23 +91,18 @@ class DamagedLog(StoredLog):
     def _loss(self, segment: Segment, found: Damage) -> Loss:
         first, last = found.base_offset, found.last_offset
         batch = segment.reader().batch_at(found.position)
-        if batch is not None and batch[:4] != found[:4]:  # the range is more than one batch
-            batch = None
         is_one_data_batch = (
             batch is not None
+            and batch[:4] == found[:4]
             and batch.header is not None
             and not batch.header.is_control
             and batch.size != _MARKER_SIZE + OVERHEAD * (batch.header.magic == ENCRYPTED)
             and batch.header.magic in (2, ENCRYPTED)
         )
-        was_skipped = any(
-            first <= at <= last and since >= 0 for at, since in self.witnesses.known.items()
-        )
-        # A segment that vanished with its indexes may hide behind the damaged end of a file.
-        is_at_end = found.position + found.size >= segment.size
-        may_span_segments = is_at_end and first < last and batch is None
+        was_skipped = self.witnesses.unreplayed_in(found)
+        spans_segments = any(first < base <= last for base, _ in self.files)
         may_hold_marker = first <= last and not is_one_data_batch
-        return Loss(segment, found, may_hold_marker, not (was_skipped or may_span_segments))
+        return Loss(segment, found, may_hold_marker, not (was_skipped or spans_segments))
 
     def transaction_indexes(self) -> Iterator[tuple[int, str]]:
         """Yield the base offset and path of each possible index, also of vanished segments."""

@@ -106,7 +106,7 @@ class MarkerPlan:
 
     def _end(self, producer: int, end: int, ending: ControlType | None) -> None:
         """Decide the runs before a marker, or before the end of the log if ``ending`` is None."""
-        before, following = end, ending
+        before, following, wanted = end, ending, len(self._wanted)
         entry = (self._log.producers or {}).get(producer)
         has_evidence = self._has_indexes and (ending, self._log.producers) != (None, None)
         for run in reversed(self._runs.pop(producer, [])):
@@ -129,6 +129,9 @@ class MarkerPlan:
                 outcome = ControlType.COMMIT
             if outcome is not None and (guessed or outcome != following):
                 self._wanted.append((before, run, Marker(producer, run.epoch, outcome, guessed)))
+            elif len(self._wanted) > wanted:  # it shares that marker, which may become an abort
+                limit, later, marker = self._wanted.pop()
+                self._wanted.append((limit, later._replace(first_offset=run.first_offset), marker))
             before, following = run.first_offset, outcome
 
     def _place(self, before: int, run: _Run, marker: Marker) -> None:

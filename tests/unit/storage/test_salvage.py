@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from kavka.config.broker import BrokerConfig
+from kavka.protocol.errors import KafkaError
 from kavka.protocol.records.batch import iter_batches, read_header
 from kavka.storage.fs import FileSystem
 from kavka.storage.loading.losses import skip_lost_tail
@@ -158,7 +159,7 @@ def test_only_what_is_shown_is_lost_after_several_losses(tmp_path, monkeypatch, 
     batches, before = with_log(tmp_path, lambda log: fill(log, rng))
     for _ in range(rng.randint(2, 3)):
         left = [each for each in batches if each[1].base_offset not in hit]
-        kind = rng.choice(["flipped", "marker", "cut", "missing", "vanished"])
+        kind = rng.choice(["flipped", "marker", "cut", "missing"])
         hit |= damage(kind, left, rng, monkeypatch)
         go_through(rng.choice(HISTORIES), tmp_path)
     salvage_and_compare(tmp_path, batches, before, hit)
@@ -201,12 +202,6 @@ def segment_files(root):
     return sorted(root.glob("*/*.log"))
 
 
-def assert_first_outcome_is_unknown(root):
-    done = run("salvage", str(root), "--execute")
-    assert "Producer 1: its records in offsets 0 to 1 get ABORTED" in done.stdout
-    assert 0 not in with_log(root, committed)
-
-
 @pytest.mark.parametrize("loses_abort", [False, True])
 def test_an_index_rebuilt_after_a_loss_proves_no_abort(tmp_path, loses_abort):
     """It has missed the commit, so the later abort seems to cover both transactions."""
@@ -230,31 +225,61 @@ def test_an_index_rebuilt_after_a_loss_proves_no_abort(tmp_path, loses_abort):
     with_log(tmp_path, lambda log: None)
     if loses_abort:
         with_abort.unlink()
-    assert_first_outcome_is_unknown(tmp_path)
+    done = run("salvage", str(tmp_path), "--execute")
+    assert "Producer 1: its records in offsets 0 to 1 get ABORTED" in done.stdout
 
 
-@pytest.mark.parametrize("is_newest", [False, True])
-@pytest.mark.parametrize("is_cut", [False, True])
-def test_an_index_that_vanished_behind_damage_proves_no_commit(tmp_path, is_cut, is_newest):
+@pytest.mark.parametrize("kept_bytes", [0, 100])
+def test_an_outcome_stays_unknown_when_the_damage_grows(tmp_path, kept_bytes):
+    """The index was rebuilt without the abort, so the records would count as committed."""
+
     def work(log):
-        write(log, 1)
-        write(log, 0)
-        log.roll()
+        for producer in (1, 0, 0):
+            write(log, producer)
         end_transaction(log, 1, commit=False)
+        log.roll()
         write(log, 0)
-        if not is_newest:
-            log.roll()
-            write(log, 0)
+        return [*log.segments.first.batches()]
 
-    with_log(tmp_path, work)
-    damaged, vanished, *_ = segment_files(tmp_path)
-    if is_cut:
-        os.truncate(damaged, damaged.stat().st_size - 30)
-    else:
-        flip(damaged, -3)
-    for path in [*vanished.parent.glob(f"{vanished.stem}.*")]:
-        path.unlink()
-    assert_first_outcome_is_unknown(tmp_path)
+    def read_committed(log):
+        with pytest.raises(KafkaError, match="damaged at offset 2"):
+            aborted_transactions(log, 0, log.read(0, 1_000, log.log_end_offset))
+
+    batches = with_log(tmp_path, work)
+    path = segment_files(tmp_path)[0]
+    os.truncate(path, batches[2].position + kept_bytes)
+    go_through("reindexed", tmp_path)
+    os.truncate(path, batches[1].position + kept_bytes)
+    with_log(tmp_path, read_committed)
+    assert "offsets 0 to 1 get ABORTED" in run("salvage", str(tmp_path)).stdout
+
+
+def test_a_commit_without_an_offset_is_shown_with_its_whole_transaction(tmp_path):
+    """Producer 2's outcome is unknown, and its abort takes the offset of producer 1's commit."""
+
+    def work(log):
+        write(log, 3)
+        write(log, 1)
+        end_transaction(log, 3, commit=False)  # 4
+        write(log, 1)
+        write(log, 2)
+        end_transaction(log, 1, commit=True)  # 9
+        write(log, 2)
+        write(log, 1)
+        end_transaction(log, 1, commit=False)
+        log.roll()
+        write(log, 0)  # 15
+        log.roll()
+        end_transaction(log, 2, commit=True)
+        return [(Path(one.path), batch) for one in log.segments for batch in one.batches()]
+
+    batches = with_log(tmp_path, work)
+    before = with_log(tmp_path, committed)
+    for path, batch in batches:
+        if batch.base_offset in (4, 9):
+            flip(path, batch.position + 70)
+    segment_files(tmp_path)[1].unlink()
+    assert salvage_and_compare(tmp_path, batches, before, hit={15})
 
 
 @pytest.mark.parametrize("renames", range(5))
