@@ -205,16 +205,16 @@ class LogRecovery:
         if rest.size and not is_loss:  # preallocated space, or what is left of a failed write
             segment.damage, segment.size = segment.damage[:-1], rest.position
             segment.cut_file()
-        elif is_loss and not rest.size:
-            aborts = self._files.lost_aborts
-            begun = (each.first_offset for each in aborts if end <= each.last_offset < following)
-            known = self.witnesses.unreplayed_in(rest)
-            rest = rest._replace(unreplayed_from=min([*begun, *known], default=-1))
-            segment.mark(rest)
-            if segment.base_offset in self.replayer.recovered:
+        elif is_loss and (not rest.size or any(map(rest.includes, self.witnesses.orphans))):
+            begun = [
+                each.first_offset
+                for each in self._files.lost_aborts
+                if rest.includes(each.last_offset)
+            ]
+            since = min([*begun, *self.witnesses.unreplayed_in(rest)], default=-1)
+            segment.mark(rest := rest._replace(reason=MISSING_END, unreplayed_from=since))
+            if not rest.size and segment.base_offset in self.replayer.recovered:
                 skip_in_replay(self.producers, segment, rest)
-        elif is_loss and any(rest.base_offset < at < following for at in self.witnesses.orphans):
-            segment.mark(rest._replace(reason=MISSING_END))
 
     def replay_to(
         self, segments: Segments | None, offset: int, savepoint: Savepoint | None = None

@@ -229,6 +229,11 @@ def test_an_index_rebuilt_after_a_loss_proves_no_abort(tmp_path, loses_abort):
     assert "Producer 1: its records in offsets 0 to 1 get ABORTED" in done.stdout
 
 
+def assert_first_records_are_withheld(log):
+    with pytest.raises(KafkaError, match="is damaged at offset"):
+        aborted_transactions(log, 0, log.read(0, 100, log.log_end_offset))
+
+
 @pytest.mark.parametrize("kept_bytes", [0, 100])
 def test_an_outcome_stays_unknown_when_the_damage_grows(tmp_path, kept_bytes):
     """The index was rebuilt without the abort, so the records would count as committed."""
@@ -241,17 +246,31 @@ def test_an_outcome_stays_unknown_when_the_damage_grows(tmp_path, kept_bytes):
         write(log, 0)
         return [*log.segments.first.batches()]
 
-    def read_committed(log):
-        with pytest.raises(KafkaError, match="damaged at offset 2"):
-            aborted_transactions(log, 0, log.read(0, 1_000, log.log_end_offset))
-
     batches = with_log(tmp_path, work)
     path = segment_files(tmp_path)[0]
     os.truncate(path, batches[2].position + kept_bytes)
     go_through("reindexed", tmp_path)
     os.truncate(path, batches[1].position + kept_bytes)
-    with_log(tmp_path, read_committed)
+    with_log(tmp_path, assert_first_records_are_withheld)
     assert "offsets 0 to 1 get ABORTED" in run("salvage", str(tmp_path)).stdout
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_consumers_stop_at_records_whose_abort_is_in_a_missing_segment(tmp_path, is_damaged):
+    def work(log):
+        write(log, 1)
+        write(log, 0)
+        log.roll()
+        end_transaction(log, 1, commit=False)
+        log.roll()
+        write(log, 0)
+
+    with_log(tmp_path, work)
+    before, missing, _ = segment_files(tmp_path)
+    missing.unlink()
+    if is_damaged:
+        flip(before, -3)
+    with_log(tmp_path, assert_first_records_are_withheld)
 
 
 def test_a_commit_without_an_offset_is_shown_with_its_whole_transaction(tmp_path):
