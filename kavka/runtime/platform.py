@@ -139,13 +139,16 @@ def _copy_to_socket(socket_fd: int, file_fd: int, offset: int, count: int, /) ->
 # sockets, and reports a partial write as an error, after which Python may send those bytes again.
 _HAS_SENDFILE: Final = LINUX and hasattr(os, "sendfile")
 
-send_file: Final[Callable[[int, int, int, int], int]] = (
-    os.sendfile if _HAS_SENDFILE else _copy_to_socket
-)
-"""A function that sends part of a file to a socket, and behaves like Linux's ``os.sendfile``.
 
-Call it as ``send_file(socket_fd, file_fd, offset, count)``.
-"""
+def send_file(socket_fd: int, file_fd: int, offset: int, count: int) -> int:
+    """Send part of a file to a socket, like Linux's ``os.sendfile``, but from any file system."""
+    if _HAS_SENDFILE:
+        try:
+            return os.sendfile(socket_fd, file_fd, offset, count)
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:
+                raise
+    return _copy_to_socket(socket_fd, file_fd, offset, count)
 
 
 # -- files --------------------------------------------------------------------------------------
@@ -309,14 +312,16 @@ def _sync(fd: int) -> None:
 
 def is_cached(fd: int, offset: int) -> bool:
     """Return whether the byte at ``offset`` is in the page cache; True if that is unknown."""
-    if _RWF_NOWAIT:
-        try:
-            os.preadv(fd, _PROBE_BUFFERS, offset, _RWF_NOWAIT)
-        except BlockingIOError:
-            return False
-        except OSError:  # some file systems reject the flag
-            return True
-    return True
+    if not _RWF_NOWAIT:
+        return True
+    try:
+        count = os.preadv(fd, _PROBE_BUFFERS, offset, _RWF_NOWAIT)
+        # Linux 5.9 and 5.10 may return 0 instead of EAGAIN, as if the file ended here.
+        return count > 0 or offset >= os.fstat(fd).st_size
+    except BlockingIOError:
+        return False
+    except OSError:  # some file systems reject the flag
+        return True
 
 
 def load_into_cache(fd: int, offset: int, size: int) -> None:
@@ -345,20 +350,19 @@ def written_end(fd: int, start: int, end: int) -> int:
 
 
 _DIRECT_BUFFER_MAX: Final = 2 << 20
-_direct_buffer: dict[str, memoryview] = {}
+_direct_buffer: dict[int, memoryview] = {}  # by process id, because a forked child shares the pages
 
 
 def read_direct(path: str, size: int, offset: int) -> bytes | None:
     """Read a range with O_DIRECT, or return None if the system or the volume lacks that."""
     if not hasattr(os, "O_DIRECT") or not hasattr(os, "preadv"):
         return None
-    import mmap
-
     skipped = offset % mmap.PAGESIZE
     length = (skipped + size + mmap.PAGESIZE - 1) & -mmap.PAGESIZE
-    aligned = _direct_buffer.pop("spare", None)  # new pages would cost more than the read
+    aligned = _direct_buffer.pop(os.getpid(), None)  # new pages would cost more than the read
     if aligned is None or len(aligned) < length:
-        aligned = memoryview(mmap.mmap(-1, length, flags=mmap.MAP_PRIVATE))
+        # A fork during a direct read into private memory can corrupt the result; see open(2).
+        aligned = memoryview(mmap.mmap(-1, length, flags=mmap.MAP_SHARED))
     try:
         fd = os.open(path, os.O_RDONLY | os.O_DIRECT)
         try:
@@ -367,7 +371,7 @@ def read_direct(path: str, size: int, offset: int) -> bytes | None:
         finally:
             os.close(fd)
             if length <= _DIRECT_BUFFER_MAX:
-                _direct_buffer["spare"] = aligned
+                _direct_buffer[os.getpid()] = aligned
     except OSError as error:
         if error.errno == errno.EINVAL:
             return None

@@ -1,10 +1,12 @@
 """The platform module behaves alike everywhere. ``tests/simulated_os`` repeats these tests."""
 
 import asyncio
+import ctypes
 import errno
 import fcntl
 import os
 import random
+import re
 import resource
 import signal
 import socket
@@ -63,6 +65,50 @@ def test_send_file_sends_nothing_at_the_end_or_for_a_count_of_zero(fd, offset, c
     with sender, receiver:
         sender.setblocking(False)
         assert platform.send_file(sender.fileno(), fd, offset, count) == 0
+
+
+@pytest.mark.parametrize("code", [errno.EINVAL, errno.ENOSYS])
+def test_send_file_copies_from_a_file_system_without_sendfile(fd, monkeypatch, code):
+    rejected = []
+
+    def reject(*arguments):
+        rejected.append(arguments)
+        raise OSError(code, os.strerror(code))
+
+    def send(sock, offset):
+        return platform.send_file(sock.fileno(), fd, offset, len(DATA) - offset)
+
+    monkeypatch.setattr(platform, "_HAS_SENDFILE", True)
+    monkeypatch.setattr(os, "sendfile", reject, raising=False)
+    assert transfer(send) == DATA
+    assert rejected
+
+
+def test_an_empty_probe_before_the_end_of_the_file_means_not_cached(fd, monkeypatch):
+    monkeypatch.setattr(platform, "_RWF_NOWAIT", 8)
+    monkeypatch.setattr(os, "preadv", lambda *_: 0, raising=False)
+    assert not platform.is_cached(fd, len(DATA) - 1)
+    assert platform.is_cached(fd, len(DATA))
+
+
+@pytest.mark.skipif(not platform.HAS_PROC, reason="finds the buffer's mapping in /proc")
+@pytest.mark.usefixtures("fd")
+def test_direct_reads_use_shared_memory_that_a_forked_child_does_not_reuse(tmp_path, monkeypatch):
+    addresses, preadv = [], os.preadv
+
+    def read(fd, buffers, offset):
+        addresses.append(ctypes.addressof(ctypes.c_char.from_buffer(buffers[0])))
+        return preadv(fd, buffers, offset)
+
+    monkeypatch.setattr(os, "preadv", read)
+    path = str(tmp_path / "file")
+    if platform.read_direct(path, 5000, 100) is None:
+        pytest.skip("this volume has no direct reads")
+    assert re.search(rf"(?m)^0*{addresses[0]:x}-\w+ rw-s", Path("/proc/self/maps").read_text())
+    with monkeypatch.context() as child:
+        child.setattr(os, "getpid", lambda: -1)
+        assert platform.read_direct(path, 5000, 100) == DATA[100:5100]
+    assert addresses[1] != addresses[0]
 
 
 def test_send_buffers_resumes_after_partial_writes():
