@@ -29,6 +29,7 @@ PAGE_SIZE: Final = mmap.PAGESIZE
 _TRANSIENT_ERRNOS: Final = frozenset(
     {errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN}
 )
+_SPARE_DESCRIPTORS: Final = 32  # for one operation, and for the disk threads that run meanwhile
 
 TEMPORARY_SUFFIX: Final = ".tmp"  # of a file that is about to replace another
 
@@ -186,6 +187,19 @@ class FileSystem:
     def fdatasync(self, file: File) -> None:
         """Flush the file's data and size to the device. *May block long.*"""
         platform.sync_data(file.fileno())
+
+    def pin(self, file: File) -> object | None:
+        """Make the kernel remember a closed file's write errors while the result is referenced."""
+        return platform.pin_file(file.fileno()) if type(file) is File else None
+
+    def require_spare_descriptors(self) -> None:
+        """Raise OSError if descriptors are nearly used up.
+
+        Call this before an operation that opens files and cannot be abandoned halfway.
+        """
+        with contextlib.ExitStack() as opened:
+            for _ in range(_SPARE_DESCRIPTORS):
+                opened.callback(os.close, os.open(os.devnull, os.O_RDONLY))
 
     def file_size(self, file: File) -> int:
         """Return the size of an open file in bytes."""
@@ -400,6 +414,14 @@ def is_transient(error: OSError) -> bool:
     Any other error means that the disk is unreliable.
     """
     return error.errno in _TRANSIENT_ERRNOS
+
+
+def is_out_of_descriptors(error: OSError) -> bool:
+    """Return whether a file could not be opened for lack of descriptors.
+
+    Unlike a lack of space, this is never the result of a sync, so it implies no lost write.
+    """
+    return error.errno in (errno.EMFILE, errno.ENFILE)
 
 
 def storage_error(error: OSError, doing: str) -> KafkaError:

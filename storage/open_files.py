@@ -3,6 +3,9 @@
 A segment opens its file on first use and registers here. Above the limit, a segment that was not
 used recently is closed, chosen by the clock (second-chance) algorithm. Responses that are being
 sent hold their own reference to the file, so eviction never interrupts them.
+
+The kernel can forget the write error of a closed file. A segment that is evicted with unsynced
+writes therefore *pins* its file, which takes no descriptor, until a flush has synced it.
 """
 
 from collections import OrderedDict

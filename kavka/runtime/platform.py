@@ -17,10 +17,11 @@ import struct
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
-from functools import cache, lru_cache
+from functools import cache, lru_cache, partial
 from importlib import import_module
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from weakref import WeakSet
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
@@ -166,6 +167,8 @@ _F_OFD_SETLK: Final = 37  # on Linux; a Python built against an old C library la
 _PROBE_BUFFERS: Final = (bytearray(1),)  # the content is never used
 _SYNCFS_TYPES: Final = frozenset({"btrfs", "ext4", "tmpfs", "xfs"})
 _SYNC_FILE_RANGE_WAIT_BEFORE: Final = 1
+_PROT_NONE: Final = 0
+_MAP_FAILED: Final = -1
 _UNSUPPORTED: Final = frozenset(
     {errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS, errno.ENOTTY}
 )
@@ -230,6 +233,46 @@ def raise_write_error(fd: int) -> None:
         if (code := ctypes.get_errno()) not in _UNSUPPORTED | {errno.EPERM}:
             raise OSError(code, os.strerror(code))
     sync_data(fd)
+
+
+class FilePin:
+    """A memory mapping that is never accessed. It ends when the last reference is dropped."""
+
+    __slots__ = ("__weakref__", "_unmap")
+
+    def __init__(self, unmap: Callable[[], object]) -> None:
+        self._unmap = unmap
+
+    def __del__(self) -> None:
+        self._unmap()
+
+
+_PINS_MAX: Final = 32_768  # half of the mappings that Linux allows a process by default
+_pins: Final[WeakSet[FilePin]] = WeakSet()
+
+
+def pin_file(fd: int) -> FilePin | None:
+    """Keep a file's inode in memory without a descriptor, or return None if that is impossible.
+
+    Linux stores the error of a failed write-back in the inode, and reports it to the next sync,
+    even through a new descriptor. But it may drop an inode that is neither open nor mapped.
+    """
+    map_file = _libc_function("mmap")  # Python's mmap would duplicate the descriptor
+    unmap = _libc_function("munmap")
+    if map_file is None or unmap is None or sys.maxsize < 2**32:  # the size of off_t varies there
+        return None
+    if len(_pins) >= _PINS_MAX:
+        return None
+    import ctypes
+
+    map_file.restype = ctypes.c_ssize_t  # type: ignore[attr-defined]
+    length = ctypes.c_size_t(1)
+    address = map_file(None, length, _PROT_NONE, mmap.MAP_PRIVATE, fd, ctypes.c_int64(0))
+    if address == _MAP_FAILED:
+        return None
+    pin = FilePin(partial(unmap, ctypes.c_void_p(address), length))
+    _pins.add(pin)
+    return pin
 
 
 def sync_directory(path: str) -> None:

@@ -47,7 +47,7 @@ from kavka.runtime.time_slicing import iterate_timed
 from kavka.storage.compaction import cleanable
 from kavka.storage.compaction.cleanable import CleanerOffsets, CompactionRules, DirtyRange
 from kavka.storage.encryption.keys import NO_KEYS, Keyring
-from kavka.storage.fs import FileSystem
+from kavka.storage.fs import FileSystem, is_transient
 from kavka.storage.log.index import CorruptIndex
 from kavka.storage.log.log import Log
 from kavka.storage.maintenance.retention import RetentionLogManager, expire
@@ -267,7 +267,7 @@ class LogCleaner:
                 candidate.segments, state, _rules(candidate), expiry_time_ms(self._clock)
             )
         except (OSError, KafkaError, CorruptIndex) as error:
-            self._mark_uncleanable(topic_partition, str(error))
+            self._read_failed(topic_partition, error)
             return None
 
     # -- cleaning passes ----------------------------------------------------------------------
@@ -283,15 +283,13 @@ class LogCleaner:
         try:
             cleaned.complete_segments()
         except KafkaError as error:  # the disk is full, or the log is offline
-            log.warning(
-                "Log cleaning failed and will be retried: %s partition=%s", error, topic_partition
-            )
+            _warn_of_retry(topic_partition, error)
             return None
         try:
             hold_ms = _HOLD_MS if self.is_copied(topic_partition) else 0
             job = make_job(cleaned, found, self._config, self._keys, hold_ms)
         except (OSError, CorruptIndex) as error:
-            self._mark_uncleanable(topic_partition, str(error))
+            self._read_failed(topic_partition, error)
             return None
         begun = CleaningPass(
             cleaned,
@@ -360,10 +358,9 @@ class LogCleaner:
         topic_partition = ended.log.topic_partition
         if ended.log.offline is not None:  # the reason has already been logged
             return
-        if isinstance(error, CleaningFailed) and error.transient:
-            log.warning(
-                "Log cleaning failed and will be retried: %s partition=%s", error, topic_partition
-            )
+        is_shortage = isinstance(error, OSError) and is_transient(error)
+        if is_shortage or (isinstance(error, CleaningFailed) and error.transient):
+            _warn_of_retry(topic_partition, error)
             return
         if isinstance(error, WorkerDied):
             crashes = self._crashes[topic_partition] = self._crashes.get(topic_partition, 0) + 1
@@ -377,6 +374,12 @@ class LogCleaner:
         self._logs.suspect(ended.log)
         unexpected = None if isinstance(error, CleaningFailed) else error
         self._mark_uncleanable(topic_partition, str(error), unexpected)
+
+    def _read_failed(self, topic_partition: TopicPartition, error: Exception) -> None:
+        if isinstance(error, OSError) and is_transient(error):
+            _warn_of_retry(topic_partition, error)
+        else:
+            self._mark_uncleanable(topic_partition, str(error))
 
     def _mark_uncleanable(
         self, topic_partition: TopicPartition, reason: str, error: Exception | None = None
@@ -473,6 +476,10 @@ class _WorkerThread:
     async def close(self) -> None:
         await self.release()
         self._thread.stop()
+
+
+def _warn_of_retry(topic_partition: TopicPartition, error: Exception) -> None:
+    log.warning("Log cleaning failed and will be retried: %s partition=%s", error, topic_partition)
 
 
 def _rules(each: Log) -> CompactionRules:

@@ -21,7 +21,7 @@ from kavka.storage.compaction.job import (
 )
 from kavka.storage.compaction.swap import Swap
 from kavka.storage.encryption.keys import NO_KEYS, Keyring
-from kavka.storage.fs import FileSystem, is_transient, storage_error
+from kavka.storage.fs import FileSystem, is_out_of_descriptors, is_transient, storage_error
 from kavka.storage.log.compaction_bounds import Bounds
 from kavka.storage.log.deletion import set_old_snapshots_aside
 from kavka.storage.log.files import SegmentDeletion
@@ -40,6 +40,7 @@ It returns the callable's result, or raises its exception.
 
 RemoveSegments = Callable[[list[SegmentDeletion]], None]
 
+_RETRY_SECONDS: Final = 0.1
 _REASON: Final = "compacted"
 
 
@@ -214,12 +215,16 @@ class CleaningPass:
             raise on_loop(partial(self._failed, error, fatal=True)) from error
 
     def _sync(self, directory: str) -> None:
-        try:
-            self._fs.sync_dir(directory)
-        except FileNotFoundError:
-            raise CleaningAborted from None  # the partition was deleted
-        except OSError as error:
-            raise CleaningFailed.of(error) from error
+        """Sync the directory, waiting for a descriptor rather than leaving a swap half done."""
+        while True:
+            try:
+                self._fs.sync_dir(directory)
+                return
+            except FileNotFoundError:
+                raise CleaningAborted from None  # the partition was deleted
+            except OSError as error:
+                if not is_out_of_descriptors(error) or self.aborted.wait(_RETRY_SECONDS):
+                    raise CleaningFailed.of(error) from error
 
     # -- steps that run on the event loop -----------------------------------------------------
 

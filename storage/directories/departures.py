@@ -31,7 +31,7 @@ def rename_log(fs: FileSystem, leaving: Log, target: str) -> None:
         fs.rename(leaving.directory, target)
     except PermissionError:
         for segment in leaving.segments:
-            segment.close_file()
+            segment.release()
         try:
             fs.rename(leaving.directory, target)
         except PermissionError as error:
@@ -45,6 +45,7 @@ def replace_log(fs: FileSystem, original: Log, retired: str, copy: Log) -> None:
     """
     aside, home = original.directory + REPLACED_SUFFIX, os.path.dirname(original.directory)
     with original.health.during("replace"):
+        fs.require_spare_descriptors()
         if (job := original.unsynced.running_job) is not None:
             job.run()  # it would fail once the directory is gone
         rename_log(fs, original, aside)

@@ -25,6 +25,7 @@ MOVED: Final = ".kavka_moved"  # empty, so that a partition can leave a full dis
 
 def hand_over(fs: FileSystem, original: Log, retired: str, copy: Log, final: str) -> None:
     """Rename ``copy`` to ``final`` and ``original`` to ``retired``. *Blocks.* Raises OSError."""
+    fs.require_spare_descriptors()
     fs.open(os.path.join(original.directory, MOVED), write=True, create=True).close()
     try:
         fs.sync_dir(original.directory)

@@ -45,7 +45,8 @@ def flush_all(logs: Sequence[Log], turn: "Lock | None" = None) -> dict[Log, OSEr
             job.run()
             _finish(each, job, errors)
         else:
-            job.close_files()  # thousands of jobs cannot keep theirs open
+            job.write_unsynced()  # now, because its savepoint holds a file until then
+            job.skip_plain_indexes()  # reopening all would slow a shutdown by a fifth
             jobs[each] = job
         for segment in each.segments:
             segment.release()
@@ -53,7 +54,8 @@ def flush_all(logs: Sequence[Log], turn: "Lock | None" = None) -> dict[Log, OSEr
         failure = sync_together(due[0].fs, volume, jobs.values())
         for job in take_turns(jobs.values(), turn):
             # The kernel may forget the error of a closed file, so its own sync would prove nothing.
-            job.error = job.error or failure
+            if failure is not None:
+                job.fail(failure)
             job.run(is_volume_synced=True)
         for each, job in jobs.items():
             _finish(each, job, errors)

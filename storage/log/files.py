@@ -237,6 +237,7 @@ class LogFiles:
         The next flush trims the previous segment's file and writes that segment's indexes.
         """
         segment = self._new(base_offset, now_ms)
+        segment.txn_index.preload()
         try:
             segment.create()
         except OSError:
@@ -287,6 +288,7 @@ class LogFiles:
         failure the renames are undone.
         """
         self._unsynced.complete_segments()
+        self._fs.require_spare_descriptors()  # the rest of a truncation cannot be undone
         gone = [one for one in reversed(self._segments) if one.base_offset >= offset]
         try:
             for segment in gone:
@@ -306,6 +308,7 @@ class LogFiles:
         The segments are still part of the log, but the next startup would remove any file that is
         still named ``.deleted``.
         """
+        self._unsynced.truncated()  # a running flush may have missed the renamed files
         try:
             for segment in reversed(segments):
                 if segment.suffix == DELETED_SUFFIX:

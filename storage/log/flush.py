@@ -6,18 +6,19 @@ started. Under load, each flush covers more appends and no queue builds up.
 """
 
 from collections import deque
-from collections.abc import Callable, Collection, Hashable, Iterator
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from threading import Lock
 from typing import Final, Protocol
 
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.thread_pool import Workers
-from kavka.storage.fs import TEMPORARY_SUFFIX, File, FileSystem, is_transient
+from kavka.storage.fs import TEMPORARY_SUFFIX, File, FileSystem, is_out_of_descriptors, is_transient
 from kavka.storage.log.savepoint import PendingSavepoint
 from kavka.storage.log.segment import Segment
 
-_FLUSHES_PER_ITERATION: Final = 5  # flushes per event loop iteration; 1 ms if files must be opened
+_FLUSHES_PER_ITERATION: Final = 5  # flushes per event loop iteration
+_SEGMENTS_PER_TURN: Final = 32  # a longer flush then lets other logs use its thread
 _PAUSE: Final = 0.1  # seconds of backoff after a flush that failed with a transient error
 
 
@@ -25,7 +26,8 @@ class FlushJob:
     """One flush of a log: the files to sync so that all records below ``offset`` are durable.
 
     The event loop creates the job and handles its result, but a worker thread runs it. The job
-    therefore holds only files and bytes, and no log state.
+    therefore changes no log state. It may cover thousands of segments, and thousands of jobs may be
+    queued, so it holds the files of one segment at a time, and only while it runs.
     """
 
     __slots__ = (
@@ -33,19 +35,22 @@ class FlushJob:
         "_directories",
         "_done",
         "_epochs",
-        "_files",
         "_fs",
         "_full",
+        "_incomplete",
         "_indexed",
         "_is_prepared",
+        "_is_written",
         "_lock",
         "_names",
+        "_unsynced",
         "_wait",
         "error",
         "is_transient",
         "offset",
         "rolls",
         "savepoint",
+        "segments",
         "truncations",
     )
 
@@ -57,14 +62,16 @@ class FlushJob:
         self.error: OSError | None = None  # set by run()
         self.is_transient = False  # the error is transient (a full disk, say) and no data was lost
         self._fs = fs
-        self._files: dict[Segment, File | None] = {}  # None once the job has closed it
+        self.segments: list[Segment] = []  # in offset order, up to the active segment
+        self._unsynced: deque[Segment] = deque()
         self._full: list[Segment] = []
-        self._indexed: list[Segment] = []
+        self._incomplete: set[Segment] = set()  # the full segments that are yet to be completed
+        self._indexed: set[Segment] = set()
         self._epochs: tuple[str, bytes] | None = None
         self._directories: list[str] = []
         self._wait: Callable[[], None] | None = None
         self._lock = Lock()
-        self._is_prepared = self._done = False
+        self._is_prepared = self._is_written = self._done = False
         self._names = Lock()
         self._detached = False
 
@@ -87,8 +94,8 @@ class FlushJob:
         """Stop accessing files by path, because the log has been deleted or moved.
 
         A new log may reuse the directory name at any moment, and this job must not overwrite the
-        new log's leader epoch checkpoint. Files that are already open are still synced. If the job
-        is writing to the directory in another thread, this call *blocks*, but never for a sync.
+        new log's leader epoch checkpoint. The remaining segments are not synced. If the job is
+        writing to the directory in another thread, this call *blocks*, but never for a sync.
         """
         with self._names:
             self._detached = True
@@ -102,29 +109,29 @@ class FlushJob:
         """
         self._wait = wait
 
-    def add_file(self, segment: Segment) -> None:
-        """Add a segment's ``.log`` file to the files to sync.
-
-        The job uses the open file and not its path, so the file may be renamed in the meantime.
-        """
-        self._files[segment] = segment.file()
+    def add_segment(self, segment: Segment) -> None:
+        """Add a segment's ``.log`` file to the files to sync."""
+        self.segments.append(segment)
+        self._unsynced.append(segment)
 
     def add_indexes(self, segment: Segment) -> None:
-        """Add a segment's indexes to the files to sync.
+        """Sync the indexes of an added segment too.
 
         The indexes must be synced because log recovery does not rebuild indexes below the recovery
         point. Opening the files can be slow, so the worker thread opens them when the job runs. An
         index that has been renamed by then is no longer needed, and is skipped.
         """
-        self._indexed.append(segment)
+        self._indexed.add(segment)
 
     def add_full_segment(self, segment: Segment) -> None:
-        """Add a rolled segment, whose ``.log`` file the job will trim to the end of the data.
+        """Trim the ``.log`` file of an added segment, which has rolled, to the end of its data.
 
         The job also writes and syncs the segment's indexes. Trimming is left to the job's worker
         thread because it blocks until the kernel has finished its pending writes to the file.
         """
         self._full.append(segment)
+        self._incomplete.add(segment)
+        self._indexed.add(segment)
 
     def add_epochs(self, path: str, data: bytes) -> None:
         """Make the job write ``data`` to the leader epoch checkpoint file ``path``.
@@ -143,21 +150,33 @@ class FlushJob:
         The job runs only once, even if several threads call this. After a successful
         :func:`sync_together`, ``is_volume_synced`` replaces its syncs by checks for lost writes.
         """
-        work = (self._files, self._indexed, self._full, self._directories, self._wait)
+        work = (self.segments, self._directories, self._wait)
         if any(work) or self._epochs or self.savepoint:  # closing a flushed log runs an empty job
             self._step(lambda: self._run(is_volume_synced))
 
+    def run_turn(self) -> bool:
+        """Run the job, or the next part of a long one. Return whether it has ended. *Blocks.*"""
+        if len(self._unsynced) <= _SEGMENTS_PER_TURN:
+            self.run()
+            return True
+        self._step(lambda: self._sync_next_segments(is_synced=False))
+        return self.error is not None
+
+    def fail(self, error: OSError) -> None:
+        """End the job with ``error``, unless it has already failed."""
+        if self.error is None:
+            self.error = error
+            self.is_transient |= is_out_of_descriptors(error)
+
     def write_unsynced(self) -> None:
         """Write the job's files without syncing them, the leader epochs under a temporary name."""
-        if not self._is_prepared:
+        if not self._is_written:
             self._step(self._write_unsynced)
 
-    def close_files(self) -> None:
-        """Close the files until the job runs. No other thread may use the log meanwhile."""
-        self.write_unsynced()
-        self._files = dict.fromkeys(self._files)
-        # Reopening all indexes would slow a shutdown by a fifth, so check only those with aborts.
-        self._indexed = [each for each in self._indexed if self._fs.exists(each.txn_index.path)]
+    def skip_plain_indexes(self) -> None:
+        """Check only the indexes of rolled segments, and of those with aborted transactions."""
+        with_aborts = [each for each in self._indexed if self._fs.exists(each.txn_index.path)]
+        self._indexed = {*self._full, *with_aborts}
 
     def rename_unsynced(self) -> None:
         """Give the leader epoch checkpoint its final name, between two syncs of the volume."""
@@ -170,27 +189,65 @@ class FlushJob:
                 try:
                     action()
                 except OSError as error:
-                    self.error = error
+                    self.fail(error)
 
     def _prepare(self) -> None:
-        """Wait for earlier writes, complete the rolled segments and encode the savepoint, once."""
+        """Wait for earlier writes and encode the savepoint, once."""
         if self._is_prepared:
             return
         with self._retriable():
             if self._wait is not None:
                 self._wait()
-            with self._names:
-                for segment in () if self._detached else self._full:
-                    segment.complete(self._files.get(segment))
         if self.savepoint is not None:
             self.savepoint.encode()
         self._is_prepared = True
 
+    def _log_file(self, segment: Segment) -> File | None:
+        """Return a segment's ``.log`` file, or None if it has been deleted."""
+        try:
+            return segment.borrow_file() if segment.exists else None
+        except FileNotFoundError:
+            if not self._fs.exists(segment.directory):
+                raise
+            return None  # if the log still needs the file, a read or scrubbing reports that
+
+    def _complete(self, segments: Iterable[Segment]) -> None:
+        """Trim the rolled ones among ``segments``, and write their indexes."""
+        for segment in segments:
+            if segment in self._incomplete:
+                with self._names, self._retriable():
+                    if not self._detached:
+                        segment.complete(self._log_file(segment))
+                self._incomplete.remove(segment)
+
+    def _sync_next_segments(self, *, is_synced: bool) -> None:
+        self._prepare()
+        count = min(len(self._unsynced), _SEGMENTS_PER_TURN)
+        segments = [self._unsynced.popleft() for _ in range(count)]
+        self._complete(segments)  # all of them first, so that they share a commit of the journal
+        for segment in segments:
+            self._sync_segment(segment, is_synced)
+
+    def _sync_segment(self, segment: Segment, is_synced: bool) -> None:
+        with self._names, self._retriable():
+            if self._detached:
+                return
+            files = [self._log_file(segment)]
+            if segment in self._indexed:
+                files += segment.index_files()
+        for file in filter(None, files):
+            if is_synced:
+                self._fs.confirm_synced(file)
+            else:
+                self._fs.fdatasync(file)
+
     def _write_unsynced(self) -> None:
         self._prepare()
+        self._complete(self._full)
         with self._names, self._retriable():
             if self._epochs is not None and not self._detached:
                 self._fs.write_temporary(*self._epochs).close()
+        self._is_written = True
 
     def _rename_unsynced(self) -> None:
         with self._names, self._retriable():
@@ -201,15 +258,8 @@ class FlushJob:
 
     def _run(self, is_synced: bool) -> None:
         self._prepare()
-        with self._names, self._retriable():
-            files = [file or self._fs.open(each.path) for each, file in self._files.items()]
-            for segment in () if self._detached else (*self._full, *self._indexed):
-                files += segment.index_files()
-        for file in files:
-            if is_synced:
-                self._fs.confirm_synced(file)
-            else:
-                self._fs.fdatasync(file)
+        while self._unsynced:
+            self._sync_next_segments(is_synced=is_synced)
         if self._epochs is not None and not is_synced:
             with self._retriable():
                 self._write_epochs(*self._epochs)
@@ -351,7 +401,7 @@ class Flusher:
     def resume(self, log: FlushableLog) -> None:
         """Complete the log's deferred flush, if there is one."""
         if (job := self._deferred.pop(log, None)) is not None:
-            self._workers(log.directory).submit(lambda: self._work(log, job))
+            self._submit(log, job)
 
     def when_idle(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` as soon as no flush is running or queued. Used at shutdown."""
@@ -377,11 +427,15 @@ class Flusher:
         except KafkaError:
             self._failed(log)
         else:
-            self._workers(log.directory).submit(lambda: self._work(log, job))
+            self._submit(log, job)
+
+    def _submit(self, log: FlushableLog, job: FlushJob) -> None:
+        self._workers(log.directory).submit(lambda: self._work(log, job))
 
     def _work(self, log: FlushableLog, job: FlushJob) -> None:
-        job.run()
-        self._loop.call_soon_threadsafe(self._done, log, job)
+        # In one piece, a long flush would hold up other logs and look like a stalled disk.
+        has_ended = job.run_turn()
+        self._loop.call_soon_threadsafe(self._done if has_ended else self._submit, log, job)
 
     def _done(self, log: FlushableLog, job: FlushJob) -> None:
         try:

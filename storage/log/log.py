@@ -430,6 +430,7 @@ class Log:
                 write_topic_id(self.fs, self.directory, self.topic_id)
                 if self.config.compact and not any(self.bounds.value):
                     self.bounds.try_save()
+            files.active.txn_index.preload()
             is_due = files.should_roll(size, timestamp, last, now_ms)
         segment = self.roll(now_ms, first) if is_due else files.active
         segment.encrypt_with(key)
@@ -639,7 +640,7 @@ class Log:
         """Apply the result of a flush job, advancing the recovery point.
 
         Raises KafkaError if the job failed. The log is then offline, unless the error was transient
-        and affected only indexes, leader epochs or savepoints.
+        and did not come from the sync of a segment or directory.
         """
         is_current = self.unsynced.end(job, self.leader_epochs)
         self.savepoints.end(job.savepoint)

@@ -82,10 +82,12 @@ class SegmentFile:
         "_file",
         "_filled",
         "_fs",
+        "_is_written",
         "_key",
         "_key_id",
         "_keys",
         "_open_files",
+        "_pin",
         "_reserve_step",
         "_reserved",
         "_torn",
@@ -138,6 +140,8 @@ class SegmentFile:
         self._window_start = 0
         self._window_end = 0  # of the padded part of the window; 0 if there is no window
         self._appends = 0
+        self._is_written = False  # the file may have unsynced writes
+        self._pin: object | None = None  # keeps their errors while the file is closed
         self._torn = False  # bytes of a failed write may follow the data
         self._keys = keys
         self._key: Key | None = None  # encrypts new appends
@@ -188,8 +192,19 @@ class SegmentFile:
     def _open(self) -> File:
         return self._fs.open(self.path, write=self.is_writable, create=not self.exists)
 
+    def borrow_file(self) -> File:
+        """Return the open file, or else open one that the segment does not keep. Thread-safe."""
+        return self._file or self._fs.open(self.path, write=self.is_writable)
+
+    def unpin(self) -> None:
+        """Stop keeping the errors of past writes, because they are synced or no longer matter."""
+        self._is_written = False
+        self._pin = None
+
     def close_file(self) -> None:
         """Close the file and its mapping until they are needed again."""
+        if self._is_written and self._pin is None and self._file is not None:
+            self._pin = self._fs.pin(self._file)
         self._window = None
         self._window_end = 0
         self._appends = self.fills = 0
@@ -258,6 +273,7 @@ class SegmentFile:
             parts = encrypt(parts, self._keys, self._key)
             end = position + sum(map(len, parts))
         file = self.file()
+        self._is_written = True
         if self._torn:
             self._cut(file, position)
         if end > self._reserved:
@@ -355,5 +371,6 @@ class SegmentFile:
 
     def release(self) -> None:
         """Close the file without writing anything. A later read reopens it."""
+        self.unpin()
         self.close_file()
         self._open_files.closed(self)

@@ -69,6 +69,11 @@ class TransactionIndex:
         """Return the paths of the index and of its checksum."""
         return self.path, _checksum_path(self.path)
 
+    def preload(self) -> None:
+        """Read the file now, so that :meth:`append` cannot fail after its marker was written."""
+        with suppress(CorruptIndex):  # only users of the entries are concerned
+            self._load()
+
     def append(self, completed: CompletedTxn) -> None:
         """Add an aborted transaction. Calls must be in order of marker offset."""
         assert completed.aborted

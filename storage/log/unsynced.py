@@ -49,7 +49,7 @@ class UnsyncedState:
         self._rolled_from: int | None = None  # base offset of the first unsynced rolled segment
         self._rolls = 0
         self._truncations = 0
-        self._full: tuple[Segment, ...] = ()  # rolled, but their files are not completed yet
+        self._full: dict[Segment, None] = {}  # rolled, but their files are not completed yet
         self._job: FlushJob | None = None  # the running job
         self.wait_for_checkpoints: Callable[[], None] | None = None
         """Callback that blocks until the checkpoints requested by a truncation are written."""
@@ -82,7 +82,7 @@ class UnsyncedState:
         self._rolls += 1
         if self._rolled_from is None:
             self._rolled_from = full.base_offset
-        self._full += (full,)
+        self._full[full] = None
         if not self._names:
             self._names, self._names_after = True, full.base_offset
 
@@ -116,7 +116,7 @@ class UnsyncedState:
         *,
         with_indexes: bool,
     ) -> FlushJob:
-        """Return a job that makes all changes durable. Raises OSError."""
+        """Return a job that makes all changes durable."""
         job = FlushJob(self._fs, end_offset, self._truncations, self._rolls)
         new_names = False
         changed, rolled = self._changed_from, self._rolled_from
@@ -127,8 +127,7 @@ class UnsyncedState:
             bounds = (recovery_point, changed, rolled)
             first = min(bound for bound in bounds if bound is not None)
             for segment in segments.reaching(first):
-                if segment.has_file:
-                    job.add_file(segment)
+                job.add_segment(segment)
                 if segment in self._full:
                     job.add_full_segment(segment)
                 elif not segment.is_active or due:
@@ -158,6 +157,8 @@ class UnsyncedState:
         if job.truncations == self._truncations:
             # After a truncation, one of them may have become active again and been rolled again.
             self._retire(job.full_segments)
+            for segment in job.segments[:-1]:  # the last one may have newer writes
+                segment.unpin()
         if job.rolls == self._rolls:
             self._rolled_from = None
         if job.truncations != self._truncations:
@@ -177,18 +178,19 @@ class UnsyncedState:
         is given, nothing is done unless an untrimmed segment starts below that offset. *Blocks* if
         there is work to do. Raises OSError.
         """
-        if self._full and (before is None or self._full[0].base_offset < before):
+        oldest = next(iter(self._full), None)
+        if oldest is not None and (before is None or oldest.base_offset < before):
             if self._job is not None and self._job.full_segments:
                 self._job.run()  # otherwise the job would trim them later
             for segment in self._full:
                 segment.complete(segment.file() if segment.has_file else None)
-            self._retire(self._full)
+            self._retire(tuple(self._full))
 
     def _retire(self, segments: tuple[Segment, ...]) -> None:
         for segment in segments:
             if segment in self._full:
                 segment.retire()
-        self._full = tuple(each for each in self._full if each not in segments)
+                del self._full[segment]
 
     def detach_directory(self) -> None:
         """Stop accessing files by path, because the log has been deleted or moved.
@@ -196,6 +198,7 @@ class UnsyncedState:
         Indexes that have not been written yet are discarded. A new log may reuse the directory
         name, and writing them could overwrite the new log's index files.
         """
-        self._full = ()
+        self._full.clear()
         if self._job is not None:
+            self.truncated()  # the job skips its remaining segments
             self._job.detach_directory()

@@ -56,7 +56,7 @@ class SavepointScheduler:
             due = [each for each in logs if together or _backlog(each) >= self.log_limit]
             if due and (home not in self.rounds or self.rounds[home].done()):
                 due.sort(key=_backlog, reverse=True)
-                del due[descriptor_budget() // 4 // len(behind) + 1 :]  # jobs keep files open
+                del due[descriptor_budget() // 4 // len(behind) + 1 :]  # each keeps a file open
                 self.rounds[home] = start_logged(self._run(self._thread_of(home), due, together))
 
     async def _run(self, in_thread: InThread, logs: list[Log], together: bool) -> None:

@@ -179,12 +179,14 @@ class LogMaintenance:
     async def flush_closed(self) -> None:
         """Flush the logs whose file was closed with unflushed records, one at a time.
 
-        The kernel can forget a write error once no descriptor of the file is left.
+        The kernel can forget a write error of a closed file, if that could not be pinned.
         """
         if self._logs.open_files.has_evicted:
             self._logs.open_files.has_evicted = False
             async for each in self._each_log():
-                if each.unflushed and each.offline is None and not each.files.active.is_open:
+                if not each.unflushed or each.offline is not None:
+                    continue
+                if not all(one.is_open for one in each.segments.reaching(each.recovery_point)):
                     await self._logs.flush(each)
 
     async def expire_producers(self) -> None:

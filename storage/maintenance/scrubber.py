@@ -19,7 +19,7 @@ from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 from kavka.runtime.time_slicing import iterate_timed
-from kavka.storage.fs import FileSystem
+from kavka.storage.fs import FileSystem, is_out_of_descriptors
 from kavka.storage.integrity.screen import SCREENED_BATCH_MAX, Screened, screen
 from kavka.storage.integrity.survey import read_around_errors
 from kavka.storage.log.fetch_slice import FetchSlice
@@ -34,6 +34,7 @@ RATE: Final = "log.scrub.bytes.per.second"
 VERIFIES_READS: Final = "log.verify.old.reads"
 STATE_FILE: Final = ".kavka_scrub"
 TICK_SECONDS: Final = 60.0
+_RETRY_SECONDS: Final = 1.0
 _CHUNK: Final = 1 << 20
 _FIRST_PASS_SECONDS: Final = 600.0  # after a start, which has more urgent work
 _READ_CREDIT_MAX: Final = 512 << 20  # for reads of new records; about a quarter of a CPU second
@@ -181,8 +182,13 @@ class DirectoryScrub:
                         offset, segment = max(offset + 1, min(after, current.offset_limit)), None
                         continue
                     found = await self._step(log, current, position, offset)
-            except KafkaError:  # the file is missing, or the log is offline
-                offset = current.offset_limit
+            except KafkaError as error:
+                cause = error.__cause__
+                if isinstance(cause, OSError) and is_out_of_descriptors(cause):
+                    segment = None
+                    await asyncio.sleep(_RETRY_SECONDS)
+                else:  # the file is missing, or the log is offline
+                    offset = current.offset_limit
                 continue
             position, offset = position + found.size, max(found.next_offset, offset + 1)
             if found.suspects:
@@ -197,11 +203,14 @@ class DirectoryScrub:
 
         def read() -> tuple[Screened, bool]:
             data, size = b"", min(_CHUNK, left)
-            with suppress(OSError):
+            try:
                 data = fs.read_uncached(path, size, position)
                 first = int.from_bytes(data[8:LOG_OVERHEAD], "big") + LOG_OVERHEAD
                 if size < first <= min(left, SCREENED_BATCH_MAX):
                     data = fs.read_uncached(path, size := first, position)
+            except OSError as error:
+                if is_out_of_descriptors(error):  # it says nothing about the stored bytes
+                    raise
             found = screen(data, offset, left)
             if not found.suspects:
                 return found, False
