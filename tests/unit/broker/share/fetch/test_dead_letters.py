@@ -443,6 +443,22 @@ def test_letters_survive_an_offline_topic_and_a_killed_leader_without_consumers(
         again.close()
 
 
+def test_a_letter_is_confirmed_only_when_the_isr_has_it():
+    def append(timeout_ms):
+        request = AppendDeadLettersRequest(topic="dlq.a", records=batch(1), timeout_ms=timeout_ms)
+        return client.call(request, AppendDeadLettersResponse, 0).error_code
+
+    with KavkaCluster(2, settings={"replica.lag.time.max.ms": "600000"}) as cluster:
+        cluster.create_topic("dlq.a", replication_factor=2, config=OPT_IN)
+        leader = cluster.leader("dlq.a")
+        (follower,) = set(cluster.brokers) - {leader}
+        with WireClient(port_of(cluster.bootstrap_servers.split(",")[leader - 1])) as client:
+            cluster.pause(follower)
+            assert append(timeout_ms=50) == ErrorCode.REQUEST_TIMED_OUT
+            cluster.start(follower)
+            assert append(timeout_ms=30_000) == ErrorCode.NONE
+
+
 def test_a_cluster_with_an_older_broker_rejects_the_setting(monkeypatch):
     with KavkaCluster(2) as cluster:
         with monkeypatch.context() as patch:
