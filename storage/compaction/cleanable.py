@@ -107,18 +107,28 @@ def dirty_range(
         (each.base_offset for each in segments if each.base_offset <= uncleanable),
         default=first_dirty,
     )
-    overdue = 0
-    if rules.max_lag_ms < LONG_MAX:
-        firsts = [each.first_timestamp for each in dirty if each.size]
-        earliest = min((first for first in firsts if first > 0), default=now_ms)
-        overdue = max(0, now_ms - rules.max_lag_ms - earliest)
     return DirtyRange(
         first_dirty,
         max(boundary, first_dirty),
         sum(each.size for each in segments if each.base_offset < first_dirty),
         sum(each.size for each in dirty if each.base_offset < boundary),
-        overdue,
+        overdue_ms(dirty, rules, now_ms),
     )
+
+
+def overdue_ms(segments: Iterable[CompactableSegment], rules: CompactionRules, now_ms: int) -> int:
+    """Return the time by which the oldest of ``segments`` exceeds max.compaction.lag.ms, or 0."""
+    if rules.max_lag_ms == LONG_MAX:
+        return 0
+    starts = [_start_time(each) for each in segments if each.size]
+    earliest = min((start for start in starts if start > 0), default=now_ms)
+    return max(0, now_ms - rules.max_lag_ms - earliest)
+
+
+def _start_time(segment: CompactableSegment) -> int:
+    """Return the time of a segment's first batch, or a later time if that has no timestamp."""
+    first = segment.first_timestamp
+    return first if first >= 0 else segment.largest_timestamp
 
 
 def _reaching(segments: Sequence[_Segment], offset: int) -> Sequence[_Segment]:

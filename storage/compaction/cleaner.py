@@ -30,12 +30,14 @@ in stay, and the next pass does the rest.
 
 import asyncio
 import contextlib
+import math
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from kavka.config.broker import BrokerConfig
+from kavka.config.option import LONG_MAX
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
@@ -124,6 +126,7 @@ class LogCleaner:
         self._keys = keys
         self._running: dict[TopicPartition, CleaningPass] = {}
         self._crashes: dict[TopicPartition, int] = {}
+        self._rolled_at: dict[TopicPartition, float] = {}  # the last roll of an overdue segment
         self._tasks: dict[int, asyncio.Task[None]] = {}
         self._changed: asyncio.Event | None = None  # ends the backoff
         self._stopping = False
@@ -231,6 +234,7 @@ class LogCleaner:
     async def _choose(self) -> tuple[Log, DirtyRange] | None:
         candidates = []
         async for each in iterate_timed([*self._logs], self._clock.monotonic):
+            self._roll_if_overdue(each)
             if (found := self.dirty_range(each)) is not None:
                 candidates.append((each, found, _rules(each)))
         self.dirtiest = max((found.ratio for _, found, _ in candidates), default=0.0)
@@ -243,19 +247,47 @@ class LogCleaner:
         again = self.dirty_range(chosen[0])
         return (chosen[0], again) if again and again.is_due(_rules(chosen[0])) else None
 
+    def _roll_if_overdue(self, each: Log) -> None:
+        """Roll an active segment that exceeds max.compaction.lag.ms, so that it can be cleaned.
+
+        Otherwise only an append would roll it. Every replica does this for itself.
+        """
+        if each.config.max_compaction_lag_ms == LONG_MAX or not self._is_eligible(each):
+            return
+        now = self._clock.monotonic()
+        rolled_at = self._rolled_at.get(each.topic_partition, -math.inf)
+        if (now - rolled_at) * 1000 < each.config.max_compaction_lag_ms:
+            return  # or records that arrive with old timestamps would cause one pass after another
+        try:
+            now_ms = expiry_time_ms(self._clock)
+            if not cleanable.overdue_ms([each.segments.last], _rules(each), now_ms):
+                return
+            if each.unsynced.needs_flush_before_append and each.on_flush_due is not None:
+                each.on_flush_due(each)  # the roll would block for it, so the next check rolls
+                return
+            each.roll()
+            self._rolled_at[each.topic_partition] = now
+        except (OSError, KafkaError, CorruptIndex) as error:
+            _warn_of_retry(each.topic_partition, error)
+
+    def _is_eligible(self, candidate: Log) -> bool:
+        """Return whether a log may be cleaned now."""
+        topic_partition = candidate.topic_partition
+        return (
+            candidate.config.compact
+            and candidate.offline is None
+            and topic_partition not in self._running
+            and topic_partition not in self.uncleanable
+            and not candidate.is_damaged
+            and not self.is_moving(topic_partition)
+            and self._logs.get(topic_partition) is candidate
+        )
+
     def dirty_range(self, candidate: Log) -> DirtyRange | None:
         """Return a log's dirty range, or None if the log is not eligible for cleaning."""
-        topic_partition = candidate.topic_partition
-        if (
-            not candidate.config.compact
-            or candidate.offline is not None
-            or topic_partition in self._running
-            or topic_partition in self.uncleanable
-            or candidate.is_damaged
-            or self.is_moving(topic_partition)
-            or self._logs.get(topic_partition) is not candidate
-        ):
+        if not self._is_eligible(candidate):
             return None
+        topic_partition = candidate.topic_partition
         state = CleanerOffsets(
             self._logs.cleaned_to(topic_partition),
             candidate.log_start_offset,
@@ -411,6 +443,7 @@ class LogCleaner:
         """Forget a deleted or moved log, so a new log of the partition starts without its state."""
         self._abort(topic_partition)
         self.uncleanable.pop(topic_partition, None)
+        self._rolled_at.pop(topic_partition, None)
         self._crashes.pop(topic_partition, None)
 
     def _abort(self, topic_partition: TopicPartition) -> None:
