@@ -41,6 +41,7 @@ from kavka.storage.names import deletion_directory, future_directory
 log = get_logger("kavka.storage.directories.moves")
 
 CHUNK: Final = 1 << 20  # bytes copied at a time
+CHUNK_SEGMENTS: Final = 16  # segments copied at a time, each of which holds a file open
 FINAL_COPY_BYTES: Final = 1 << 18  # lag in bytes at which the rest is copied in one step
 MAX_FLUSHES: Final = 3  # maximum flushes before that step; a fast producer appends more during each
 _RATE: Final = "replica.alter.log.dirs.io.max.bytes.per.second"
@@ -273,7 +274,8 @@ class LogDirMover:
                 truncate(future, move.cut_to)
                 move.cut_to = move.copied_to = None
             chunks = _next_chunks(move)
-            if sum(each.part.size for each in chunks) <= FINAL_COPY_BYTES:
+            is_small = sum(each.part.size for each in chunks) <= FINAL_COPY_BYTES
+            if is_small and len(chunks) < CHUNK_SEGMENTS:
                 if syncs and (copied - synced <= FINAL_COPY_BYTES or syncs == MAX_FLUSHES):
                     return
                 # Flush in a thread now, so that the final step blocks the event loop only briefly.
@@ -366,7 +368,7 @@ def _next_chunks(move: LogDirMove) -> list[_Chunk]:
     chunks: list[_Chunk] = []
     left = CHUNK
     for segment in current.segments.reaching(offset):
-        if left <= 0:
+        if left <= 0 or len(chunks) == CHUNK_SEGMENTS:
             break
         if segment.damage:
             raise segment.error_at(segment.damage[0])

@@ -7,6 +7,7 @@ import os
 import resource
 from contextlib import contextmanager
 from pathlib import Path
+from threading import Lock
 from weakref import WeakSet
 
 import pytest
@@ -66,17 +67,19 @@ class ScarceFileSystem(FileSystem):
 
 
 class CountingFileSystem(ScarceFileSystem):
-    """A file system that counts open files, for one thread."""
+    """A file system that counts open files."""
 
     def __init__(self):
         super().__init__()
         self.files = WeakSet()
         self.most_open = 0
+        self._lock = Lock()
 
     def open(self, path, **flags):
         file = super().open(path, **flags)
-        self.files.add(file)
-        self.most_open = max(self.most_open, sum(each.fileno() >= 0 for each in self.files))
+        with self._lock:
+            self.files.add(file)
+            self.most_open = max(self.most_open, sum(each.fileno() >= 0 for each in self.files))
         return file
 
 
@@ -143,6 +146,21 @@ def test_queued_flushes_hold_no_files(home):
         home.directory += "0"
         jobs.append(backfill(home.open(), 1).begin_flush())
     assert home.fs.most_open <= CACHED + FILES_PER_SEGMENT
+
+
+def test_a_move_opens_few_of_its_small_segments_at_a_time(tmp_path):
+    disks = Disks(tmp_path, 2)
+    disks.fs = CountingFileSystem()
+
+    async def work(manager):
+        manager.open_files.limit = CACHED
+        backfill(manager.get_or_create(A0, topic_config()))
+        manager.mover.move(A0, disks.paths[1])
+        await until(lambda: manager.directory_of(A0).path == disks.paths[1])
+        assert len(read_values(manager.get(A0))) == SEGMENTS
+        assert disks.fs.most_open < SEGMENTS / 2
+
+    disks.run(work)
 
 
 def test_a_long_flush_lets_another_log_use_its_thread(disks):
