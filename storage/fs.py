@@ -403,6 +403,10 @@ class FileSystem:
         """
         platform.raise_write_error(file.fileno())
 
+    def device(self, path: str) -> int:
+        """Return the number by which this machine knows the volume that holds ``path``."""
+        return os.stat(path).st_dev
+
     def disk_space(self, path: str) -> DiskSpace:
         """Return the size and free space of the volume that holds ``path``."""
         return DiskSpace(*platform.disk_space(path))

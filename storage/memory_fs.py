@@ -248,6 +248,9 @@ class MemoryFileSystem(FileSystem):
     def shared_volume(self, paths: Sequence[str]) -> str | None:
         return None
 
+    def device(self, path: str) -> int:
+        return id(self)
+
     def disk_space(self, path: str) -> DiskSpace:
         return DiskSpace(self.capacity, max(0, self.capacity - self._used))
 

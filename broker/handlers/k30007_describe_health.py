@@ -2,7 +2,7 @@
 
 Reports the state of the ZooKeeper connection, offline and slow log directories, the effects of the
 capacity policy, the earliest certificate expiry and the bandwidth limit. Requires Describe or
-ClusterAction on the cluster. Starting a scrubbing pass requires Alter.
+ClusterAction on the cluster. Starting a scrubbing pass or removing deleted files requires Alter.
 """
 
 import asyncio
@@ -55,6 +55,9 @@ async def handle(
             scrub.request()
     elif not would_allow(broker, request, Operation.CLUSTER_ACTION, Resource.CLUSTER, CLUSTER_NAME):
         require_cluster(broker, request, Operation.DESCRIBE)
+    if body.remove_deleted:
+        require_cluster(broker, request, Operation.ALTER)
+        await broker.capacity.remove_deleted()
     slow: list[str] = []
     if body.skip_disks:
         zookeeper = await _zookeeper_state(broker)
@@ -85,6 +88,8 @@ async def handle(
     _add_damage(broker, request, response)
     _add_saturation(broker, response)
     _add_dead_letters(broker, request, response)
+    if body.with_capacity:
+        response.capacity = await broker.capacity.report(broker.clock.wall_ms())
     if broker.rollback is not None:
         response.zookeeper_problem = broker.rollback.problem or ""
     if zookeeper is ZooKeeperState.CONNECTED and broker.store_monitor is not None:

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from kavka.broker.requests.request import Pending, Request
 
 _ENVELOPE: Final = 58
+_PRIVATE_VERSIONS: Final = {30_007: (0, 0)}  # DescribeHealth, from which reassignments are planned
 _VERSION_BYTES: Final = 2
 _USER: Final = "User"
 _FAMILIES: Final = {4: socket.AF_INET, 16: socket.AF_INET6}
@@ -59,7 +60,7 @@ def handle(
             return EnvelopeResponse(error_code=ErrorCode.INVALID_REQUEST)
         is_console = header.client_id == CONSOLE_CLIENT_ID
         versions = console_versions(broker.config) if is_console else broker.offered_versions
-        offered = versions.get(header.api_key)
+        offered = versions.get(header.api_key) or _PRIVATE_VERSIONS.get(header.api_key)
         if offered is None or not offered[0] <= header.api_version <= offered[1]:
             return EnvelopeResponse(error_code=ErrorCode.UNSUPPORTED_VERSION)
         return connection.serve(frame, broker.loop)

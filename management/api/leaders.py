@@ -1,10 +1,12 @@
 """``/elections`` and ``/reassignments``: leader election and partition reassignment."""
 
+from contextlib import suppress
 from typing import Annotated, Literal
 
 import msgspec
 
 from kavka.client.admin import dry_runs
+from kavka.client.admin.disk_space import NoRoom
 from kavka.client.admin.elections import Election, elect_leaders
 from kavka.client.admin.reassignment import (
     Progress,
@@ -21,7 +23,7 @@ from kavka.management.api.models import Failure, Result, Results, results_of
 from kavka.management.http.routes import Call, get, post
 from kavka.management.problems import Problem
 from kavka.management.tasks.kinds import REASSIGNMENT
-from kavka.management.tasks.reassignment import moves_of
+from kavka.management.tasks.reassignment import moves_of, waiting_moves
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr
@@ -96,10 +98,14 @@ class PlanRequest(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class ReassignmentRequest(msgspec.Struct, forbid_unknown_fields=True):
-    """Target replica assignment. ``throttle`` is in bytes per second per broker."""
+    """Target replica assignment. ``throttle`` is in bytes per second per broker.
+
+    With ``force``, the partitions move even if a disk passes its capacity threshold.
+    """
 
     partitions: Assignment
     throttle: Annotated[int, msgspec.Meta(ge=1)] | None = None
+    force: bool = False
 
 
 class ReviewedPlan(msgspec.Struct):
@@ -141,12 +147,19 @@ class ReassignmentResult(msgspec.Struct):
 async def begin(
     call: Call, body: ReassignmentRequest, *, dry_run: bool = False
 ) -> ReassignmentResult:
-    """Start a partition reassignment. With ``dry_run``, only review the plan."""
+    """Start a partition reassignment. With ``dry_run``, only review the plan.
+
+    The partitions move in waves that fit on the disks. A plan whose review has a ``shortage`` fails
+    with POLICY_VIOLATION, unless it is forced.
+    """
     assignment = _plan(body.partitions)
     review = await review_plan(call.cluster, assignment, body.throttle)
     if dry_run:
         return ReassignmentResult(review)
-    name = await call.app.tasks.begin(call.user, REASSIGNMENT, moves_of(assignment, body.throttle))
+    if review.shortage is not None and not body.force:
+        raise NoRoom(review.shortage)
+    moves = moves_of(assignment, body.throttle, body.force)
+    name = await call.app.tasks.begin(call.user, REASSIGNMENT, moves)
     task = await call.app.tasks.wait_until_started(name)
     if task.checkpoint is None and task.error is not None:
         raise KafkaError(ErrorCode[task.code or "INVALID_REQUEST"], task.error)
@@ -160,6 +173,16 @@ async def begin(
 
 def _plan(partitions: list[PartitionAssignment]) -> dict[TopicPartition, list[int]]:
     return {TopicPartition(each.topic, each.partition): each.replicas for each in partitions}
+
+
+async def _waiting(call: Call) -> dict[TopicPartition, str]:
+    """Return the partitions that wait for a later wave, each with the name of its task."""
+    return {
+        partition: name
+        for name, task in (await call.app.tasks.all()).items()
+        if task.kind == REASSIGNMENT and task.executing and not task.cancelled_by
+        for partition in waiting_moves(task)
+    }
 
 
 class ActiveReassignments(msgspec.Struct):
@@ -193,8 +216,10 @@ async def how_far(call: Call, body: ProgressRequest, *, dry_run: bool = False) -
 
     If the reassignment is complete, this request also removes the replication throttle.
     """
-    partitions = await progress(call.cluster, _plan(body.partitions))
-    done = not any(each.moving for each in partitions)
+    assignment = _plan(body.partitions)
+    has_later_waves = not assignment.keys().isdisjoint(await _waiting(call))
+    partitions = await progress(call.cluster, assignment)
+    done = not has_later_waves and not any(each.moving for each in partitions)
     if done and not dry_run:
         brokers = {node for each in partitions for node in (*each.replicas, *each.target)}
         await clear_throttles(call.cluster, {each.topic for each in partitions}, brokers)
@@ -209,10 +234,15 @@ class CancelRequest(msgspec.Struct, forbid_unknown_fields=True):
 
 @post("/reassignments:cancel")
 async def cancel(call: Call, body: CancelRequest, *, dry_run: bool = False) -> Results:
-    """Cancel reassignments and keep the original replicas."""
+    """Cancel reassignments and keep the original replicas.
+
+    If a partition waits for a later wave, its whole task is cancelled.
+    """
+    waiting = await _waiting(call)
     if body.partitions is None:
         moving = await list_reassignments(call.cluster)
         partitions = [TopicPartition(each.topic, each.partition) for each in moving]
+        partitions = list(dict.fromkeys([*partitions, *waiting]))
     else:
         partitions = [TopicPartition(each.topic, each.partition) for each in body.partitions]
     if not partitions:
@@ -220,4 +250,9 @@ async def cancel(call: Call, body: CancelRequest, *, dry_run: bool = False) -> R
             ErrorCode.NO_REASSIGNMENT_IN_PROGRESS, tr("No reassignments are in progress")
         )
     run = dry_runs.cancel_reassignment if dry_run else cancel_reassignment
-    return results_of(_by_name(await run(call.cluster, partitions)))
+    errors = await run(call.cluster, partitions)  # also checks the permission
+    withdrawn = [each for each in partitions if each in waiting]
+    for name in {waiting[each] for each in withdrawn}:
+        with suppress(Problem):  # the task has just ended
+            await call.app.tasks.cancel(name, call.user, dry_run=dry_run)
+    return results_of(_by_name(errors | dict.fromkeys(withdrawn)))

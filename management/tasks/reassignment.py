@@ -12,15 +12,18 @@ from kavka.client.admin.reassignment import (
     list_reassignments,
     progress,
 )
+from kavka.client.admin.waves import next_wave, still_existing
+from kavka.client.connection import RETRIABLE_ERRORS
 from kavka.management.tasks.job import TaskFailure
+from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from kavka.client.admin.reassignment import Progress
-    from kavka.management.tasks.job import Job
+    from kavka.client.admin.reassignment import Plan, Progress
+    from kavka.management.tasks.job import Job, Task
 
 _POLL_SECONDS: Final = 2.0
 
@@ -34,6 +37,7 @@ class Moves(msgspec.Struct):
 
     topics: dict[str, dict[int, list[int]]]
     throttle: int | None = None
+    force: bool = False  # move even if a disk passes its threshold
 
     @property
     def plan(self) -> dict[TopicPartition, list[int]]:
@@ -45,11 +49,13 @@ class Moves(msgspec.Struct):
         }
 
 
-def moves_of(plan: "Mapping[TopicPartition, Sequence[int]]", throttle: int | None) -> Moves:
+def moves_of(
+    plan: "Mapping[TopicPartition, Sequence[int]]", throttle: int | None, force: bool = False
+) -> Moves:
     """Convert a reassignment plan to the parameters of the background task that executes the
     plan.
     """
-    moves = Moves({}, throttle)
+    moves = Moves({}, throttle, force)
     for tp, replicas in plan.items():
         moves.topics.setdefault(tp.topic, {})[tp.partition] = list(replicas)
     return moves
@@ -58,26 +64,16 @@ def moves_of(plan: "Mapping[TopicPartition, Sequence[int]]", throttle: int | Non
 class _ReassignmentTask:
     """The background task that runs a partition reassignment.
 
-    The task saves a checkpoint once it has submitted the plan. The checkpoint holds the error of
-    each partition that the controller rejected.
+    The task saves a checkpoint whenever it has submitted a wave. The checkpoint holds the error of
+    each partition that the controller rejected, and the partitions that wait for a later wave.
     """
 
     async def run(self, job: "Job") -> dict[str, Any]:
         moves = _moves(job)
         if job.checkpoint is None:
-            # Safe to repeat after an interruption: partitions that are already moving are
-            # unaffected.
-            results = await begin_reassignment(job.cluster, moves.plan, moves.throttle)
-            rejected = {
-                f"{tp.topic}-{tp.partition}": [error.code.name, str(error)]
-                for tp, error in results.items()
-                if error is not None
-            }
-            await job.save({"refused": rejected})
-        assert job.checkpoint is not None
-        rejected = job.checkpoint["refused"]
-        plan = {p: r for p, r in moves.plan.items() if f"{p.topic}-{p.partition}" not in rejected}
-        found = await self._follow(job, plan)
+            await self._begin_wave(job, moves.plan)
+        found = await self._finish_waves(job)
+        rejected = _rejected(job)
         await _remove_throttles(job)
         if rejected:
             raise TaskFailure(
@@ -99,6 +95,48 @@ class _ReassignmentTask:
             )
         return {"partitions": len(found)}
 
+    async def _begin_wave(self, job: "Job", waiting: "Plan") -> None:
+        """Submit the partitions that fit now, and save the checkpoint.
+
+        This is safe to repeat after an interruption: partitions that are moving are unaffected.
+        """
+        moves = _moves(job)
+        wave = await next_wave(job.cluster, waiting, force=moves.force)
+        await job.persist()  # raises if the task was cancelled through another console
+        results = await begin_reassignment(job.cluster, wave, moves.throttle)
+        rejected = {
+            str(tp): [error.code.name, str(error)]
+            for tp, error in results.items()
+            if error is not None
+        }
+        left: dict[str, list[int]] = {}
+        for tp in waiting:
+            if tp not in wave:
+                left.setdefault(tp.topic, []).append(tp.partition)
+        await job.save({"refused": _rejected(job) | rejected, "waiting": left})
+
+    async def _finish_waves(self, job: "Job") -> "list[Progress]":
+        """Run the remaining waves, unless a partition is cancelled. Return the final progress."""
+        while True:
+            rejected = _rejected(job)
+            plan = {tp: each for tp, each in _moves(job).plan.items() if str(tp) not in rejected}
+            found = await self._follow(job, plan)
+            waiting = await still_existing(job.cluster, waiting_moves(job.task))
+            unfinished = {
+                TopicPartition(each.topic, each.partition)
+                for each in found
+                if each.replicas and not each.completed
+            }
+            was_cancelled = not unfinished.issubset(waiting)
+            if was_cancelled or not waiting:
+                return found
+            try:
+                await self._begin_wave(job, waiting)
+            except KafkaError as error:
+                if error.code not in RETRIABLE_ERRORS:  # the task ends
+                    await _remove_throttles(job)
+                raise
+
     async def undo(self, job: "Job") -> None:
         plan = _moves(job).plan
         moving = [e for e in await progress(job.cluster, plan) if e.moving]
@@ -114,10 +152,24 @@ class _ReassignmentTask:
         while True:
             found = await progress(job.cluster, plan)
             moving = sum(each.moving for each in found)
-            job.advance(len(found) - moving, len(found))
+            job.advance(len(found) - moving - len(waiting_moves(job.task)), len(found))
             if not moving:
                 return found
             await asyncio.sleep(_POLL_SECONDS)
+
+
+def waiting_moves(task: "Task") -> "Plan":
+    """Return the part of a task's plan that waits for a later wave."""
+    plan = msgspec.convert(task.parameters, Moves, strict=False).plan
+    if task.checkpoint is None:
+        return plan
+    waiting = task.checkpoint.get("waiting", {})
+    tps = [TopicPartition(topic, index) for topic in waiting for index in waiting[topic]]
+    return {tp: plan[tp] for tp in tps}
+
+
+def _rejected(job: "Job") -> dict[str, list[str]]:
+    return dict(job.checkpoint["refused"]) if job.checkpoint else {}
 
 
 def _moves(job: "Job") -> Moves:

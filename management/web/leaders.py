@@ -136,7 +136,7 @@ async def submit(call: Call) -> Response:
         partitions = msgspec.json.decode(
             text, type=ReassignmentRequest.__annotations__["partitions"]
         )
-        started = await begin(call, ReassignmentRequest(partitions, throttle))
+        started = await begin(call, ReassignmentRequest(partitions, throttle, "force" in fields))
     except Exception as failure:
         return await _render(call, form_error(failure))
     if started.results is not None and all(each.done for each in started.results.results):

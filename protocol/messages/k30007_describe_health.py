@@ -16,6 +16,7 @@ from kavka.protocol.schema import (
     int16,
     int32,
     int64,
+    nested,
     string,
 )
 
@@ -33,6 +34,8 @@ class ZooKeeperState(IntEnum):
 class DescribeHealthRequest(Message, key=30_007, versions=(0, 0), flexible=0):
     skip_disks: bool = boolean(tag=0)  # do not probe them, and leave slow_directories empty
     start_scrub: bool = boolean(tag=1)  # first start a scrubbing pass in each log directory
+    with_capacity: bool = boolean(tag=10)  # fill in capacity
+    remove_deleted: bool = boolean(tag=11)  # first remove the files that wait for their deletion
 
 
 class ShortIsr(Struct):
@@ -67,6 +70,33 @@ class ReplicaRange(Struct):
     partition: int = int32()
     first_offset: int = int64()
     last_offset: int = int64()
+
+
+class DiskUsage(Struct):
+    used: int = int64()
+    total: int = int64()
+    limit: int = int64()  # the usage at which capacity.policy acts
+    lives_at_threshold: bool = boolean()  # capacity.policy=time_base is what limits the usage
+
+
+class ReplicaSize(Struct):
+    topic: str = string()
+    partition: int = int32()
+    size: int = int64()
+    allocated: int = int64()  # includes preallocated space
+
+
+class DirectoryCapacity(Struct):
+    path: str = string()
+    volume: str = string()  # equal for all directories on one volume, of whichever broker
+    usage: DiskUsage = nested(DiskUsage)  # of the volume
+    removable: int = int64()  # bytes that remove_deleted would free
+    replicas: list[ReplicaSize] = array(ReplicaSize)
+
+
+class CapacityReport(Struct):
+    budget: DiskUsage = nested(DiskUsage)  # of capacity.budget.bytes; the total is 0 if unset
+    directories: list[DirectoryCapacity] = array(DirectoryCapacity)
 
 
 class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
@@ -106,3 +136,4 @@ class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
     security_problems: list[str] = array(string, tag=41)  # of TLS and SASL, each with its remedy
     dead_letter_partitions: int = int32(tag=50)  # share partitions that cannot write theirs
     dead_letter_problems: list[str] = array(string, tag=51)  # the reasons of the first of them
+    capacity: CapacityReport | None = nested(CapacityReport, tag=70)  # only on request

@@ -202,6 +202,13 @@ def to_free(data: int) -> int:
     return -(-data * FREED_AT_ONCE // 100)
 
 
+def lives_at_threshold(usage: Usage, rules: CapacityRules) -> bool:
+    """Return whether a usage is in the range in which ``time_base`` keeps a disk that it trims."""
+    limit = usage.total * rules.threshold_percent // 100
+    lowest = limit - 2 * to_free(limit)  # a round deletes whole segments, so it can free more
+    return rules.policy is Policy.TIME_BASE and usage.used >= lowest
+
+
 def can_help(gauge: CapacityGauge, deletable: int, rules: CapacityRules) -> bool:
     """Return whether deleting ``deletable`` bytes would bring usage below the threshold.
 

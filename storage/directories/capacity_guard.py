@@ -9,8 +9,9 @@ the threshold between two measurements.
 
 import asyncio
 import contextlib
+import os
 from collections.abc import Callable, Iterator, Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -39,6 +40,9 @@ from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment_file import KEPT_FREE
 
+if TYPE_CHECKING:
+    from kavka.protocol.messages.k30007_describe_health import CapacityReport
+
 log = get_logger("kavka.storage.directories.capacity")
 
 SETTINGS: Final = frozenset(
@@ -46,6 +50,7 @@ SETTINGS: Final = frozenset(
 )
 CHECK_INTERVAL: Final = 1.0  # seconds between measurements
 FULL_INTERVAL: Final = 0.1  # seconds between measurements while anything is full
+_REMOVAL_SECONDS: Final = 2.0  # one slow disk must not hold up the others
 _NO_SPACE: Final = KEPT_FREE + (1 << 16)  # bytes; a volume with less free space counts as full
 _NEAR: Final = 8  # allocations are tracked once the headroom is below 1/8 of the volume
 
@@ -211,6 +216,23 @@ class CapacityGuard(Capacity):
                     return
                 await self._measure()
 
+    async def report(self, now_ms: int) -> "CapacityReport":
+        """Measure the disks for the planner of reassignments."""
+        from kavka.storage.directories.capacity_report import report_capacity
+
+        return await report_capacity(self._logs, self._fs, self._rules, now_ms)
+
+    async def remove_deleted(self) -> None:
+        """Remove the files that wait for ``file.delete.delay.ms``, and wait until they are gone."""
+        self._logs.remover.remove_pending_now()
+        directories = self._logs.directories
+        disks = [directories.disk_of(each.path) for each in directories.online()]
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_REMOVAL_SECONDS):
+                for disk in disks:
+                    if not disk.is_stalled:
+                        await disk.ordered.run(lambda: None)
+
     async def _measure(self) -> None:
         """Measure the free space of all online directories, in a thread."""
         online = list(self._logs.directories.online())
@@ -328,11 +350,11 @@ class CapacityGuard(Capacity):
         """
         candidates = self._logs_of(gauge)
         rolled = [each for each in candidates if each.unsynced.has_full_segments]
-        if rolled:  # flushing frees their preallocated space
-            await asyncio.gather(*map(self._logs.flush, rolled))
-            await self._measure()
-            if not gauge.full:
-                return False
+        await asyncio.gather(*map(self._logs.flush, rolled))  # frees their preallocated space
+        await self.remove_deleted()
+        await self._measure()
+        if not gauge.full:
+            return False
         data = sum(each.size for each in candidates)
         deletable = sum(each.size for each in candidates if _is_deletable(each))
         trim = DeletionPlanner()
@@ -361,7 +383,9 @@ class CapacityGuard(Capacity):
                 )
             return False
         # Skip file.delete.delay.ms: the space is needed now, and readers hold their files open.
-        await asyncio.get_running_loop().run_in_executor(None, self._remove, deletions)
+        await asyncio.get_running_loop().run_in_executor(
+            None, self._remove, deletions, candidates[0].clock.wall_ms()
+        )
         log.warning(
             "Oldest records deleted by capacity.policy=time_base: %s segments=%d bytes=%d "
             "data_bytes=%d",
@@ -404,12 +428,17 @@ class CapacityGuard(Capacity):
             self.on_deleted(each.topic_partition, gone)
         return gone
 
-    def _remove(self, deletions: list[SegmentDeletion]) -> None:
+    def _remove(self, deletions: list[SegmentDeletion], now_ms: int) -> None:
+        from kavka.storage.directories.capacity_report import note_trim
+
         for deletion in deletions:
             try:
                 deletion.run(self._fs)
             except OSError as error:
                 log.warning("Failed to delete files and will retry at the next startup: %s", error)
+        partitions = {os.path.dirname(each.path) for each in deletions}
+        for path in set(map(os.path.dirname, partitions)):
+            note_trim(self._fs, path, now_ms)
 
 
 def _allocated(directory: LogDirectory) -> int:

@@ -1,19 +1,14 @@
 """The commands ``kavka cluster replicate`` and ``spread``, which add and move replicas."""
 
-import asyncio
-import signal
-from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import click
 
 from kavka.cli.connection import ConnectionOptions, connection_options
-from kavka.cli.output import ProgressLine
-from kavka.runtime import platform
+from kavka.cli.moves import FORCE, check_review, move_and_wait, run_moves
 
 if TYPE_CHECKING:
-    from kavka.client.admin.reassignment import Progress
-    from kavka.client.admin.replication_factor import Expansion
     from kavka.client.connection import ClusterClient
 
 _THROTTLE: Final = click.option(
@@ -23,7 +18,7 @@ _THROTTLE: Final = click.option(
     help="Limit the copying to this many bytes per second on each broker.",
 )
 _DRY_RUN: Final = click.option(
-    "--dry-run", is_flag=True, help="Show the size of the change without making it."
+    "--dry-run", is_flag=True, help="Show the change and its effect on the disks without making it."
 )
 
 
@@ -43,6 +38,7 @@ _DRY_RUN: Final = click.option(
 @click.option("--all", "all_", is_flag=True, help="Change all topics, including internal ones.")
 @_THROTTLE
 @_DRY_RUN
+@FORCE
 @connection_options
 def replicate(
     connection: ConnectionOptions,
@@ -52,6 +48,7 @@ def replicate(
     all_: bool,
     throttle: int | None,
     dry_run: bool,
+    force: bool,
 ) -> int:
     """Raise the replication factor of topics.
 
@@ -61,8 +58,9 @@ def replicate(
     if not (topics or internal or all_):
         raise click.UsageError("Specify --topic, --internal or --all")
     from kavka.client.admin.reassignment import review_plan
-    from kavka.client.admin.replication_factor import plan_expansion
+    from kavka.client.admin.replication_factor import plan_expansion, raise_min_isr
     from kavka.client.admin.topics import list_topics
+    from kavka.client.admin.waves import MoveOptions
     from kavka.protocol.topics import FACTOR_SETTINGS
 
     async def run(cluster: "ClusterClient") -> None:
@@ -70,17 +68,24 @@ def replicate(
         chosen = [name for name in names if all_ or (internal and name in FACTOR_SETTINGS)]
         expansion = await plan_expansion(cluster, [*topics, *chosen], factor)
         if plan := expansion.plan:
+            review = await review_plan(cluster, plan)
             click.echo(
-                f"Partitions that need replicas: {len(plan)}, with "
-                f"{(await review_plan(cluster, plan)).bytes} bytes to copy "
+                f"Partitions that need replicas: {len(plan)}, with {review.bytes} bytes to copy "
                 f"({', '.join(sorted({tp.topic for tp in plan}))})"
             )
+            check_review(review, dry_run=dry_run, force=force)
             if dry_run:
                 return
-            await _expand(cluster, expansion, throttle)
+            for topic, change in expansion.raised.items():
+                click.echo(
+                    f"{topic} gets {change.name}={change.value}, as the brokers are configured"
+                )
+            on_wave = partial(raise_min_isr, cluster, expansion)
+            await move_and_wait(cluster, plan, MoveOptions(throttle, force), on_wave)
         click.echo(f"The replication factor of the selected topics is at least {factor}")
 
-    return _run(connection, run)
+    run_moves(connection, run)
+    return 0
 
 
 @click.command()
@@ -93,9 +98,14 @@ def replicate(
 )
 @_THROTTLE
 @_DRY_RUN
+@FORCE
 @connection_options
 def spread(
-    connection: ConnectionOptions, topics: tuple[str, ...], throttle: int | None, dry_run: bool
+    connection: ConnectionOptions,
+    topics: tuple[str, ...],
+    throttle: int | None,
+    dry_run: bool,
+    force: bool,
 ) -> int:
     """Spread partitions over racks, machines and brokers.
 
@@ -105,49 +115,23 @@ def spread(
     """
     from kavka.client.admin.elections import Election, elect_leaders
     from kavka.client.admin.reassignment import current_replicas, review_plan
-    from kavka.client.admin.replication_factor import Expansion, plan_spread
+    from kavka.client.admin.replication_factor import plan_spread
     from kavka.client.admin.topics import list_topics
+    from kavka.client.admin.waves import MoveOptions
 
     async def run(cluster: "ClusterClient") -> None:
         names = topics or [each.name for each in await list_topics(cluster)]
         if plan := await plan_spread(cluster, names):
-            size = (await review_plan(cluster, plan)).bytes
-            click.echo(f"Partitions to reassign: {len(plan)}, with {size} bytes to copy")
+            review = await review_plan(cluster, plan)
+            click.echo(f"Partitions to reassign: {len(plan)}, with {review.bytes} bytes to copy")
+            check_review(review, dry_run=dry_run, force=force)
             if dry_run:
                 return
-            await _expand(cluster, Expansion(plan, {}), throttle)
+            await move_and_wait(cluster, plan, MoveOptions(throttle, force))
         if not dry_run and (partitions := list(await current_replicas(cluster, names))):
             # A partition whose election fails keeps its leader until the automatic rebalance.
             await elect_leaders(cluster, Election.PREFERRED, partitions)
         click.echo("The partitions are spread over the running brokers")
 
-    return _run(connection, run)
-
-
-def _run(connection: ConnectionOptions, run: "Callable[[ClusterClient], Awaitable[None]]") -> int:
-    try:
-        connection.run(run)
-    except asyncio.CancelledError:
-        raise click.ClickException("Interrupted. Run the command again to finish") from None
+    run_moves(connection, run)
     return 0
-
-
-async def _expand(cluster: "ClusterClient", expansion: "Expansion", throttle: int | None) -> None:
-    from kavka.client.admin.replication_factor import expand
-
-    line, task = ProgressLine(), asyncio.current_task()
-    assert task is not None
-    # Neither a signal nor a closed terminal may leave the throttle behind.
-    for number in (signal.SIGTERM, getattr(signal, "SIGHUP", signal.SIGTERM)):
-        if signal.getsignal(number) is signal.SIG_DFL:  # nohup ignores SIGHUP
-            platform.add_signal_handler(task.get_loop(), number, task.cancel)
-
-    def show(statuses: "list[Progress]") -> None:
-        line.update(f"{sum(each.total - each.copied for each in statuses)} bytes left")
-
-    for topic, change in expansion.raised.items():
-        click.echo(f"{topic} gets {change.name}={change.value}, as the brokers are configured")
-    try:
-        await expand(cluster, expansion, throttle, show)
-    finally:
-        line.end()

@@ -7,13 +7,15 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import click
 
 from kavka.cli.connection import ConnectionOptions, connection_options
+from kavka.cli.moves import FORCE, check_review, move_and_wait, run_moves
 from kavka.cli.options import JSON, reject_options, select_action
-from kavka.cli.output import ProgressLine, print_json
+from kavka.cli.output import ProgressLine, print_json, sanitize
 from kavka.cli.script_mode import is_script
 
 if TYPE_CHECKING:
     from kavka.client.admin.log_dirs import ReplicaLogDirs, TopicPartitionReplica
     from kavka.client.admin.reassignment import Progress as Moved
+    from kavka.client.admin.waves import MoveOptions
     from kavka.client.connection import ClusterClient
     from kavka.protocol.topics import TopicPartition
 
@@ -99,8 +101,15 @@ def _throttle(context: click.Context, option: click.Parameter, rate: int | None)
     "--preserve-throttles", is_flag=True, help="Keep the throttles after --verify or --cancel."
 )
 @click.option(
-    "--wait", is_flag=True, help="Wait until the reassignment has completed. Requires --verify."
+    "--wait",
+    is_flag=True,
+    help="Wait until the reassignment has completed. Requires --verify, or --execute, which "
+    "then moves the partitions in waves that fit on the disks.",
 )
+@click.option(
+    "--dry-run", is_flag=True, help="Show the effect of --execute on the disks, and move nothing."
+)
+@FORCE
 @click.option(
     "--replica-alter-log-dirs-throttle",
     "directory_throttle",
@@ -136,6 +145,8 @@ def reassign(
     keep_factor: bool,
     preserve_throttles: bool,
     wait: bool,
+    dry_run: bool,
+    force: bool,
     directory_throttle: int | None,
     timeout: int,
     as_json: bool,
@@ -163,7 +174,8 @@ def reassign(
         given = {"throttle": throttle, "replica-alter-log-dirs-throttle": directory_throttle}
         reject_options(action, {**given, "additional": additional})
         reject_options(action, {"disallow-replication-factor-change": keep_factor})
-    if action != "verify":
+        reject_options(action, {"dry-run": dry_run, "force": force})
+    if action not in ("verify", "execute"):
         reject_options(action, {"wait": wait})
     if action == "list":
         reject_options(action, {"reassignment-json-file": path})
@@ -185,10 +197,15 @@ def reassign(
     file = _read(path)
     seconds = timeout / 1000
     if action == "execute":
-        throttles = _Throttles(throttle, directory_throttle)
-        return connection.run(
-            lambda cluster: _execute(cluster, file, throttles, additional, keep_factor, seconds)
-        )
+        from kavka.client.admin.waves import MoveOptions
+
+        if wait and (additional or file.directories or directory_throttle):
+            raise click.UsageError(
+                "--execute --wait supports neither --additional nor moves to chosen log_dirs"
+            )
+        options = MoveOptions(throttle, force, keep_factor)
+        execution = _Execution(options, directory_throttle, seconds, additional, wait, dry_run)
+        return run_moves(connection, lambda cluster: _execute(cluster, file, execution))
     if action == "cancel":
         return connection.run(lambda cluster: _cancel(cluster, file, preserve_throttles, seconds))
     return connection.run(lambda cluster: _verify(cluster, file, preserve_throttles, wait))
@@ -206,11 +223,15 @@ def _brokers(text: str) -> list[int]:
     return brokers
 
 
-class _Throttles(NamedTuple):
-    """Replication throttles in bytes per second."""
+class _Execution(NamedTuple):
+    """The options of ``--execute``."""
 
-    between_brokers: int | None
-    between_directories: int | None
+    options: "MoveOptions"
+    directory_throttle: int | None  # bytes per second
+    seconds: float  # for log directory moves to start
+    additional: bool
+    wait: bool
+    dry_run: bool
 
 
 class _ReassignmentFile(NamedTuple):
@@ -296,59 +317,103 @@ async def _generate(
     return 0
 
 
-async def _execute(
-    cluster: "ClusterClient",
-    file: _ReassignmentFile,
-    throttles: _Throttles,
-    additional: bool,
-    keep_factor: bool,
-    seconds: float,
-) -> int:
+async def _execute(cluster: "ClusterClient", file: _ReassignmentFile, execution: _Execution) -> int:
+    from kavka.client.admin.reassignment import list_reassignments, make_room
 
-    from kavka.cli.json_files import reassignment_text
-    from kavka.client.admin.log_dirs import find_replicas
-    from kavka.client.admin.reassignment import (
-        begin_reassignment,
-        current_replicas,
-        list_reassignments,
-        throttle_directories,
-    )
-
-    plan = file.plan
-    if not additional and await list_reassignments(cluster):
+    if not execution.additional and await list_reassignments(cluster):
         if is_script():
             click.echo(_EXISTING)
             return 1
         raise click.ClickException(_EXISTING)
-    current = await current_replicas(cluster, dict.fromkeys(tp.topic for tp in plan))
-    before = await find_replicas(cluster, plan)
-    results = await begin_reassignment(
-        cluster, plan, throttles.between_brokers, keep_factor=keep_factor
+    rollback = await _rollback_text(cluster, file.plan)
+    is_like_kafka = is_script() and not (execution.wait or execution.dry_run)
+    if not is_like_kafka:
+        await _review(cluster, file, execution)
+    if execution.dry_run:
+        return 0
+    if execution.wait:
+        click.echo(rollback)
+        await move_and_wait(cluster, file.plan, execution.options)
+        click.echo("The reassignment has completed")
+        return 0
+    if not is_like_kafka:
+        await make_room(
+            cluster,
+            file.plan,
+            force=execution.options.force,
+            directories=file.directories,
+            in_waves=False,
+        )
+    await _start(cluster, file, execution, rollback)
+    return 0
+
+
+async def _review(cluster: "ClusterClient", file: _ReassignmentFile, execution: _Execution) -> None:
+    from kavka.client.admin.disk_space import NoRoom
+    from kavka.client.admin.reassignment import review_plan
+
+    review = await review_plan(
+        cluster, file.plan, directories=file.directories, in_waves=execution.wait
     )
-    click.echo("Current partition replica assignment\n")
-    click.echo(reassignment_text([(tp, current[tp]) for tp in sorted(plan)], before))
-    click.echo("\nSave this to use as the --reassignment-json-file option during rollback")
+    if execution.dry_run:
+        click.echo(
+            f"Partitions to reassign: {len(review.moves)}, with {review.bytes} bytes to copy"
+        )
+    try:
+        check_review(review, dry_run=execution.dry_run, force=execution.options.force)
+    except NoRoom as error:
+        could_wait = not (execution.wait or execution.additional or file.directories)
+        if could_wait and (await review_plan(cluster, file.plan)).shortage is None:
+            raise click.ClickException(
+                f"{sanitize(str(error))}. Add --wait to move the partitions in waves that fit, "
+                "or use --force"
+            ) from None
+        raise
+
+
+async def _rollback_text(cluster: "ClusterClient", plan: "Plan") -> str:
+    from kavka.cli.json_files import reassignment_text
+    from kavka.client.admin.log_dirs import find_replicas
+    from kavka.client.admin.reassignment import current_replicas
+
+    current = await current_replicas(cluster, dict.fromkeys(tp.topic for tp in plan))
+    replicas = [(tp, current[tp]) for tp in sorted(current) if tp in plan]
+    return (
+        "Current partition replica assignment\n\n"
+        f"{reassignment_text(replicas, await find_replicas(cluster, plan))}\n\n"
+        "Save this to use as the --reassignment-json-file option during rollback"
+    )
+
+
+async def _start(
+    cluster: "ClusterClient", file: _ReassignmentFile, execution: _Execution, rollback: str
+) -> None:
+    """Start all moves at once, as Kafka's tool does."""
+    from kavka.client.admin.reassignment import begin_reassignment, throttle_directories
+
+    plan = file.plan
+    throttle = execution.options.throttle
+    directory_throttle = execution.directory_throttle
+    results = await begin_reassignment(
+        cluster, plan, throttle, keep_factor=execution.options.keep_factor
+    )
+    click.echo(rollback)
     failed = [f"{tp}: {error}" for tp, error in sorted(results.items()) if error is not None]
     if len(failed) < len(plan):
-        if throttles != (None, None):
+        if throttle is not None or directory_throttle is not None:
             click.echo(_VERIFY)
-        if throttles.between_brokers is not None:
-            click.echo(
-                f"The inter-broker throttle limit was set to {throttles.between_brokers} B/s"
-            )
+        if throttle is not None:
+            click.echo(f"The inter-broker throttle limit was set to {throttle} B/s")
     if failed:
         message = f"Error reassigning partition(s): {'; '.join(failed)}"
         raise click.ClickException(message) from next(filter(None, results.values()))
     plural = "" if len(plan) == 1 else "s"
     click.echo(f"Successfully started partition reassignment{plural} for {_listed([*plan])}")
-    if throttles.between_directories is not None:
+    if directory_throttle is not None:
         brokers = {replica.broker for replica in file.directories}
-        await throttle_directories(cluster, brokers, throttles.between_directories)
-        click.echo(
-            f"The replica-alter-dir throttle limit was set to {throttles.between_directories} B/s"
-        )
-    await _start_log_dir_moves(cluster, file.directories, seconds)
-    return 0
+        await throttle_directories(cluster, brokers, directory_throttle)
+        click.echo(f"The replica-alter-dir throttle limit was set to {directory_throttle} B/s")
+    await _start_log_dir_moves(cluster, file.directories, execution.seconds)
 
 
 async def _verify(

@@ -6,13 +6,15 @@ Also sets and clears the replication throttles of a reassignment (KIP-73).
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from typing import Final
 
 import msgspec
 
+from kavka.client.admin import disk_space
 from kavka.client.admin.brokers import describe_cluster, find_machines, log_directories
 from kavka.client.admin.configs import Change, ConfigResource, Operation, alter_configs
+from kavka.client.admin.log_dirs import TopicPartitionReplica
 from kavka.client.admin.placement import ReplicaPlacer
 from kavka.client.admin.topics import describe_topics
 from kavka.client.connection import ClusterClient
@@ -29,8 +31,10 @@ from kavka.protocol.messages.k46_list_partition_reassignments import (
     ListPartitionReassignmentsResponse,
     ListPartitionReassignmentsTopics,
 )
+from kavka.protocol.move_planner import Forecast, ReplicaMove, forecast
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr
+from kavka.wire_client import BrokerUnavailable
 
 RATES: Final = ("leader.replication.throttled.rate", "follower.replication.throttled.rate")
 DIRECTORY_RATE: Final = "replica.alter.log.dirs.io.max.bytes.per.second"
@@ -105,6 +109,9 @@ async def _alter_throttles(
 Plan = Mapping[TopicPartition, Sequence[int]]
 """Target replicas of each partition, preferred leader first."""
 
+Directories = Mapping[TopicPartitionReplica, str]
+"""Target log directories, for the replicas whose directory the user has chosen."""
+
 _WAIT_MS: Final = 20_000
 
 _STALE_METADATA_RETRIES: Final = 20
@@ -132,11 +139,18 @@ class Move(msgspec.Struct, frozen=True):
 
 
 class Review(msgspec.Struct, frozen=True):
-    """A preview of a reassignment plan: the partitions that move, the bytes and the duration."""
+    """A preview of a reassignment plan: the partitions that move, the bytes and the duration.
+
+    If ``shortage`` is set, the plan does not fit on the disks, and starts only if it is forced.
+    """
 
     moves: list[Move]  # omits unchanged partitions
     bytes: int
     seconds: float | None  # minimum duration at the requested throttle
+    disks: list[disk_space.DiskForecast] = []
+    waves: int = 1
+    warnings: list[str] = []
+    shortage: str | None = None
 
     @property
     def brokers(self) -> set[int]:
@@ -211,30 +225,82 @@ async def generate_plan(
     return plan
 
 
-async def review_plan(cluster: ClusterClient, plan: Plan, throttle: int | None = None) -> Review:
-    """Preview a reassignment plan: which partitions would move, and the minimum time needed.
+async def review_plan(
+    cluster: ClusterClient,
+    plan: Plan,
+    throttle: int | None = None,
+    *,
+    directories: Directories | None = None,
+    in_waves: bool = True,
+) -> Review:
+    """Preview a reassignment plan: which partitions would move, and the time and space needed.
 
     ``throttle`` is in bytes per second per broker. Raises KafkaError for an unknown partition or
     broker.
     """
-    current = await _validate_plan(cluster, plan)
-    sizes = await _sizes(cluster, plan)
+    planned, found = await _forecast(cluster, plan, directories or {}, in_waves)
     moves = []
     received: defaultdict[int, int] = defaultdict(int)
-    for tp, after in sorted(plan.items()):
-        before = current[tp]
+    for tp, size, before, after, _ in planned:
         if before == list(after):
             continue
         new = [broker for broker in after if broker not in before]
-        size = max((size for (_, each), size in sizes.items() if each == tp), default=0)
         for broker in new:
             received[broker] += size
-        moves.append(Move(tp.topic, tp.partition, before, list(after), size * len(new)))
+        moves.append(Move(tp.topic, tp.partition, list(before), list(after), size * len(new)))
     return Review(
         moves=moves,
         bytes=sum(move.bytes for move in moves),
         seconds=max(received.values(), default=0) / throttle if throttle else None,
+        disks=disk_space.describe_disks(found),
+        waves=len(found.waves),
+        warnings=disk_space.describe_risks(found),
+        shortage=disk_space.describe_shortage(found),
     )
+
+
+async def make_room(
+    cluster: ClusterClient,
+    plan: Plan,
+    *,
+    force: bool,
+    directories: Directories | None = None,
+    in_waves: bool = True,
+) -> Forecast:
+    """Free the space of deleted replicas if a plan needs it, and return the plan's waves.
+
+    Raises KafkaError, which is NoRoom for a plan that does not fit and is not forced.
+    """
+    _, found = await _forecast(cluster, plan, directories or {}, in_waves)
+    shortage = disk_space.describe_shortage(found)
+    if shortage is not None and not force:
+        raise disk_space.NoRoom(shortage)
+    await disk_space.capacity_reports(cluster, found.brokers_to_clean, remove_deleted=True)
+    return found
+
+
+async def _forecast(
+    cluster: ClusterClient, plan: Plan, directories: Directories, in_waves: bool
+) -> tuple[list[ReplicaMove], Forecast]:
+    current = await _validate_plan(cluster, plan)
+    active: dict[TopicPartition, Reassignment] = {}
+    with suppress(KafkaError, BrokerUnavailable):  # a review needs no controller
+        for each in await list_reassignments(cluster):
+            active[TopicPartition(each.topic, each.partition)] = each
+    sizes: defaultdict[TopicPartition, int] = defaultdict(int)
+    for (_, tp), size in (await _sizes(cluster, {*plan, *active})).items():
+        sizes[tp] = max(sizes[tp], size)
+    paths: defaultdict[TopicPartition, dict[int, str]] = defaultdict(dict)
+    for replica, path in directories.items():
+        paths[replica.tp][replica.broker] = path
+    moves = [ReplicaMove(tp, sizes[tp], current[tp], plan[tp], paths[tp]) for tp in sorted(plan)]
+    running = []
+    for tp, each in active.items():
+        continued = set(each.adding).intersection(plan.get(tp, each.adding))
+        running.append(ReplicaMove(tp, sizes[tp], (), continued))
+    reports = await disk_space.capacity_reports(cluster, await cluster.brokers())
+    # Thousands of partitions on nearly full disks take seconds.
+    return moves, await asyncio.to_thread(forecast, reports, moves, running, in_waves=in_waves)
 
 
 async def _validate_plan(cluster: ClusterClient, plan: Plan) -> dict[TopicPartition, list[int]]:

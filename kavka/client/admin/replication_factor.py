@@ -1,17 +1,16 @@
 """Raising the replication factor of topics, and spreading their replicas, while they are in use."""
 
-import asyncio
-from collections.abc import Callable, Collection, Iterable, Mapping
-from contextlib import AsyncExitStack
+from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from kavka.client.admin import reassignment
 from kavka.client.admin.configs import Change, ConfigResource, alter_configs, describe_configs
+from kavka.client.admin.waves import raise_first
 from kavka.client.connection import ClusterClient
 from kavka.client.errors import unwrap
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k03_metadata import MetadataRequest
-from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC, TopicPartition
+from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC
 from kavka.wire_client import BrokerUnavailable
 
 _MIN_ISR_SETTINGS: Final = {
@@ -19,7 +18,6 @@ _MIN_ISR_SETTINGS: Final = {
     SHARE_GROUP_STATE_TOPIC: "share.coordinator.state.topic.min.isr",
 }
 _MIN_ISR: Final = "min.insync.replicas"
-_POLL_SECONDS: Final = 0.5
 
 
 class Expansion(NamedTuple):
@@ -89,47 +87,17 @@ async def plan_expansion(cluster: ClusterClient, topics: Collection[str], factor
     return Expansion({tp: plan[tp] for tp in short}, raised)
 
 
-async def expand(
+async def raise_min_isr(
     cluster: ClusterClient,
     expansion: Expansion,
-    throttle: int | None,
-    on_progress: Callable[[list[reassignment.Progress]], None],
+    started: reassignment.Plan,
+    waiting: reassignment.Plan,
 ) -> None:
-    """Add the replicas, and wait until they are in sync. Raises KafkaError.
+    """Raise ``min.insync.replicas`` of the topics whose last wave has started. Raises KafkaError.
 
-    On an error or a cancellation, unfinished partitions return to their previous replicas.
+    This is not left to the end, which the process may not reach. Until a partition's reassignment
+    completes, its leader caps the value at the previous number of replicas.
     """
-    plan = expansion.plan
-    async with AsyncExitStack() as cleanup:
-        if throttle is not None:
-            topics, brokers = {tp.topic for tp in plan}, list(await cluster.brokers())
-            cleanup.push_async_callback(reassignment.clear_throttles, cluster, topics, brokers)
-        cleanup.push_async_callback(_cancel_unfinished, cluster, plan)
-        _raise_first((await reassignment.begin_reassignment(cluster, plan, throttle)).values())
-        # Not left to the end, which this process may not reach. Until a partition's reassignment
-        # completes, its leader caps the value at the previous number of replicas.
-        changes = {topic: [change] for topic, change in expansion.raised.items()}
-        _raise_first((await alter_configs(cluster, ConfigResource.TOPIC, changes)).values())
-        while True:
-            await asyncio.sleep(_POLL_SECONDS)
-            statuses = await reassignment.progress(cluster, plan)
-            if not any(each.moving for each in statuses):
-                break
-            on_progress(statuses)
-    for each in statuses:
-        if not set(each.target) <= set(each.replicas):
-            raise KafkaError(
-                ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
-                f"The reassignment of {each.topic}-{each.partition} was cancelled",
-            )
-
-
-async def _cancel_unfinished(cluster: ClusterClient, plan: reassignment.Plan) -> None:
-    if running := await reassignment.list_reassignments(cluster, plan):
-        tps = [TopicPartition(each.topic, each.partition) for each in running]
-        await reassignment.cancel_reassignment(cluster, tps)
-
-
-def _raise_first(results: Iterable[KafkaError | None]) -> None:
-    for error in filter(None, results):
-        raise error
+    topics = {tp.topic for tp in started} - {tp.topic for tp in waiting}
+    changes = {topic: [change] for topic, change in expansion.raised.items() if topic in topics}
+    raise_first((await alter_configs(cluster, ConfigResource.TOPIC, changes)).values())

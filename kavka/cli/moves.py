@@ -1,0 +1,110 @@
+"""The review and the progress display of the commands that move partitions."""
+
+import asyncio
+import itertools
+import signal
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Final, TypeVar
+
+import click
+
+from kavka.cli.connection import ConnectionOptions
+from kavka.cli.output import ProgressLine, print_table, sanitize
+from kavka.runtime import platform
+from kavka.runtime.texts import byte_size
+
+if TYPE_CHECKING:
+    from kavka.client.admin.reassignment import Plan, Progress, Review
+    from kavka.client.admin.waves import MoveOptions
+    from kavka.client.connection import ClusterClient
+
+T = TypeVar("T")
+
+FORCE: Final = click.option(
+    "--force",
+    is_flag=True,
+    help="Move replicas even if a disk passes its capacity threshold, where brokers reject writes "
+    "or delete records.",
+)
+
+
+def run_moves(connection: ConnectionOptions, run: "Callable[[ClusterClient], Awaitable[T]]") -> T:
+    """Run a command that moves partitions, and explain an interruption or a lack of space."""
+    from kavka.client.admin.disk_space import NoRoom
+
+    async def explained(cluster: "ClusterClient") -> T:
+        try:
+            return await run(cluster)
+        except NoRoom as error:
+            raise click.ClickException(
+                f"{sanitize(str(error))}. Free or add space, move fewer partitions, or use --force"
+            ) from None
+
+    try:
+        return connection.run(explained)
+    except asyncio.CancelledError:
+        raise click.ClickException("Interrupted. Run the command again to finish") from None
+
+
+def check_review(review: "Review", *, dry_run: bool, force: bool) -> None:
+    """Print a plan's warnings, and in a dry run its disks. Raises NoRoom unless it may start."""
+    from kavka.client.admin.disk_space import NoRoom
+
+    if dry_run and review.disks:
+        _print_disks(review)
+    for warning in review.warnings:
+        click.echo(f"Warning: {sanitize(warning)}", err=True)
+    if review.shortage is None:
+        return
+    if not force:
+        raise NoRoom(review.shortage)
+    click.echo(f"Warning: {sanitize(review.shortage)}", err=True)
+
+
+def _print_disks(review: "Review") -> None:
+    rows = []
+    for disk in review.disks:
+        sizes = disk.now, disk.peak, disk.after, disk.threshold
+        percentages = [f"{size / disk.total:.1%}" for size in sizes]
+        brokers = ",".join(map(str, disk.brokers))
+        rows.append((brokers, byte_size(disk.total), *percentages, disk.name))
+    print_table(("BROKERS", "SIZE", "NOW", "PEAK", "AFTER", "THRESHOLD", "DISK"), rows)
+    click.echo(f"Waves: {review.waves}")
+
+
+async def move_and_wait(
+    cluster: "ClusterClient",
+    plan: "Plan",
+    options: "MoveOptions",
+    on_wave: "Callable[[Plan, Plan], Awaitable[None]] | None" = None,
+) -> None:
+    """Run ``move_in_waves``, and show its progress."""
+    from kavka.client.admin.waves import move_in_waves
+
+    line = ProgressLine()
+    numbers = itertools.count(1)
+    task = asyncio.current_task()
+    assert task is not None
+    # Neither a signal nor a closed terminal may leave the throttle behind.
+    for number in (signal.SIGTERM, platform.SIGHUP):
+        if signal.getsignal(number) is signal.SIG_DFL:  # nohup ignores SIGHUP
+            platform.add_signal_handler(task.get_loop(), number, task.cancel)
+
+    async def show_wave(wave: "Plan", waiting: "Plan") -> None:
+        if len(wave) < len(plan):
+            line.end()
+            click.echo(
+                f"Wave {next(numbers)}: moving {len(wave)} of {len(plan)} partitions, "
+                f"{len(waiting)} waiting",
+                err=True,
+            )
+        if on_wave is not None:
+            await on_wave(wave, waiting)
+
+    def show(statuses: "list[Progress]") -> None:
+        line.update(f"{sum(each.total - each.copied for each in statuses)} bytes left")
+
+    try:
+        await move_in_waves(cluster, plan, options, show_wave, show)
+    finally:
+        line.end()
