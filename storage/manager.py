@@ -243,7 +243,8 @@ class LogManager:
             is_only_copy=self._config.embedded,
         )
         end = loaded.log.log_end_offset
-        loaded.log.bounds.load(end, evidence.cleaned_to, is_compacted=config.compact)
+        may_have_gaps = config.compact or evidence.cleaned_to > 0
+        loaded.log.bounds.load(end, directory.cleaned_to(loaded.log), is_compacted=may_have_gaps)
         return loaded
 
     def _adopt(self, directory: LogDirectory, added: Log) -> None:
@@ -530,6 +531,9 @@ class LogManager:
         home.record_offsets(files, truncated)
         self.directories.checkpoint(home, files)
         self.abort_cleaning(truncated)
+        if self.cleaner is None and truncated.topic_partition in home.cleaner_offsets:
+            # A later start may have a log cleaner.
+            self.checkpoint_cleaned(truncated.topic_partition, home.cleaned_to(truncated))
 
     def savepoint_thread(self, path: str) -> InThread:
         """Return the thread for the savepoints of a log directory."""

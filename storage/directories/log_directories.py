@@ -22,7 +22,7 @@ from kavka.runtime.thread_pool import ThreadPoolFactory, take_turns
 from kavka.storage.checkpoints import HIGH_WATERMARKS, LOG_START_OFFSETS, RECOVERY_POINTS
 from kavka.storage.directories import meta
 from kavka.storage.directories.disk import CHECK_SECONDS, Disk
-from kavka.storage.directories.log_directory import CHECKPOINTS, LogDirectory
+from kavka.storage.directories.log_directory import LogDirectory
 from kavka.storage.directories.meta import LogDirectoryError
 from kavka.storage.fs import FileSystem, is_transient
 from kavka.storage.log.bulk_flush import flush_all
@@ -199,6 +199,7 @@ class LogDirectories:
         loop = asyncio.get_running_loop()
         for directory in self.online():
             try:
+                await _rewrite(directory, directory.forget_missing_logs())
                 if generation is not None:
                     await loop.run_in_executor(None, directory.store_generation, generation)
                 await loop.run_in_executor(None, directory.store_boot_id, self._boot or b"")
@@ -354,15 +355,7 @@ class LogDirectories:
         loop = self._loop = asyncio.get_running_loop()
         for directory in self.online():
             try:
-                # A recovery point past the log end would mark future appends as flushed, and the
-                # entry of a deleted log would be applied to a new log with its name.
-                for each in directory.logs:
-                    directory.record_offsets(CHECKPOINTS, each)
-                stale = directory.stale_checkpoints()
-                if stale:
-                    directory.checkpoints_failed(stale)
-                    directory.stage_checkpoints(stale)
-                    await loop.run_in_executor(None, directory.write_checkpoints)
+                await _rewrite(directory, directory.fit_checkpoints())
                 await loop.run_in_executor(None, directory.clear_clean_mark)
             except OSError as error:
                 self.failed(directory, error)
@@ -447,6 +440,14 @@ class LogDirectories:
                 *(loop.run_in_executor(None, _close_logs, share, turn) for share in shares if share)
             )
             await loop.run_in_executor(None, _finish_shutdown, directory, all(closed))
+
+
+async def _rewrite(directory: LogDirectory, names: list[str]) -> None:
+    """Write the checkpoint files ``names`` durably. Raises OSError."""
+    if names:
+        directory.checkpoints_failed(names)
+        directory.stage_checkpoints(names)
+        await asyncio.get_running_loop().run_in_executor(None, directory.write_checkpoints)
 
 
 def _unusable(path: str, reason: str) -> LogDirectoryError:

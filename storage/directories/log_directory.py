@@ -324,27 +324,44 @@ class LogDirectory:
             self._unwritten[name] = self._offsets[name].copy()
         return bool(changed)
 
-    def stale_checkpoints(self) -> list[str]:
-        """Return the checkpoint files that must be rewritten before any append.
+    def fit_checkpoints(self) -> list[str]:
+        """Fit the checkpoints to the loaded logs; return the files to rewrite before any append.
 
-        A file is stale if it lists a log that is not in this directory, or a recovery point past
-        the end of a log (which happens when a power loss has cut the log short).
+        The entry of a missing log would be applied to a new log with its name, and an offset past
+        a log's end to the records that are appended there. Only the high watermark of a missing
+        log stays, as evidence of its loss, until :meth:`forget_missing_logs`.
         """
-        logs = self._logs
-        found = {
-            RECOVERY_POINTS: self.recovery_points,
-            LOG_START_OFFSETS: self.log_start_offsets,
-            HIGH_WATERMARKS: self.high_watermarks,
-            CLEANER_OFFSETS: self.cleaner_offsets,
-        }
-        stale = {name for name, offsets in found.items() if offsets.keys() - logs.keys()}
-        if any(
-            offset > logs[each].recovery_point
-            for each, offset in self.recovery_points.items()
-            if each in logs
+        logs, stale = self._logs, set()
+        for name, offsets in (
+            (RECOVERY_POINTS, self.recovery_points),
+            (LOG_START_OFFSETS, self.log_start_offsets),
+            (CLEANER_OFFSETS, self.cleaner_offsets),
         ):
-            stale.add(RECOVERY_POINTS)
+            for missing in offsets.keys() - logs.keys():
+                del offsets[missing]
+                stale.add(name)
+        self._offsets[HIGH_WATERMARKS].update(self.high_watermarks)
+        for topic_partition, each in logs.items():
+            if self.recovery_points.get(topic_partition, 0) > each.recovery_point:
+                stale.add(RECOVERY_POINTS)
+            if self.cleaner_offsets.get(topic_partition, 0) != self.cleaned_to(each):
+                del self.cleaner_offsets[topic_partition]
+                stale.add(CLEANER_OFFSETS)
+            self.record_offsets(CHECKPOINTS, each)
         return sorted(stale)
+
+    def cleaned_to(self, of: Log) -> int:
+        """Return a loaded log's cleaner checkpoint, or 0 if that describes another copy."""
+        offset = self.cleaner_offsets.get(of.topic_partition, 0)
+        return offset if offset <= of.segments.last.base_offset else 0
+
+    def forget_missing_logs(self) -> list[str]:
+        """Drop the high watermarks of missing logs; return the files to rewrite."""
+        offsets = self._offsets[HIGH_WATERMARKS]
+        missing = offsets.keys() - self._logs.keys()
+        for each in missing:
+            del offsets[each]
+        return [HIGH_WATERMARKS] if missing else []
 
     def write_checkpoints(self) -> None:
         """Write the checkpoint files that :meth:`stage_checkpoints` has queued.

@@ -1,12 +1,14 @@
 """Checkpoint files must never be ahead of the log that they describe."""
 
 import asyncio
+import shutil
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from kavka.storage.checkpoints import LOG_START_OFFSETS, RECOVERY_POINTS, read_offsets
+from kavka.storage.directories.log_directories import DataLoss
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.truncation import truncate, truncate_fully
 from kavka.storage.manager import LogManager
@@ -17,7 +19,7 @@ from tests.support.logs import (
     read_values,
     topic_config,
 )
-from tests.unit.storage.manager_support import A0, Disks
+from tests.unit.storage.manager_support import A0, Disks, need
 from tests.unit.storage.power_loss_world import Queue
 
 
@@ -128,3 +130,62 @@ def test_an_empty_log_keeps_its_start_offset_without_a_segment_file(disks: Disks
 
     live(disks, empty)
     live(disks, look)
+
+
+def grow_to(manager: LogManager, end: int) -> None:
+    log = manager.get_or_create(A0, topic_config())
+    while log.log_end_offset < end:
+        append(log, "value")
+        log.roll()
+    log.advance_high_watermark(end)
+
+
+async def clean_five(manager: LogManager) -> None:
+    grow_to(manager, 5)
+    manager.checkpoint_cleaned(A0, 5)
+
+
+@pytest.mark.parametrize("lost", ["directory", "files", "newest segments", "truncated", "nothing"])
+def test_records_that_are_fetched_again_count_as_dirty(tmp_path: Path, lost: str) -> None:
+    disks = Disks(tmp_path, **{"log.cleaner.enable": "false"})
+    disks.run(clean_five)
+    home = disks.file(str(A0))
+    if lost in ("directory", "files"):
+        shutil.rmtree(home)
+    if lost == "files":
+        home.mkdir()
+    if lost == "newest segments":
+        for path in sorted(home.glob("*.log"))[2:]:
+            path.unlink()
+
+    async def refetch(manager: LogManager) -> None:
+        if lost == "truncated":
+            truncate_fully(need(manager, A0), 0)
+        grow_to(manager, 8)
+
+    async def look(manager: LogManager) -> None:
+        assert (manager.cleaned_to(A0) or 0) == (5 if lost == "nothing" else 0)
+
+    disks.run(refetch, look, stop=False)
+    disks.run(look)
+
+
+def test_a_missing_log_counts_as_wiped_until_its_loss_is_handled(tmp_path: Path) -> None:
+    disks = Disks(tmp_path)
+    disks.run(clean_five)
+    shutil.rmtree(disks.file(str(A0)))
+
+    async def is_wiped(manager: LogManager) -> None:
+        assert manager.directories.loss(A0) is DataLoss.WIPED
+
+    async def begin_again(manager: LogManager) -> None:
+        await manager.directories.clear_data_loss()
+        grow_to(manager, 1)
+
+    async def is_whole(manager: LogManager) -> None:
+        assert need(manager, A0).lost_tail is None
+
+    disks.run(is_wiped, stop=False)
+    disks.run(is_wiped)
+    disks.run(is_wiped, begin_again, stop=False)
+    disks.run(is_whole)
