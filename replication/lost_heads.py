@@ -13,6 +13,7 @@ from typing import Final
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.store.base import MetadataStore, NodeExists, NoNode, StoreError
 from kavka.replication.znodes import LOST_HEADS
+from kavka.storage.loading.lost_head import accepted_head
 from kavka.storage.log.log import Log
 
 _CHECK_SECONDS: Final = 5.0
@@ -46,10 +47,9 @@ class LostHeads:
 
     async def publish(self) -> None:
         """Update the znodes. After a failure, the next call tries again."""
+        heads = ((each.topic_partition, accepted_head(each)) for each in self._logs)
         names = (
-            f"{self._prefix}{first}:{each.topic_partition.topic}:{each.topic_partition.partition}"
-            for each in self._logs
-            if each.deleted_before < (first := each.segments.first.base_offset)
+            f"{self._prefix}{head.stop}:{topic}:{index}" for (topic, index), head in heads if head
         )
         if (wanted := set(islice(names, _LISTED_MAX))) == self._stored:
             return

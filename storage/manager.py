@@ -40,8 +40,7 @@ from kavka.storage.directories.moves import LogDirMover
 from kavka.storage.fs import FileSystem, storage_error
 from kavka.storage.integrity.verdict import Evidence
 from kavka.storage.loading.loader import LoadedLog, RecoveryStats, load_log
-from kavka.storage.loading.losses import accept_lost_head
-from kavka.storage.log.deletion import forget_missing_head
+from kavka.storage.loading.lost_head import forget_missing_head
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.flush import Flusher
 from kavka.storage.log.log import Log
@@ -559,7 +558,6 @@ class LogManager:
         with contextlib.suppress(KafkaError):  # the disk has failed, which was logged
             if damaged.offline is None and (deletions := forget_missing_head(damaged)):
                 self.remove_segments(deletions)
-                accept_lost_head(damaged)
         if damaged.offline is None and damaged.is_damaged:
             self._damaged_logs[damaged] = None
             if self.cleaner is not None:

@@ -32,6 +32,7 @@ from kavka.protocol.messages.k30007_describe_health import (
 )
 from kavka.protocol.topics import FACTOR_SETTINGS
 from kavka.runtime.clock_jumps import GuardedClock
+from kavka.storage.loading.lost_head import accepted_head
 from kavka.storage.log.damage import damage_in
 
 if TYPE_CHECKING:
@@ -172,10 +173,10 @@ def _damage_of(broker: "Broker", log: "Log") -> str:
 def _missing_heads(broker: "Broker", request: "Request") -> list[ReplicaRange]:
     """Return the oldest offsets that replicas lack, where that does not count as damage."""
     return [
-        _range(each.log, each.log.deleted_before, each.log.segments.first.base_offset - 1)
+        _range(each.log, head[0], head[-1])
         for each in broker.replicas
         if len(each.replicas) > 1
-        and each.log.deleted_before < each.log.segments.first.base_offset
+        and (head := accepted_head(each.log))
         and _may_see(broker, request, each.topic)
     ]
 

@@ -35,7 +35,7 @@ from kavka.replication.fetching.leader_queries import (
 )
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.time_slicing import SlicedWork
-from kavka.storage.loading.losses import restart_after_lost_head
+from kavka.storage.loading.lost_head import restart_after_lost_head
 from kavka.storage.log.epochs import EpochEndOffset
 from kavka.storage.log.truncation import prepare_truncation, truncate_fully
 from kavka.storage.maintenance.truncated import TruncatedRecords

@@ -15,6 +15,7 @@ from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import KafkaError
 from kavka.replication.isr_writer import notify_controller
 from kavka.replication.partition import NO_LEADER, Partition
+from kavka.replication.repair.expired_head import skip_expired_head
 from kavka.replication.repair.peer_reader import ConnectToBroker, NoIntactCopy, PeerReader
 from kavka.replication.repair.restore import Restore
 from kavka.replication.store.base import MetadataStore, StoreError
@@ -169,6 +170,7 @@ class Repairer:
                 return
             try:
                 async with self._patching:
+                    await skip_expired_head(partition, peers, self._connect, self._logs)
                     await restore.patch()
             finally:
                 repair.has_source = restore.has_source

@@ -31,7 +31,7 @@ from kavka.storage.directories.log_directories import DirectoryLogManager
 from kavka.storage.directories.log_directory import LogDirectory
 from kavka.storage.encryption.batches import OVERHEAD
 from kavka.storage.fs import FileSystem, storage_error
-from kavka.storage.loading.losses import deny_start
+from kavka.storage.loading.lost_head import inherit_head
 from kavka.storage.log.fetch_slice import EncryptedSlice, FetchSlice
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment import Segment
@@ -313,13 +313,7 @@ class LogDirMover:
         if any(future.bounds.value) or current.config.compact:
             future.bounds.save()
         future.restore_high_watermark(current.high_watermark)
-        future.leader_epochs.merge(current.leader_epochs)  # they confirm the start offset
-        future.leader_epochs.truncate_from_start(current.deleted_before)
-        first, earliest = future.segments.first.base_offset, future.leader_epochs.earliest
-        if current.deleted_before < first:  # the oldest segments were lost
-            deny_start(future, first, current.deleted_before)
-            if earliest and earliest.start_offset > current.deleted_before:
-                future.leader_epochs.truncate_from_start(first)
+        inherit_head(future, current)
         future.close()
         if target is not home and current.log_start_offset > future.log_start_offset:
             future.start_at(current.log_start_offset)

@@ -20,38 +20,27 @@ from kavka.runtime.clock import Clock
 from kavka.runtime.clock_jumps import expiry_time_ms
 from kavka.storage.checkpoints import LEADER_EPOCHS
 from kavka.storage.encryption.keys import NO_KEYS, Keyring
-from kavka.storage.fs import FileSystem, is_transient
+from kavka.storage.fs import FileSystem
 from kavka.storage.integrity.verdict import Evidence
+from kavka.storage.loading import lost_head
 from kavka.storage.loading.leader_epochs import complete_epochs, load_epochs
-from kavka.storage.loading.losses import (
-    accept_lost_head,
-    apply_start_offset,
-    cut_tear,
-    note_lost_tail,
-)
+from kavka.storage.loading.losses import apply_start_offset, cut_tear, note_lost_tail
 from kavka.storage.loading.partition_files import MAX_OFFSET, PartitionFiles
 from kavka.storage.loading.recovery import LogRecovery
 from kavka.storage.loading.witnesses import Witnesses
 from kavka.storage.log.bulk_flush import flush_all
-from kavka.storage.log.damage import (
-    DAMAGE_FILE,
-    damage_in,
-    report_damage,
-    save_damage,
-    write_damage,
-)
+from kavka.storage.log.damage import DAMAGE_FILE, damage_in, report_damage, save_damage
 from kavka.storage.log.log import Log
 from kavka.storage.log.replay import rebuild_producers
 from kavka.storage.log.savepoint import Savepoint
 from kavka.storage.log.segment import Segment
-from kavka.storage.log.segments import Segments
 from kavka.storage.log.topic_id import (
     PARTITION_METADATA,
     ZERO_TOPIC_ID,
     read_topic_id,
     write_topic_id,
 )
-from kavka.storage.names import ABSENT_SUFFIX, LOG_SUFFIX
+from kavka.storage.names import LOG_SUFFIX
 from kavka.storage.open_files import OpenFiles
 from kavka.storage.producers.manager import ProducerStateManager
 
@@ -128,6 +117,7 @@ def load_log(
         or not any(each.endswith(LOG_SUFFIX) for each in files.names),
         keys=keys,
     )
+    result.files.first_segment_note.offset = files.noted_first
     cut_bytes = load.settle_losses(result, is_only_copy=is_only_copy)
     load.store_damage(result)
     if knows_config:
@@ -163,35 +153,17 @@ class _Load:
         self.segments = files.load_segments()
         producers.snapshots.listed = files.snapshots
 
-    def _lost_head(self, start: int) -> range:
-        return self._witnesses.lost_head(self.segments, max(start, self._checkpointed_start))
-
     def restore_head(self, config: TopicConfig) -> None:
-        """Put an empty segment in place of a compacted log's oldest ones, whose loss is damage."""
-        files, witnesses, start = self._files, self._witnesses, self._confirmed_start
-        if LEADER_EPOCHS not in files.names and not self._is_clean:  # before the first flush
-            start = witnesses.evidence.recovery_point
-        if not witnesses.evidence.is_compacted or not (lost := self._lost_head(start)):
+        """Put an empty segment in place of the oldest ones, if their loss is damage."""
+        files, witnesses = self._files, self._witnesses
+        deleted_before = self._checkpointed_start
+        if self.recovery.epochs:
+            deleted_before = max(deleted_before, self._confirmed_start)
+        head = lost_head.unexplained_head(witnesses, self.segments, deleted_before)
+        if any(each < head.stop for each in self._swaps):  # the log cleaner was replacing them
             return
-        # The leader epochs alone do not prove it, if they may have missed a deletion by retention.
-        # Releases before the compaction bounds could leave them so for good.
-        is_proven = witnesses.evidence.was_compacted and "delete" not in config.cleanup_policy
-        is_proven |= any(each < lost.stop for each in (*witnesses.orphans, *witnesses.known))
-        if not is_proven or any(each < lost.stop for each in self._swaps):
-            return
-        witnesses.known.setdefault(lost.start, -1)
-        head = files.new_segment(lost.start)
-        try:
-            write_damage(files.fs, files.directory, witnesses.known, sync=True)
-            head.create()
-            head.release()
-            files.fs.set_mtime(head.path, self.segments.first.mtime_ms)  # for retention
-        except OSError as error:
-            if not is_transient(error):
-                raise
-        else:
-            files.names.add(DAMAGE_FILE)
-            self.segments = Segments([files.segment(lost.start), *self.segments])
+        if damaged := lost_head.damaged_head(head, witnesses, files.noted_first, config):
+            self.segments = lost_head.add_stand_in(files, witnesses, self.segments, damaged.start)
 
     def recover_segments(self) -> Savepoint | None:
         """Check the flushed segments, recover the others, and return the savepoint in use."""
@@ -289,13 +261,7 @@ class _Load:
 
     def settle_head(self, log: Log) -> None:
         """Accept a loss of the oldest segments that is no damage, and remove what is left of it."""
-        witnesses, first = self._witnesses, log.segments.first.base_offset
-        if self._lost_head(self._confirmed_start):
-            # After a crash, the leader epochs may not know of retention yet.
-            accept_lost_head(log, is_certain=self._is_clean or bool(witnesses.orphans))
-        elif log.deleted_before == first:
-            absent = witnesses.marker(first, ABSENT_SUFFIX)
-            log.deleted_before = first if absent is None else min(absent, first)
+        lost_head.settle_head(log, self._witnesses, self._checkpointed_start)
         self._files.remove_orphans(self.segments, 0)
 
     def finish(self, log: Log, *, flush: bool) -> None:

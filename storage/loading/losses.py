@@ -1,8 +1,7 @@
-"""The handling of a torn tail, and of records that are missing at either end of a log."""
+"""The handling of a torn tail, of missing newest records, and of a wrong start offset."""
 
 import os
 from collections.abc import Collection
-from contextlib import suppress
 
 from kavka.runtime.loggers import get_logger
 from kavka.storage.checkpoints import LOG_START_OFFSETS
@@ -16,7 +15,7 @@ from kavka.storage.log.replay import skip_in_replay
 from kavka.storage.log.segment import MAX_RELATIVE_OFFSET
 from kavka.storage.log.truncated_files import Tail, ranges_from, write_tail
 from kavka.storage.log.truncation import truncate, truncate_fully
-from kavka.storage.names import ABSENT_SUFFIX, parse_segment_file, segment_file
+from kavka.storage.names import parse_segment_file
 
 logger = get_logger("kavka.storage.log.recovery")
 
@@ -103,43 +102,6 @@ def apply_start_offset(log: Log, checkpointed: int, confirmed: int, evidence: Ev
         end,
     )
     return is_emptied
-
-
-def restart_after_lost_head(log: Log, offset: int, deleted_before: int) -> None:
-    """Empty a follower's log, and start it at an offset that its leader has merely inferred.
-
-    Raises KafkaError.
-    """
-    with log.health.during("truncate"):
-        deny_start(log, offset, deleted_before)
-    truncate_fully(log, offset)
-    log.deleted_before = deleted_before
-
-
-def deny_start(log: Log, offset: int, deleted_before: int) -> None:
-    """Write a marker that keeps the leader epochs from confirming ``offset``. Raises OSError."""
-    path = os.path.join(log.directory, segment_file(offset, ABSENT_SUFFIX))
-    log.fs.atomic_write(path, b"%d" % deleted_before)
-
-
-def accept_lost_head(log: Log, *, is_certain: bool = True) -> None:
-    """Note that the oldest segments are gone, although no request or policy deleted them.
-
-    The marker keeps their absence from counting as damage if the topic is compacted later.
-    """
-    first = log.segments.first.base_offset
-    path = os.path.join(log.directory, segment_file(first, ABSENT_SUFFIX))
-    with suppress(OSError):  # the disk may be full, and the next start tries again
-        log.fs.atomic_write(path, b"%d" % first)  # the leader epochs hold ``deleted_before``
-    if is_certain:
-        logger.warning(
-            "The segments before this file are missing; other replicas keep theirs partition=%s "
-            "file=%s first_offset=%d last_offset=%d",
-            log.topic_partition,
-            log.segments.first.path,
-            log.deleted_before,
-            log.segments.first.base_offset - 1,
-        )
 
 
 def note_lost_tail(log: Log, evidence: Evidence, names: Collection[str]) -> None:

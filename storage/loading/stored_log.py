@@ -10,6 +10,7 @@ from kavka.storage.fs import FileSystem
 from kavka.storage.integrity.batch_scan import BatchPosition
 from kavka.storage.integrity.survey import Damage
 from kavka.storage.integrity.verdict import Evidence, Verdict
+from kavka.storage.loading.lost_head import unexplained_head
 from kavka.storage.loading.witnesses import Witnesses
 from kavka.storage.log.savepoint import Savepoints
 from kavka.storage.log.segment import Segment
@@ -55,7 +56,7 @@ class StoredLog:
         with suppress(CorruptCheckpoint):
             for first in read_epochs(self.fs, f"{self.directory}/{LEADER_EPOCHS}")[:1]:
                 start = max(first.start_offset, log_start_offset)
-                return self.witnesses.lost_head(self.segments, start)
+                return unexplained_head(self.witnesses, self.segments, start)
         return range(0)
 
     def survey(self, segment: Segment) -> Iterator[BatchPosition | Judged]:

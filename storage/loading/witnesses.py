@@ -15,7 +15,6 @@ from kavka.storage.log.segment import MAX_RELATIVE_OFFSET, Segment
 from kavka.storage.log.segment_file import MAPPED_APPEND_LIMIT
 from kavka.storage.log.segments import Segments
 from kavka.storage.names import (
-    ABSENT_SUFFIX,
     DELETED_SUFFIX,
     GAP_SUFFIX,
     INDEX_SUFFIX,
@@ -93,15 +92,6 @@ class Witnesses:
             return True
         entry = segment.offset_index.lookup(segment.base_offset + MAX_RELATIVE_OFFSET)
         return 0 < entry.position >= segment.size and entry.offset < segment.next_base
-
-    def lost_head(self, segments: Segments, start_offset: int) -> range:
-        """Return the offsets from ``start_offset`` that are missing before the first segment.
-
-        A loss that an earlier start has accepted does not count.
-        """
-        # An empty log may have been restarted at a later offset just before a crash.
-        first = segments.first.base_offset if segments.size else 0
-        return range(start_offset, first if self.marker(first, ABSENT_SUFFIX) is None else 0)
 
     def judge(
         self, segments: Segments, segment: Segment, found: Damage, *, was_longer: bool = False

@@ -17,7 +17,6 @@ from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.log import Log
 from kavka.storage.log.retention import LogBounds, RetentionRules, committed, deletable
 from kavka.storage.log.segment import MAX_RELATIVE_OFFSET, Segment
-from kavka.storage.log.segment_reader import MISSING_FILE
 
 logger = get_logger("kavka.storage.log.log")
 
@@ -84,24 +83,6 @@ def _confirm_age(segment: Segment, offset: int) -> int | None:
         if len(batches) == _BATCHES_AT_ONCE:
             return max(batches[-1].last_offset, offset) + 1
     return None
-
-
-def forget_missing_head(log: Log) -> list[SegmentDeletion]:
-    """Drop the oldest segments if their files were deleted by hand. Raises KAFKA_STORAGE_ERROR.
-
-    A compacted log keeps them as damage, because they may hold the only value of a key.
-    """
-    deletions: list[SegmentDeletion] = []
-    if log.config.compact:
-        return deletions
-    with log.health.during("delete a segment of"):
-        for _ in range(min(committed(log.segments, _bounds(log)), len(log.segments) - 1)):
-            if log.swap is not None or log.fs.exists(log.segments.first.path):
-                break
-            deletions.append(log.files.remove_first(MISSING_FILE))
-            log.log_start_offset = max(log.log_start_offset, log.segments.first.base_offset)
-            log.producers.on_log_start(log.log_start_offset)
-    return deletions
 
 
 def roll_if_mostly_deleted(log: Log) -> None:

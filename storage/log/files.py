@@ -14,6 +14,7 @@ from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.storage.encryption.keys import Key, Keyring, id_of
 from kavka.storage.fs import FileSystem, is_transient
+from kavka.storage.log.first_segment import FirstSegmentNote
 from kavka.storage.log.health import LogHealth
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments
@@ -96,6 +97,7 @@ class LogFiles:
         "_truncated_to",
         "_unsynced",
         "active",
+        "first_segment_note",
         "roll_after",
         "rolls_early",
     )
@@ -126,6 +128,7 @@ class LogFiles:
         self._health = health
         self._keys = keys
         self.active: Segment = segments.last
+        self.first_segment_note = FirstSegmentNote(fs, directory)
         self.roll_after = _ALWAYS
         """Timestamp (ms) above which an append must call :meth:`should_roll`."""
         self.rolls_early = False
@@ -136,6 +139,13 @@ class LogFiles:
         """Apply a changed topic configuration."""
         self._config = config
         self._apply_config(self.active)
+        self.note_first_segment()
+
+    def note_first_segment(self) -> None:
+        """Keep the note current, which a compacted log has while it has several segments."""
+        if self._health.offline is None:  # a deleted log's directory may belong to a new log
+            is_needed = self._config.compact and len(self._segments) > 1
+            self.first_segment_note.update(self._segments.first.base_offset if is_needed else None)
 
     def _activate(self, segment: Segment) -> None:
         segment.is_active = True
@@ -246,6 +256,7 @@ class LogFiles:
         self._unsynced.rolled(self.active)
         self._segments.add(segment)
         self._activate(segment)
+        self.note_first_segment()
 
     def _discard_new(self, segment: Segment) -> None:
         """Remove the file of a new segment whose creation has failed.
@@ -340,6 +351,7 @@ class LogFiles:
         The old segments must have been renamed by :meth:`set_aside_from`.
         """
         self._unsynced.truncated()
+        self.first_segment_note.update(None)
         self._remove_orphans(self._segments)
         segment = self._new(offset, self._clock.wall_ms())
         try:
@@ -364,10 +376,12 @@ class LogFiles:
     def remove_first(self, reason: str) -> SegmentDeletion:
         """Remove the oldest segment, which must not be the only one, and rename its files."""
         segment = self._segments.first
+        self.first_segment_note.update(None)  # first, or a crash would suggest a loss
         self._remove_orphans([segment])
         segment.rename(DELETED_SUFFIX)
         segment.release()
         self._segments.remove_first()
+        self.note_first_segment()
         next_offset = self._segments.first.base_offset
         return SegmentDeletion(segment, next_offset, reason, self._config.file_delete_delay_ms)
 

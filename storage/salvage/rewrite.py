@@ -23,8 +23,9 @@ from kavka.storage.loading.loader import load_log
 from kavka.storage.log.damage import placeholder
 from kavka.storage.log.epochs import LeaderEpochCache
 from kavka.storage.log.savepoint import SAVEPOINT_FILES
-from kavka.storage.log.segment import Segment
+from kavka.storage.log.segment import MAX_RELATIVE_OFFSET, Segment
 from kavka.storage.log.truncated_files import FileRange, Tail, write_tail
+from kavka.storage.names import GAP_SUFFIX, segment_file
 from kavka.storage.offline import replace_log, write_copy
 from kavka.storage.open_files import OpenFiles
 from kavka.storage.producers.snapshots import SnapshotFiles, encode_snapshot
@@ -63,9 +64,17 @@ class Salvage:
             if self.plan.has_transactions:  # later transaction indexes refer to this segment
                 for later in log.segments[log.segments.index(old) :]:
                     fs.unlink(later.offset_index.path, missing_ok=True)
+            self._excuse_overflow(old)
             replace_log(fs, old, new)
         self._recover(clock, rng)
         return path
+
+    def _excuse_overflow(self, segment: Segment) -> None:
+        """Make a valid gap of the lost offsets that are too large for the segment."""
+        end = _capacity_end(segment)
+        if any(each.segment is segment and end in each.offsets for each in self.losses):
+            name = segment_file(segment.offset_limit, GAP_SUFFIX)
+            self._log.fs.atomic_write(os.path.join(segment.directory, name), b"%d" % end)
 
     def _set_aside(self, now_ms: int) -> str | None:
         ranges = [
@@ -94,7 +103,8 @@ class Salvage:
                 epoch, timestamp = each.leader_epoch, each.max_timestamp
                 yield each, old.read_batch(each)
                 continue
-            for data in self._cover(each.base_offset, each.last_offset + 1, epoch, timestamp):
+            end = min(each.last_offset + 1, _capacity_end(old))
+            for data in self._cover(each.base_offset, end, epoch, timestamp):
                 batch = parse_batch(data, 0, 0)
                 assert batch is not None
                 yield batch, data
@@ -140,3 +150,8 @@ class Salvage:
             if each.txn_first_offset >= 0 or before.get(each.producer_id) == each.last_sequence
         )
         log.producers.snapshots.write(log.log_end_offset, encode_snapshot(kept))
+
+
+def _capacity_end(segment: Segment) -> int:
+    """Return the first offset that a segment's indexes cannot express."""
+    return segment.base_offset + MAX_RELATIVE_OFFSET + 1

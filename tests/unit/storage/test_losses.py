@@ -547,3 +547,53 @@ async def test_damage_that_retention_has_deleted_does_not_return(cell):
     await crash(cell.manager)
     await cell.start()
     assert not is_damaged(cell.log)
+
+
+async def purge_with_stale_epochs(cell):
+    """Empty the log by retention, compact it from then on, and put the old leader epochs back."""
+    await cell.manager.flush(cell.log)
+    [path] = files(cell, "leader-epoch-checkpoint")
+    stale = path.read_bytes()
+    cell.manager.remove_segments(delete_oldest(cell.log, len(cell.log.segments), "test"))
+    await cell.manager.stop()
+    path.write_bytes(stale)
+    cell.policy = "compact"
+    await cell.start()
+    await cell.fill(20)
+    await cell.manager.stop()
+    return [each.base_offset for each in cell.log.segments]
+
+
+@pytest.mark.parametrize("is_upgraded", [False, True])
+@filled
+async def test_stale_leader_epochs_prove_no_loss(cell, is_upgraded):
+    first, *_ = await purge_with_stale_epochs(cell)
+    if is_upgraded:  # 0.7.0 leaves only the compaction bounds
+        for path in (*files(cell, "*.tmp"), *files(cell, "*.absent")):
+            path.unlink()
+    for _ in range(2):
+        await cell.start()
+        assert (cell.log.log_start_offset, is_damaged(cell.log)) == (first, False)
+        await cell.manager.stop()
+    assert is_upgraded or not cell.said
+    await cell.start()
+
+
+@filled
+async def test_stale_leader_epochs_do_not_widen_a_real_loss(cell):
+    first, second, *_ = await purge_with_stale_epochs(cell)
+    for path in files(cell, f"{first:020}.*"):
+        path.unlink()
+    await cell.start()
+    assert [each[2:4] for each in cell.log.segments.first.damage] == [(first, second - 1)]
+
+
+@filled
+async def test_a_deletion_that_the_leader_epochs_missed_is_no_damage(cell):
+    cell.policy = "compact"
+    cell.log.update_config(cell.topic())
+    cell.log.on_flush_due = None  # the kill comes first
+    delete_oldest(cell.log, 1, "test")
+    await crash(cell.manager)
+    await cell.start()
+    assert not is_damaged(cell.log)

@@ -18,6 +18,7 @@ from kavka.storage.loading.losses import skip_lost_tail
 from kavka.storage.log.queries import aborted_transactions
 from kavka.storage.log.replay import read_marker
 from kavka.storage.log.truncated_files import Tail, ranges_from, write_tail
+from kavka.storage.log.truncation import truncate_fully
 from tests.support.cli import run
 from tests.support.logs import TP, new_manager, topic_config
 from tests.support.scale import scaled
@@ -427,3 +428,17 @@ def test_root_leaves_no_files_that_the_broker_cannot_write(tmp_path, monkeypatch
     assert "loses" in run("salvage", str(tmp_path)).stdout
     assert "as that user" in run("salvage", str(tmp_path), "--execute").stderr
     assert contents(tmp_path) == files
+
+
+@pytest.mark.parametrize("first", [100, 5 * 2**31])
+def test_deleted_offsets_that_were_marked_as_lost_can_be_given_up(tmp_path, first):
+    """Release 0.7.0 left these files if the leader epochs had missed a deletion."""
+    with_log(tmp_path, lambda log: (truncate_fully(log, first), write(log, 0)))
+    home = tmp_path / str(TP)
+    (home / "leader-epoch-checkpoint").write_text("0\n1\n0 0\n")
+    (home / "damaged-offsets").write_text("0 -1\n")
+    (home / f"{0:020}.log").touch()
+    assert with_log(tmp_path, lambda log: log.is_damaged)
+    assert run("salvage", str(tmp_path), "--execute").returncode == 0
+    assert run("check", str(tmp_path)).returncode == 0
+    assert with_log(tmp_path, committed) == {first}
