@@ -304,7 +304,12 @@ class Assembly:
         await logs.start(topic_configs.get)
         topic_configs.protect_unknown(logs, topics)  # before the tasks of ``logs`` first run
         purgatory = Purgatory(clock, loop)
-        capacity = CapacityGuard(config, logs, self.world.disk)
+        neighbours = None
+        if peers is not None:
+            from kavka.broker.cluster.neighbours import HostNeighbours
+
+            neighbours = HostNeighbours(config, node_id, peers, metadata)
+        capacity = CapacityGuard(config, logs, self.world.disk, neighbours)
         capacity.on_deleted = audit_automatic_deletion
         copied_logs = CopiedLogs(store)
         self._teardown.callback(copied_logs.close)

@@ -25,6 +25,12 @@ def automatic_count(cores: float) -> int:
     return min(max(int(cores * 3 / 4), 1), COUNT_MAX)
 
 
+def running_count(config: BrokerConfig) -> int:
+    """Return how many brokers run with a broker that has this configuration, including itself."""
+    count = config.get_str(COUNT)
+    return 1 if count == "auto" else int(count)  # a supervisor would have replaced "auto"
+
+
 def broker_ids(config: BrokerConfig, first_id: int, count: int | None = None) -> list[int]:
     """Return the ids of ``count`` brokers, by default of all that run on the machine."""
     count = int(config.get_str(COUNT)) if count is None else count

@@ -58,7 +58,7 @@ async def handle(
         require_cluster(broker, request, Operation.DESCRIBE)
     if body.remove_deleted:
         require_cluster(broker, request, Operation.ALTER)
-        await broker.capacity.remove_deleted()
+        await broker.capacity.trimmer.remove_deleted()
     slow: list[str] = []
     if body.skip_disks:
         zookeeper = await _zookeeper_state(broker)

@@ -9,7 +9,6 @@ the threshold between two measurements.
 
 import asyncio
 import contextlib
-import os
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
@@ -18,30 +17,25 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import INTERNAL_TOPICS, TopicPartition
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
-from kavka.runtime.time_slicing import iterate_timed
 from kavka.storage.directories.capacity import (
     RESUME_BELOW,
     Capacity,
     CapacityGauge,
     CapacityRules,
-    DeletableSegment,
-    DeletionPlanner,
     Policy,
     Usage,
-    can_help,
     credit,
-    to_free,
 )
 from kavka.storage.directories.log_directories import DirectoryLogManager
 from kavka.storage.directories.log_directory import LogDirectory
 from kavka.storage.fs import DiskSpace, FileSystem
-from kavka.storage.log.deletion import SEGMENTS_AT_ONCE, delete_oldest, prepare_deletion
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment_file import KEPT_FREE
 
 if TYPE_CHECKING:
     from kavka.protocol.messages.k30007_describe_health import CapacityReport
+    from kavka.storage.directories.capacity_trim import Neighbours, Trimmer
 
 log = get_logger("kavka.storage.directories.capacity")
 
@@ -50,7 +44,6 @@ SETTINGS: Final = frozenset(
 )
 CHECK_INTERVAL: Final = 1.0  # seconds between measurements
 FULL_INTERVAL: Final = 0.1  # seconds between measurements while anything is full
-_REMOVAL_SECONDS: Final = 2.0  # one slow disk must not hold up the others
 _NO_SPACE: Final = KEPT_FREE + (1 << 16)  # bytes; a volume with less free space counts as full
 _NEAR: Final = 8  # allocations are tracked once the headroom is below 1/8 of the volume
 
@@ -69,10 +62,12 @@ class CapacityGuard(Capacity):
         "_directories",
         "_fs",
         "_logs",
+        "_neighbours",
         "_no_space",
         "_rules",
         "_running",
         "_stopped",
+        "_trimmer",
         "_wake",
         "deleted_bytes",
         "deleted_segments",
@@ -80,11 +75,19 @@ class CapacityGuard(Capacity):
         "rejections",
     )
 
-    def __init__(self, config: BrokerConfig, logs: DirectoryLogManager, fs: FileSystem) -> None:
+    def __init__(
+        self,
+        config: BrokerConfig,
+        logs: DirectoryLogManager,
+        fs: FileSystem,
+        neighbours: "Neighbours | None" = None,
+    ) -> None:
         super().__init__()
         self._config = config
         self._logs = logs
         self._fs = fs
+        self._neighbours = neighbours
+        self._trimmer: Trimmer | None = None
         self._budget = CapacityGauge("capacity.budget.bytes", enforced_at_100=True)
         self._directories: dict[str, CapacityGauge] = {}  # by path
         # Allocated bytes per directory at the last check. Only nearly full directories are tracked,
@@ -104,6 +107,11 @@ class CapacityGuard(Capacity):
         """The bytes of records in the segments that were deleted to free space."""
         self.on_deleted: Callable[[TopicPartition, Sequence[SegmentDeletion]], None] | None = None
         """A callback that receives a partition and the segments deleted from it to free space."""
+
+    @property
+    def rules(self) -> CapacityRules:
+        """The current ``capacity.*`` settings."""
+        return self._rules
 
     def _read_rules(self) -> CapacityRules:
         config = self._config
@@ -210,28 +218,15 @@ class CapacityGuard(Capacity):
         async with self._checking:  # concurrent checks would each delete 10%
             await self._measure()
             await self._free_truncated()
-            while self._rules.policy is Policy.TIME_BASE:
-                full = next((each for each in self._gauges() if each.full and not each.stuck), None)
-                if full is None or not await self._trim(full):
-                    return
-                await self._measure()
+            await self._trim(self._budget, None)
+            for path, gauge in self._directories.items():
+                await self._trim(gauge, path)
 
     async def report(self, now_ms: int) -> "CapacityReport":
         """Measure the disks for the planner of reassignments."""
         from kavka.storage.directories.capacity_report import report_capacity
 
         return await report_capacity(self._logs, self._fs, self._rules, now_ms)
-
-    async def remove_deleted(self) -> None:
-        """Remove the files that wait for ``file.delete.delay.ms``, and wait until they are gone."""
-        self._logs.remover.remove_pending_now()
-        directories = self._logs.directories
-        disks = [directories.disk_of(each.path) for each in directories.online()]
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_REMOVAL_SECONDS):
-                for disk in disks:
-                    if not disk.is_stalled:
-                        await disk.ordered.run(lambda: None)
 
     async def _measure(self) -> None:
         """Measure the free space of all online directories, in a thread."""
@@ -343,135 +338,28 @@ class CapacityGuard(Capacity):
                 if await truncated.free(self._logs_of(gauge), excess):
                     await self._measure()
 
-    async def _trim(self, gauge: CapacityGauge) -> bool:
-        """Delete the oldest 10% of the records on the volume or budget that ``gauge`` measures.
+    @property
+    def trimmer(self) -> "Trimmer":
+        """The part of the guard that frees space, which most brokers never need."""
+        if self._trimmer is None:
+            from kavka.storage.directories.capacity_trim import Trimmer
 
-        Return whether any records were deleted.
-        """
-        candidates = self._logs_of(gauge)
-        rolled = [each for each in candidates if each.unsynced.has_full_segments]
-        await asyncio.gather(*map(self._logs.flush, rolled))  # frees their preallocated space
-        await self.remove_deleted()
-        await self._measure()
-        if not gauge.full:
-            return False
-        data = sum(each.size for each in candidates)
-        deletable = sum(each.size for each in candidates if _is_deletable(each))
-        trim = DeletionPlanner()
-        if candidates and can_help(gauge, deletable, self._rules):
-            async for each in iterate_timed(candidates, candidates[0].clock.monotonic):
-                if _is_deletable(each):
-                    trim.offer(each, _old_segments(each))
-        freed = 0
-        deletions: list[SegmentDeletion] = []
-        for chosen, count in trim.take(to_free(data)).items():
-            assert isinstance(chosen, Log)
-            gone = await self._delete(chosen, count)
-            freed += sum(one.size for one in gone)
-            deletions += gone
-            await asyncio.sleep(0)
-        if not deletions:
-            gauge.stuck = gauge.full
-            if gauge.stuck:
-                log.error(
-                    "Deleting records cannot free enough space, so the broker is rejecting "
-                    "producers: %s used_bytes=%d total_bytes=%d deletable_bytes=%d",
-                    gauge.name,
-                    gauge.used,
-                    gauge.total,
-                    deletable,
-                )
-            return False
-        # Skip file.delete.delay.ms: the space is needed now, and readers hold their files open.
-        await asyncio.get_running_loop().run_in_executor(
-            None, self._remove, deletions, candidates[0].clock.wall_ms()
-        )
-        log.warning(
-            "Oldest records deleted by capacity.policy=time_base: %s segments=%d bytes=%d "
-            "data_bytes=%d",
-            gauge.name,
-            len(deletions),
-            freed,
-            data,
-        )
-        return True
-
-    async def _delete(self, each: Log, count: int) -> list[SegmentDeletion]:
-        if each.offline is not None:  # deleted meanwhile, or its disk has failed
-            return []
-        gone: list[SegmentDeletion] = []
-        try:
-            if prepare_deletion(each, count):
-                await self._logs.flush(each)
-            for left in range(count, 0, -SEGMENTS_AT_ONCE):
-                if gone:
-                    await asyncio.sleep(0)
-                self._logs.abort_cleaning(each)
-                step = min(left, SEGMENTS_AT_ONCE)
-                gone += delete_oldest(each, step, "capacity.policy=time_base")
-        except KafkaError as error:
-            log.warning("Failed to delete segments for capacity.policy=time_base: %s", error)
-        topic, partition = each.topic_partition
-        for deletion in gone:
-            log.warning(
-                "Records deleted by capacity.policy=time_base topic=%s partition=%d "
-                "first_offset=%d last_offset=%d bytes=%d",
-                topic,
-                partition,
-                deletion.base_offset,
-                deletion.next_offset - 1,
-                deletion.size,
+            self._trimmer = Trimmer(
+                self._logs, self._fs, self._neighbours, self._measure, self._count_deleted
             )
-            self.deleted_segments += 1
-            self.deleted_bytes += deletion.size
-        if gone and self.on_deleted is not None:
-            self.on_deleted(each.topic_partition, gone)
-        return gone
+        return self._trimmer
 
-    def _remove(self, deletions: list[SegmentDeletion], now_ms: int) -> None:
-        from kavka.storage.directories.capacity_report import note_trim
+    async def _trim(self, gauge: CapacityGauge, path: str | None) -> None:
+        while self._rules.policy is Policy.TIME_BASE and gauge.full and not gauge.stuck:
+            if not await self.trimmer.trim(gauge, path, self._rules):
+                return
 
-        for deletion in deletions:
-            try:
-                deletion.run(self._fs)
-            except OSError as error:
-                log.warning("Failed to delete files and will retry at the next startup: %s", error)
-        partitions = {os.path.dirname(each.path) for each in deletions}
-        for path in set(map(os.path.dirname, partitions)):
-            note_trim(self._fs, path, now_ms)
+    def _count_deleted(self, partition: TopicPartition, gone: Sequence[SegmentDeletion]) -> None:
+        self.deleted_segments += len(gone)
+        self.deleted_bytes += sum(each.size for each in gone)
+        if self.on_deleted is not None:
+            self.on_deleted(partition, gone)
 
 
 def _allocated(directory: LogDirectory) -> int:
     return sum(each.allocated for each in directory.logs)
-
-
-def _is_deletable(each: Log) -> bool:
-    """Return whether records may be deleted from a log to free disk space.
-
-    Internal topics and topics with only ``cleanup.policy=compact`` are exempt.
-    """
-    return (
-        each.offline is None
-        and each.topic_partition.topic not in INTERNAL_TOPICS
-        and "delete" in each.config.cleanup_policy
-    )
-
-
-def _old_segments(each: Log) -> Iterator[DeletableSegment]:
-    """Yield the segments that are entirely below the high watermark, oldest first.
-
-    This can include the active segment.
-    """
-    segments = each.segments
-    last = len(segments) - 1
-    for index in range(len(segments)):
-        segment = segments[index]
-        end = each.log_end_offset if index == last else segments[index + 1].base_offset
-        if not segment.size or each.high_watermark < end:
-            return
-        try:
-            timestamp = segment.largest_timestamp
-        except (OSError, KafkaError) as error:
-            log.warning("Skipped an unreadable segment for capacity.policy=time_base: %s", error)
-            return
-        yield DeletableSegment(timestamp, segment.size)

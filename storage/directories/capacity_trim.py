@@ -1,0 +1,330 @@
+"""The deletion of the oldest records under ``capacity.policy=time_base``.
+
+Brokers that share a volume trim it together, so that it loses the records that it would lose with
+one broker. Whichever finds it full collects the lists of their oldest segments, and has each delete
+its part of the oldest 10%. Two brokers that do so at once delete no more than one:
+
+* A deletion names its segments, so repeating it changes nothing.
+* A list waits for deletions in progress, and the volume is measured again after the lists are in.
+"""
+
+import asyncio
+import contextlib
+import os
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from functools import partial
+from itertools import islice, takewhile
+from typing import Final, Protocol
+
+from kavka.protocol.errors import KafkaError
+from kavka.protocol.messages.k30017_trim_volume import (
+    OldSegment,
+    TrimVolumeRequest,
+    TrimVolumeResponse,
+)
+from kavka.protocol.topics import INTERNAL_TOPICS, TopicPartition
+from kavka.runtime.loggers import get_logger
+from kavka.runtime.time_slicing import iterate_timed
+from kavka.storage.directories.capacity import (
+    CapacityGauge,
+    CapacityRules,
+    DeletableSegment,
+    DeletionPlanner,
+    Policy,
+    can_help,
+    to_free,
+)
+from kavka.storage.directories.capacity_report import note_trim, volume_id
+from kavka.storage.directories.log_directories import DirectoryLogManager
+from kavka.storage.fs import FileSystem
+from kavka.storage.log.deletion import SEGMENTS_AT_ONCE, delete_oldest, prepare_deletion
+from kavka.storage.log.files import SegmentDeletion
+from kavka.storage.log.log import Log
+
+log = get_logger("kavka.storage.directories.capacity")
+
+_SELF: Final = -1  # in place of this broker's id
+_REMOVAL_SECONDS: Final = 2.0  # one slow disk must not hold up the others
+
+
+class Neighbours(Protocol):
+    """The other brokers that may share a volume with this one."""
+
+    def ids(self) -> list[int]:
+        """Return those that are alive."""
+
+    def lacks_sibling(self, present: Collection[int]) -> bool:
+        """Return whether ``brokers.per.machine`` runs another broker than these and this one."""
+
+    async def send(
+        self, requests: Mapping[int, TrimVolumeRequest]
+    ) -> dict[int, TrimVolumeResponse]:
+        """Send each broker its request, and return the responses that arrive in time."""
+
+
+class Trimmer:
+    """The part of the capacity guard that frees space. Call it only from the event loop."""
+
+    def __init__(
+        self,
+        logs: DirectoryLogManager,
+        fs: FileSystem,
+        neighbours: Neighbours | None,
+        measure: Callable[[], Awaitable[None]],
+        on_deleted: Callable[[TopicPartition, Sequence[SegmentDeletion]], None],
+    ) -> None:
+        """Create the trimmer. ``measure`` updates all gauges."""
+        self._logs = logs
+        self._fs = fs
+        self._neighbours = neighbours
+        self._measure = measure
+        self._on_deleted = on_deleted
+        self._deleting = asyncio.Lock()
+
+    async def trim(self, gauge: CapacityGauge, path: str | None, rules: CapacityRules) -> bool:
+        """Delete the oldest 10% of the records on the volume of ``path``, or else in the budget.
+
+        Return whether this broker deleted any.
+        """
+        volume = None if path is None else await self._volume_of(path)
+        if path is not None and volume is None:
+            return False
+        own = list(self._logs) if volume is None else await self._logs_on(volume)
+        neighbours = None if volume is None else self._neighbours
+        request = partial(
+            TrimVolumeRequest, volume=volume or "", threshold_percent=rules.threshold_percent
+        )
+        most = to_free(max(gauge.used, sum(each.size for each in own)))
+        lists: dict[int, TrimVolumeResponse] = {}
+        if neighbours is not None:
+            lists = await neighbours.send(dict.fromkeys(neighbours.ids(), request(list_bytes=most)))
+            if neighbours.lacks_sibling(lists) and _can_wait(gauge, rules):
+                return False  # the oldest records may be the missing broker's
+        lists[_SELF] = await self._list(own, most)
+        await self._measure()
+        if not gauge.full:
+            return False
+        deletable = sum(each.deletable_bytes for each in lists.values())
+        chosen = _oldest_tenth(lists) if can_help(gauge, deletable, rules) else {}
+        has_deleted = await self._delete(own, chosen.get(_SELF, []), gauge.name)
+        if neighbours is not None:
+            await neighbours.send(
+                {node: request(delete=chosen[node]) for node in chosen if node != _SELF}
+            )
+        await self._measure()
+        if gauge.full and not chosen:
+            gauge.stuck = True
+            log.error(
+                "Deleting records cannot free enough space, so the broker is rejecting "
+                "producers: %s used_bytes=%d total_bytes=%d deletable_bytes=%d",
+                gauge.name,
+                gauge.used,
+                gauge.total,
+                deletable,
+            )
+        return has_deleted
+
+    async def serve(self, request: TrimVolumeRequest, rules: CapacityRules) -> TrimVolumeResponse:
+        """List or delete segments for a neighbour, if this broker's own rules call for it too."""
+        is_due = rules.threshold_percent <= request.threshold_percent < 100
+        if rules.policy is not Policy.TIME_BASE or not is_due:
+            return TrimVolumeResponse()
+        own = await self._logs_on(request.volume)
+        if not request.delete:
+            return await self._list(own, request.list_bytes)
+        # The files must go even if the neighbour stops waiting.
+        await asyncio.shield(self._delete(own, request.delete, "a shared volume"))
+        return TrimVolumeResponse()
+
+    async def remove_deleted(self) -> None:
+        """Remove the files that wait for ``file.delete.delay.ms``, and wait until they are gone."""
+        self._logs.remover.remove_pending_now()
+        directories = self._logs.directories
+        disks = [directories.disk_of(each.path) for each in directories.online()]
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_REMOVAL_SECONDS):
+                for disk in disks:
+                    if not disk.is_stalled:
+                        await disk.ordered.run(lambda: None)
+
+    async def _volume_of(self, path: str) -> str | None:
+        disk = self._logs.directories.disk_of(path)
+        if disk.is_stalled:
+            return None
+        try:
+            return await disk.reads.run(partial(volume_id, self._fs, path))
+        except OSError:  # the guard logs that it cannot measure the volume
+            return None
+
+    async def _logs_on(self, volume: str) -> list[Log]:
+        found: list[Log] = []
+        for directory in list(self._logs.directories.online()):
+            if await self._volume_of(directory.path) == volume:
+                found += directory.logs
+        return found
+
+    async def _list(self, logs: list[Log], size: int) -> TrimVolumeResponse:
+        """Free the space that holds no records, and list the oldest ``size`` bytes of ``logs``."""
+        rolled = [each for each in logs if each.unsynced.has_full_segments]
+        await asyncio.gather(*map(self._logs.flush, rolled))  # frees their preallocated space
+        await self.remove_deleted()
+        found = TrimVolumeResponse()
+        if not logs:
+            return found
+        planner = DeletionPlanner()
+        async with self._deleting:
+            async for each in iterate_timed(logs, logs[0].clock.monotonic):
+                found.data_bytes += each.size
+                if _is_deletable(each):
+                    found.deletable_bytes += each.size
+                    planner.offer(each, map(_age_and_size, _old_segments(each)))
+            for chosen, count in planner.take(size).items():
+                assert isinstance(chosen, Log)
+                found.oldest += islice(_old_segments(chosen), count)
+        return found
+
+    async def _delete(self, logs: list[Log], segments: list[OldSegment], name: str) -> bool:
+        """Delete those of ``segments`` that still exist, and return whether there were any."""
+        listed = _by_partition(segments)
+        data = sum(each.size for each in logs)
+        deletions: list[SegmentDeletion] = []
+        async with self._deleting:
+            for each in logs:
+                if each.topic_partition in listed and _is_deletable(each):
+                    count = _count_listed(each, listed[each.topic_partition])
+                    deletions += await self._delete_from(each, count)
+                    await asyncio.sleep(0)
+            if not deletions:
+                return False
+            # Skip file.delete.delay.ms: the space is needed now, and readers hold their files open.
+            remove = partial(self._remove, deletions, logs[0].clock.wall_ms())
+            await asyncio.get_running_loop().run_in_executor(None, remove)
+        log.warning(
+            "Oldest records deleted by capacity.policy=time_base: %s segments=%d bytes=%d "
+            "data_bytes=%d",
+            name,
+            len(deletions),
+            sum(each.size for each in deletions),
+            data,
+        )
+        return True
+
+    async def _delete_from(self, each: Log, count: int) -> list[SegmentDeletion]:
+        if not count:
+            return []
+        gone: list[SegmentDeletion] = []
+        try:
+            if prepare_deletion(each, count):
+                await self._logs.flush(each)
+            for left in range(count, 0, -SEGMENTS_AT_ONCE):
+                if gone:
+                    await asyncio.sleep(0)
+                self._logs.abort_cleaning(each)
+                step = min(left, SEGMENTS_AT_ONCE)
+                gone += delete_oldest(each, step, "capacity.policy=time_base")
+        except KafkaError as error:
+            log.warning("Failed to delete segments for capacity.policy=time_base: %s", error)
+        topic, partition = each.topic_partition
+        for deletion in gone:
+            log.warning(
+                "Records deleted by capacity.policy=time_base topic=%s partition=%d "
+                "first_offset=%d last_offset=%d bytes=%d",
+                topic,
+                partition,
+                deletion.base_offset,
+                deletion.next_offset - 1,
+                deletion.size,
+            )
+        if gone:
+            self._on_deleted(each.topic_partition, gone)
+        return gone
+
+    def _remove(self, deletions: list[SegmentDeletion], now_ms: int) -> None:
+        for deletion in deletions:
+            try:
+                deletion.run(self._fs)
+            except OSError as error:
+                log.warning("Failed to delete files and will retry at the next startup: %s", error)
+        partitions = {os.path.dirname(each.path) for each in deletions}
+        for path in set(map(os.path.dirname, partitions)):
+            note_trim(self._fs, path, now_ms)
+
+
+def _can_wait(gauge: CapacityGauge, rules: CapacityRules) -> bool:
+    """Return whether at least half of the space above the threshold is still free."""
+    return 2 * gauge.percent < 100 + rules.threshold_percent
+
+
+def _oldest_tenth(lists: Mapping[int, TrimVolumeResponse]) -> dict[int, list[OldSegment]]:
+    """Return the segments that each broker deletes."""
+    candidates = {
+        (tp, node): segments
+        for node, each in lists.items()
+        for tp, segments in _by_partition(each.oldest).items()
+    }
+    planner = DeletionPlanner()
+    for replica in sorted(candidates):  # so that all brokers break ties alike
+        planner.offer(replica, map(_age_and_size, candidates[replica]))
+    counts = planner.take(to_free(sum(each.data_bytes for each in lists.values())))
+    chosen: defaultdict[int, list[OldSegment]] = defaultdict(list)
+    for (tp, node), segments in candidates.items():
+        if count := counts.get((tp, node)):
+            chosen[node] += segments[:count]
+    return chosen
+
+
+def _by_partition(segments: list[OldSegment]) -> dict[TopicPartition, list[OldSegment]]:
+    found: dict[TopicPartition, list[OldSegment]] = {}
+    for each in segments:
+        found.setdefault(TopicPartition(each.topic, each.partition), []).append(each)
+    return found
+
+
+def _age_and_size(segment: OldSegment) -> DeletableSegment:
+    return DeletableSegment(segment.timestamp, segment.size)
+
+
+def _count_listed(each: Log, listed: list[OldSegment]) -> int:
+    """Return how many of a log's oldest segments are in ``listed``."""
+    offsets = {segment.base_offset for segment in listed}
+    return len(list(takewhile(lambda old: old.base_offset in offsets, _old_segments(each))))
+
+
+def _is_deletable(each: Log) -> bool:
+    """Return whether records may be deleted from a log to free disk space.
+
+    Internal topics and topics with only ``cleanup.policy=compact`` are exempt.
+    """
+    return (
+        each.offline is None
+        and each.topic_partition.topic not in INTERNAL_TOPICS
+        and "delete" in each.config.cleanup_policy
+    )
+
+
+def _old_segments(each: Log) -> Iterator[OldSegment]:
+    """Yield the segments that are entirely below the high watermark, oldest first.
+
+    This can include the active segment.
+    """
+    topic, partition = each.topic_partition
+    segments = each.segments
+    last = len(segments) - 1
+    for index in range(len(segments)):
+        segment = segments[index]
+        end = each.log_end_offset if index == last else segments[index + 1].base_offset
+        if not segment.size or each.high_watermark < end:
+            return
+        try:
+            timestamp = segment.largest_timestamp
+        except (OSError, KafkaError) as error:
+            log.warning("Skipped an unreadable segment for capacity.policy=time_base: %s", error)
+            return
+        yield OldSegment(
+            topic=topic,
+            partition=partition,
+            base_offset=segment.base_offset,
+            timestamp=timestamp,
+            size=segment.size,
+        )

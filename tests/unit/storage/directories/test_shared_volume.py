@@ -1,0 +1,104 @@
+"""``capacity.policy=time_base`` on a volume that two brokers share."""
+
+import asyncio
+from contextlib import AsyncExitStack
+
+import pytest
+
+from kavka.config.broker import BrokerConfig
+from kavka.config.topic import resolve
+from kavka.protocol.topics import TopicPartition
+from kavka.runtime.clock import ManualClock
+from kavka.storage.directories.capacity_guard import CapacityGuard
+from kavka.storage.fs import DiskSpace, FileSystem
+from tests.support.logs import append, new_manager
+
+SEGMENTS = 20  # of each broker, with one record each
+UNIT = 600_000  # the size of a segment, and one percent of the volume
+
+
+class Volume(FileSystem):
+    def __init__(self, root):
+        self.root = root
+        self.other_files = 0  # percent
+
+    def disk_space(self, path):
+        used = self.other_files + len(list(self.root.glob("*/*/*.log*")))
+        return DiskSpace(100 * UNIT, (100 - used) * UNIT)
+
+
+class Sibling:
+    """The other broker, as the only neighbour."""
+
+    guard = None  # while it is down
+
+    def ids(self):
+        return [0] if self.guard else []
+
+    def lacks_sibling(self, present):
+        return not present
+
+    async def send(self, requests):
+        return {n: await self.guard.trimmer.serve(requests[n], self.guard.rules) for n in requests}
+
+
+async def start_broker(stack, volume, name, timestamp, settings):
+    config = BrokerConfig(
+        {
+            "log.dirs": str(volume.root / name),
+            "log.cleaner.enable": "false",
+            "log.segment.bytes": "1048576",
+            "capacity.policy": "time_base",
+            **settings,
+        }
+    )
+    logs = new_manager(config, volume, ManualClock())
+    logs.directories.open()
+    logs.directories.claim(1, "cluster")
+    await logs.start(lambda _: resolve({}, config))
+    stack.push_async_callback(logs.stop)
+    log = logs.get_or_create(TopicPartition(name, 0), resolve({}, config))
+    for number in range(SEGMENTS):
+        append(log, bytes(UNIT), timestamp=timestamp + 2 * number)
+    log.advance_high_watermark(log.log_end_offset)
+    sibling = Sibling()
+    guard = CapacityGuard(config, logs, volume, sibling)
+    await guard.start()
+    await guard.stop()  # the test decides who checks when
+    return guard, sibling
+
+
+def deleted(root, percent=95, *, newer_by=1000, both_check=False, is_down=False, settings=None):
+    """Fill the volume, and return the segments that the older and the newer broker lose."""
+
+    async def run():
+        volume = Volume(root)
+        async with AsyncExitStack() as stack:
+            old, of_old = await start_broker(stack, volume, "old", 1000, settings or {})
+            new, of_new = await start_broker(stack, volume, "new", 1000 + newer_by, {})
+            of_old.guard = new
+            of_new.guard = None if is_down else old
+            volume.other_files = percent - 2 * SEGMENTS
+            await asyncio.gather(*(each.check() for each in ([new, old] if both_check else [new])))
+            assert not new.rejection_reasons()
+            return old.deleted_segments, new.deleted_segments
+
+    return asyncio.run(run())
+
+
+@pytest.mark.parametrize("both_check", [False, True])
+@pytest.mark.parametrize(("newer_by", "expected"), [(1000, (4, 0)), (1, (2, 2))])
+def test_the_volume_loses_its_oldest_tenth_once(tmp_path, both_check, newer_by, expected):
+    assert deleted(tmp_path, newer_by=newer_by, both_check=both_check) == expected
+
+
+@pytest.mark.parametrize(("percent", "expected"), [(97, (0, 0)), (98, (0, 2))])
+def test_a_missing_sibling_is_awaited_while_there_is_space(tmp_path, percent, expected):
+    assert deleted(tmp_path, percent, is_down=True) == expected
+
+
+@pytest.mark.parametrize(
+    "settings", [{"capacity.policy": "produce_reject"}, {"capacity.threshold.percent": "99"}]
+)
+def test_a_broker_loses_records_only_by_its_own_rules(tmp_path, settings):
+    assert deleted(tmp_path, settings=settings) == (0, 2)
