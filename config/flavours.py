@@ -4,6 +4,7 @@
 brokers. Without a flavour there are no limits.
 """
 
+import math
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -34,12 +35,12 @@ class Flavour(NamedTuple):
     storage_gb: range
     """Allowed total disk size of all brokers."""
 
-    def connections_of(self, brokers: int) -> int:
-        """Return one broker's share of the connection limit, given the number of live brokers."""
-        return -(-self.connections // max(brokers, 1))
+    def connections_of(self, brokers: float) -> int:
+        """Return one broker's share of the connection limit, if ``brokers`` share it equally."""
+        return math.ceil(self.connections / max(brokers, 1))
 
-    def bytes_per_second_of(self, brokers: int) -> float:
-        """Return one broker's share of the bandwidth, given the number of live brokers."""
+    def bytes_per_second_of(self, brokers: float) -> float:
+        """Return one broker's share of the bandwidth, if ``brokers`` share it equally."""
         return self.bandwidth * 1_000_000 / max(brokers, 1)
 
 

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Final
 
 from kavka import __version__
 from kavka.audit.log import audit
-from kavka.broker.quotas.manager import bandwidths
 from kavka.broker.security.authorization import (
     CLUSTER_NAME,
     Operation,
@@ -96,7 +95,7 @@ async def handle(
     if zookeeper is ZooKeeperState.CONNECTED and broker.store_monitor is not None:
         response.zookeeper_servers_down = await broker.store_monitor.servers_down()
     await _add_security(broker, response)
-    bandwidth, _ = bandwidths(broker.config, len(broker.metadata.brokers))
+    bandwidth, _ = broker.quota_manager.bandwidths()
     if bandwidth is not None:
         response.bandwidth = int(bandwidth)
     if isinstance(broker.clock, GuardedClock):  # after all waits, which would look like skew

@@ -90,8 +90,8 @@ class Admission:
         self.total = 0
         self.by_listener: Counter[str] = Counter()
         self.rejected: Counter[str] = Counter()  # by listener
-        self.live_brokers: Callable[[], int] = lambda: 1
-        """Returns the number of live brokers, which share the instance's connection limit."""
+        self.share_divisor: Callable[[], float] = lambda: 1
+        """Returns the number by which this broker divides the instance's connection limit."""
         self.is_broker: Callable[[str], bool] = lambda ip: False
         """Returns whether an address belongs to a broker of the cluster."""
         self.rate: Callable[[str], float] | None = None
@@ -221,7 +221,7 @@ class Admission:
         flavour = self._limits.flavour
         if flavour is None or listener == self._limits.protected:
             return None
-        share = flavour.connections_of(self.live_brokers())
+        share = flavour.connections_of(self.share_divisor())
         if self._client_connections() < share:
             return None
         return Rejection(

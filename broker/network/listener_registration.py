@@ -106,9 +106,8 @@ class ListenerRegistration:
         )
 
     def track_brokers(self, metadata: "MetadataCache") -> None:
-        """Let the connection limits look up the number and addresses of the live brokers."""
+        """Let the connection limits look up the addresses of the live brokers."""
         admission = self._network.admission
-        admission.live_brokers = lambda: len(metadata.brokers)
         peers = PeerAddresses(metadata, self._node_id, self._loop)
         admission.is_broker = peers.__contains__
 

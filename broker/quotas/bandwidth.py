@@ -83,7 +83,7 @@ class Bandwidth:
         return flow
 
 
-_REFRESH_SECONDS: Final = 1.0  # the rates depend on the number of live brokers
+_REFRESH_SECONDS: Final = 1.0  # the rates depend on the live brokers and their replicas
 
 
 class _Duplex:

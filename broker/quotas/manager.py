@@ -13,6 +13,7 @@ from kavka.broker.quotas.entities import (
     client_entity,
     parse_limit,
 )
+from kavka.broker.quotas.shares import LimitShare
 from kavka.config.flavours import flavour_of
 from kavka.config.profiles import PUBLIC
 from kavka.runtime.loggers import get_logger
@@ -58,6 +59,7 @@ class QuotaManager:
         self._clock = clock
         self._node_id = node_id
         self._metadata = metadata
+        self._share = LimitShare(metadata, node_id)
         self._quotas: Quotas | None = None
         self._connections: ConnectionRates | None = None
         self._admission: Admission | None = None
@@ -75,8 +77,9 @@ class QuotaManager:
         self._attach()
 
     def limit_connections(self, admission: "Admission") -> None:
-        """Make ``admission`` enforce connection rate quotas, including those that are set later."""
+        """Make ``admission`` enforce this broker's share of the connections, and rate quotas."""
         self._admission = admission
+        admission.share_divisor = self._share.divisor
         if self._connections is not None:
             admission.rate = self._connections.admit
 
@@ -124,11 +127,12 @@ class QuotaManager:
         else:
             from kavka.broker.quotas.bandwidth import InstanceBandwidth
 
-            self._get_or_create().instance = InstanceBandwidth(self._bandwidths, PUBLIC)
+            self._get_or_create().instance = InstanceBandwidth(self.bandwidths, PUBLIC)
         self._attach()
 
-    def _bandwidths(self) -> tuple[float | None, float | None]:
-        return bandwidths(self._config, len(self._metadata.brokers))
+    def bandwidths(self) -> tuple[float | None, float | None]:
+        """Return this broker's total and public bandwidth limits."""
+        return bandwidths(self._config, self._share.divisor())
 
     def _defaults(self) -> tuple[float | None, float | None]:
         producer = self._config.get_int("quota.producer.default")
@@ -172,8 +176,8 @@ class QuotaManager:
         self._publish(quotas if quotas is not None and quotas.has_limits else None)
 
 
-def bandwidths(config: "BrokerConfig", brokers: int) -> tuple[float | None, float | None]:
-    """Return one broker's total and public bandwidth limits, given the number of live brokers.
+def bandwidths(config: "BrokerConfig", brokers: float) -> tuple[float | None, float | None]:
+    """Return one broker's total and public bandwidth limits, if ``brokers`` share them equally.
 
     Both are in bytes per second, and apply to each direction separately. None means no limit.
     """

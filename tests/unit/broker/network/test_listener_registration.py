@@ -31,7 +31,7 @@ class FakeNetwork:
 
     def __init__(self) -> None:
         self.on_addresses: Any = None
-        self.admission = SimpleNamespace(is_broker=None, live_brokers=None)
+        self.admission = SimpleNamespace(is_broker=None)
         self.endpoints = [HERE]
         self.abandoned = 0
 

@@ -182,7 +182,7 @@ def test_brokers_above_max_connections_evict_the_least_recently_used_clients(
 def test_the_flavour_caps_the_connections_of_clients(network: Network, lines) -> None:
     flavour = FLAVOURS["100"]._replace(connections=6)
     admission = Admission(AdmissionLimits(flavour=flavour, protected="BROKERS"), ManualClock())
-    admission.live_brokers = lambda: 3
+    admission.share_divisor = lambda: 3
     clients = listening(network, admission, ENDPOINT._replace(name="CLIENTS"))
     brokers = listening(network, admission, ENDPOINT._replace(name="BROKERS"))
     connect(network, brokers)
@@ -192,7 +192,7 @@ def test_the_flavour_caps_the_connections_of_clients(network: Network, lines) ->
     assert admission.rejected == {"CLIENTS": 1}
     for client in kept:
         assert network.exchange(client, frame(Command.ECHO, 1)) == response(1)
-    admission.live_brokers = lambda: 2  # one broker has died, so the shares grow
+    admission.share_divisor = lambda: 2  # one broker has died, so the shares grow
     assert network.exchange(connect(network, clients), frame(Command.ECHO, 2)) == response(2)
     connect(network, brokers)
     assert admission.total == 5
