@@ -44,6 +44,7 @@ from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.stored_metadata import read_topic_nodes
 from kavka.replication.znodes import Registration
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.supervision import start_restarting
 from kavka.storage.directories.capacity_guard import CapacityGuard
 from kavka.storage.manager import LogManager
 
@@ -151,6 +152,7 @@ class Assembly:
         else:
             self.membership = self._membership(broker, fence, peers)
             await startup.join_cluster(broker, inbox, self.membership)
+            self._spread_internal_topics(broker, peers)
         await _await_coordinators(broker, load_seconds)
 
     async def tear_down(self) -> None:
@@ -382,6 +384,16 @@ class Assembly:
         )
         self._teardown.push_async_callback(controller.stop)
         return controller
+
+    def _spread_internal_topics(self, broker: Broker, peers: "Peers") -> None:
+        from kavka.config import siblings
+
+        if siblings.is_first_of_several(self.config):
+            from kavka.broker.cluster.internal_spread import InternalSpread
+
+            own = siblings.broker_ids(self.config, broker.node_id)
+            spread = InternalSpread(own, broker.store, broker.metadata, peers)
+            self._teardown.callback(start_restarting(spread.run).cancel)
 
     def _membership(self, broker: Broker, fence: FencingChannel, peers: "Peers") -> "Membership":
         from kavka.broker.cluster.membership import Membership

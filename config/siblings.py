@@ -31,6 +31,12 @@ def running_count(config: BrokerConfig) -> int:
     return 1 if count == "auto" else int(count)  # a supervisor would have replaced "auto"
 
 
+def is_first_of_several(config: BrokerConfig) -> bool:
+    """Return whether a running broker is its machine's first, and has further ones."""
+    parent = os.path.basename(os.path.dirname(config.log_dirs[0]))
+    return running_count(config) > 1 and parent != SIBLINGS_DIRECTORY
+
+
 def broker_ids(config: BrokerConfig, first_id: int, count: int | None = None) -> list[int]:
     """Return the ids of ``count`` brokers, by default of all that run on the machine."""
     count = int(config.get_str(COUNT)) if count is None else count

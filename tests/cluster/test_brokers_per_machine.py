@@ -1,5 +1,6 @@
 """One ``kavka serve`` that runs several brokers."""
 
+import json
 import os
 import shutil
 import signal
@@ -15,13 +16,22 @@ from confluent_kafka import KafkaException, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from prometheus_client.parser import text_string_to_metric_families
 
+from kavka.protocol.messages.k30007_describe_health import (
+    DescribeHealthRequest,
+    DescribeHealthResponse,
+)
+from tests.cluster.metadata import read_metadata
 from tests.support.broker_process import BrokerProcess, free_port, wait_for
 from tests.support.browser import Browser
+from tests.support.cli import kavka
+from tests.support.volumes import mounted
+from tests.support.wire import WireClient
 
 pytestmark = pytest.mark.cluster
 
 COUNT = "brokers.per.machine"
 IN_SYNC = "/readyz/in-sync"
+OFFSETS = "__consumer_offsets"
 
 
 class Machine(BrokerProcess):
@@ -264,3 +274,69 @@ def test_the_image_becomes_healthy_with_all_brokers_and_its_topics(zookeeper, tm
         finally:
             service.terminate()
     assert service.returncode == 0 and not ready.exists()
+
+
+def on_own_machine(machine, number):
+    created = machine(number)
+    created.settings |= {"broker.machine": f"host{number}", "management.listener": ""}
+    return created
+
+
+def replicas_of(broker, topic):
+    metadata = wait_for("metadata", lambda: read_metadata(broker.port))
+    partitions = metadata.topics[topic].partitions
+    return [partitions[index].replicas for index in sorted(partitions)]
+
+
+def test_internal_topics_leave_the_first_machine_as_others_join(machine, tmp_path):
+    one, two, three = (on_own_machine(machine, number) for number in (1, 2, 3))
+    crowded = [1, 101, 201]
+    one.run(3)
+    for topic in ("orders", OFFSETS):
+        one.create(topic, crowded, crowded)
+    two.start()
+    wait_for("two machines", lambda: replicas_of(one, OFFSETS) == [[1, 101, 2]] * 2)
+
+    # What an operator moves back stays there.
+    plan = tmp_path / "plan.json"
+    back = {"topic": OFFSETS, "partition": 1, "replicas": crowded}
+    plan.write_text(json.dumps({"version": 1, "partitions": [back]}))
+    assert kavka(one, f"reassign --execute --wait --reassignment-json-file {plan}").returncode == 0
+    three.start()
+    wait_for("three machines", lambda: replicas_of(one, OFFSETS) == [[1, 3, 2], crowded])
+    assert replicas_of(one, "orders") == [crowded] * 2
+
+
+def test_an_empty_broker_takes_no_share_of_a_flavour(machine):
+    def bandwidth(port):
+        with WireClient(port) as client:
+            return client.call(DescribeHealthRequest(), DescribeHealthResponse, 0).bandwidth
+
+    one = on_own_machine(machine, 1)
+    one.settings["instance.flavour"] = "100"
+    one.run(2).create("old", [1])
+    wait_for("the whole bandwidth", lambda: bandwidth(one.port) == 100_000_000, 5)
+    assert bandwidth(one.port + 100) == 50_000_000
+    one.create("new", [101])
+    wait_for("half of it", lambda: bandwidth(one.port) == 50_000_000)
+
+
+def test_a_shared_volume_loses_its_oldest_records(machine, tmp_path):
+    one = on_own_machine(machine, 1)
+    with mounted("tmpfs", tmp_path) as volume:
+        one.settings |= {
+            "log.dirs": str(volume),
+            "log.segment.bytes": "1048576",
+            "capacity.policy": "time_base",
+            "capacity.threshold.percent": "50",
+        }
+        one.run(2)
+        producer = Producer({"bootstrap.servers": one.bootstrap, "linger.ms": 0})
+        for topic, broker, records in (("old", 1, 280), ("new", 101, 150)):
+            one.create(topic, [broker])
+            for _ in range(records):
+                producer.produce(topic, bytes(100_000))
+                assert producer.flush(60) == 0
+        wait_for("the deletions", lambda: psutil.disk_usage(volume).percent < 50)
+        assert one.stop() == 0
+    assert "time_base topic=old" in one.log() and "time_base topic=new" not in one.log()

@@ -1,0 +1,265 @@
+"""The spreading of internal topics that were created while one machine was the whole cluster.
+
+With ``brokers.per.machine``, a single machine satisfies a replication factor. Its first broker
+therefore reassigns such partitions as other machines join. It does so through the znode that
+Kafka's older tools use, which needs no ACL.
+
+A znode of the machine lists these partitions, with the replicas that it has moved away. A
+partition that differs from the list was placed by an operator, and stays where it is.
+"""
+
+import asyncio
+import json
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import closing, suppress
+from typing import TYPE_CHECKING, Final
+
+from kavka.broker.cluster.inter_broker_client import InterBrokerClient
+from kavka.protocol.messages.k30007_describe_health import (
+    CapacityReport,
+    DescribeHealthRequest,
+    DescribeHealthResponse,
+)
+from kavka.protocol.move_planner import ReplicaMove, forecast
+from kavka.protocol.topics import FACTOR_SETTINGS, TopicPartition
+from kavka.replication import known_brokers, znodes
+from kavka.replication.assignment import CandidateBroker
+from kavka.replication.store.base import (
+    Create,
+    MetadataStore,
+    NodeExists,
+    NoNode,
+    SetData,
+    StoreError,
+)
+from kavka.replication.stored_metadata import read_topic_nodes
+from kavka.runtime.backoff import backoff
+from kavka.runtime.loggers import get_logger
+
+if TYPE_CHECKING:
+    from kavka.broker.cluster.peers import Peers
+    from kavka.replication.metadata import MetadataCache
+
+log = get_logger("kavka.cluster")
+
+_SETTLE_SECONDS: Final = 0.5  # in which the other brokers of a new machine can register
+_FIRST_RETRY_SECONDS: Final = 0.5
+_RETRY_SECONDS: Final = 60.0
+
+Assignment = dict[TopicPartition, list[int]]
+_Placed = dict[str, dict[str, list[int]]]
+"""The znode's content: the replicas on other machines, by topic name and id and by partition."""
+
+
+def spread_replicas(
+    partitions: Assignment,
+    own: Collection[int],
+    brokers: Mapping[int, CandidateBroker],
+    targets: Collection[int],
+) -> Assignment:
+    """Return the partitions that can pass replicas from the brokers ``own`` to ``targets``."""
+    loads = Counter(node for replicas in partitions.values() for node in replicas)
+    plan = {}
+    for tp, before in sorted(partitions.items()):
+        replicas = list(before)
+        while (target := _best_target(replicas, own, brokers, targets, loads)) is not None:
+            last = max(index for index, node in enumerate(replicas) if node in own)
+            replicas[last] = target
+            loads[target] += 1
+            plan[tp] = replicas
+    return plan
+
+
+def _best_target(
+    replicas: list[int],
+    own: Collection[int],
+    brokers: Mapping[int, CandidateBroker],
+    targets: Collection[int],
+    loads: Counter[int],
+) -> int | None:
+    held = sum(node in own for node in replicas)
+    machines = Counter(brokers[node].machine for node in replicas)
+    racks = Counter(brokers[node].rack for node in replicas)
+
+    def crowding(node: int) -> tuple[int, int, int, int]:
+        return racks[brokers[node].rack], machines[brokers[node].machine], loads[node], node
+
+    free = (node for node in targets if node not in replicas)
+    better = (node for node in free if machines[brokers[node].machine] + 1 < held)
+    return min(better, key=crowding, default=None)
+
+
+def first_wave(
+    partitions: Assignment,
+    own: Collection[int],
+    brokers: Mapping[int, CandidateBroker],
+    targets: Collection[int],
+    reports: Mapping[int, CapacityReport],
+) -> Assignment:
+    """Return the moves to start now. Only brokers that are known to have room get replicas."""
+    sizes = {
+        TopicPartition(each.topic, each.partition): each.size
+        for node in own
+        if node in reports
+        for directory in reports[node].directories
+        for each in directory.replicas
+    }
+    measured = {tp: replicas for tp, replicas in partitions.items() if tp in sizes}
+    usable = {node for node in targets if node in reports and reports[node].directories}
+    while plan := spread_replicas(measured, own, brokers, usable):
+        moves = [ReplicaMove(tp, sizes[tp], partitions[tp], plan[tp]) for tp in plan]
+        found = forecast(reports, moves)
+        too_full = {node for disk in found.disks if disk.excess for node in disk.brokers}
+        if not too_full and not found.brokers_to_clean:
+            return {tp: plan[tp] for tp in found.waves[0]}
+        usable -= too_full | found.brokers_to_clean
+    return {}
+
+
+class InternalSpread:
+    """The background job of a machine's first broker. ``own`` are the machine's brokers."""
+
+    def __init__(
+        self, own: Sequence[int], store: MetadataStore, metadata: "MetadataCache", peers: "Peers"
+    ) -> None:
+        self._own = own
+        self._store = store
+        self._metadata = metadata
+        self._peers = peers
+        self._path = f"{znodes.INTERNAL_SPREAD}/{own[0]}"
+
+    async def run(self) -> None:
+        """Check whenever the brokers or internal topics change, and regularly while moves wait."""
+        while True:
+            seen = self._view()
+            attempts = 0
+            while not await self._try_check():
+                attempts += 1
+                pause = backoff(attempts, _FIRST_RETRY_SECONDS, _RETRY_SECONDS)
+                if await self._wait_for_change(seen, pause):
+                    break
+            while not await self._wait_for_change(seen, _RETRY_SECONDS):
+                pass
+            await asyncio.sleep(_SETTLE_SECONDS)
+
+    async def _wait_for_change(self, seen: object, seconds: float) -> bool:
+        return await self._metadata.wait_until(lambda: self._view() != seen, seconds)
+
+    async def _try_check(self) -> bool:
+        try:
+            return await self._check()
+        except StoreError as error:
+            log.info("Failed to check the placement of internal topics: %s", error)
+            return False
+
+    def _view(self) -> tuple[int, list[tuple[int, ...]]]:
+        topics = filter(None, map(self._metadata.topics.get, FACTOR_SETTINGS))
+        replicas = [each.replicas for topic in topics for each in topic.partitions.values()]
+        return self._metadata.brokers_version, replicas
+
+    async def _check(self) -> bool:
+        """Start the next wave, and return whether nothing is left to do. Raises StoreError."""
+        if await self._store.exists(znodes.REASSIGN_PARTITIONS):
+            return False
+        topics = await self._internal_topics()
+        stored = await self._read_placed()
+        partitions = self._unchanged(topics, stored)
+        if (placed := self._placed(topics, partitions)) != stored:
+            await self._store.set(self._path, json.dumps(placed).encode())
+        if not partitions:
+            return True
+        wave = await self._plan(partitions)
+        if wave is None:
+            return True
+        if wave:
+            record = json.dumps(self._placed(topics, partitions | wave)).encode()
+            request = Create(znodes.REASSIGN_PARTITIONS, znodes.encode_reassignment(wave))
+            await self._store.multi([request, SetData(self._path, record)])
+            log.info("Started to spread internal topics to other machines partitions=%d", len(wave))
+        return False
+
+    async def _internal_topics(self) -> dict[str, znodes.TopicNode]:
+        topics = {}
+        for name in FACTOR_SETTINGS:
+            path = znodes.topic_path(name)
+            with suppress(NoNode, znodes.BadNode):
+                data, _ = await self._store.get(path)
+                topics[name] = znodes.decode_topic(path, data)
+        return topics
+
+    async def _read_placed(self) -> _Placed:
+        if not await self._store.exists(self._path):
+            for path in (znodes.INTERNAL_SPREAD, self._path):
+                with suppress(NodeExists):
+                    await self._store.create(path)
+        data, _ = await self._store.get(self._path)
+        placed: _Placed = json.loads(data or b"{}")
+        return placed
+
+    def _unchanged(self, topics: Mapping[str, znodes.TopicNode], placed: _Placed) -> Assignment:
+        """Return the partitions that began on this machine and still crowd it."""
+        found = {}
+        for name, topic in topics.items():
+            as_created: dict[str, list[int]] = {str(index): [] for index in topic.partitions}
+            expected = placed.get(_key(name, topic), as_created)
+            for index, replicas in topic.partitions.items():
+                elsewhere = self._elsewhere(replicas)
+                is_crowded = len(replicas) - len(elsewhere) > 1
+                if is_crowded and elsewhere == expected.get(str(index)):
+                    found[TopicPartition(name, index)] = list(replicas)
+        return found
+
+    def _elsewhere(self, replicas: Sequence[int]) -> list[int]:
+        return sorted(set(replicas).difference(self._own))
+
+    def _placed(self, topics: Mapping[str, znodes.TopicNode], partitions: Assignment) -> _Placed:
+        placed: _Placed = {_key(name, topic): {} for name, topic in topics.items()}
+        for (name, index), replicas in partitions.items():
+            placed[_key(name, topics[name])][str(index)] = self._elsewhere(replicas)
+        return placed
+
+    async def _plan(self, partitions: Assignment) -> Assignment | None:
+        """Return the next wave, which is empty if it must wait, or None if no move would help."""
+        known = await known_brokers.read(self._store)
+        if not known.keys() >= self._metadata.brokers.keys() | {self._own[0]}:
+            return {}  # the controller has yet to record a broker
+        brokers = {
+            node: CandidateBroker(node, each.rack, machine=each.find_machine(self._peers.listener))
+            for node, each in known.items()
+            if self._metadata.is_alive(node)
+        }
+        this = known[self._own[0]]
+        machine = this.find_machine(self._peers.listener)
+        targets = [node for node, each in brokers.items() if each.machine != machine]
+        if this.encrypts:
+            targets = [node for node in targets if known[node].encrypts]
+        online = {tp: each for tp, each in partitions.items() if brokers.keys() >= set(each)}
+        if not spread_replicas(online, self._own, brokers, targets):
+            return None
+        all_topics = filter(None, (await read_topic_nodes(self._store)).values())
+        if any(each.adding or each.removing for each in all_topics):
+            return {}  # those moves have the free space to themselves
+        wave = first_wave(online, self._own, brokers, targets, await self._reports(brokers))
+        if not wave:
+            log.warning(
+                "Internal topics keep several replicas on this machine, because no other is known "
+                "to have room; see kavka cluster spread --dry-run"
+            )
+        return wave
+
+    async def _reports(self, brokers: Collection[int]) -> dict[int, CapacityReport]:
+        request = DescribeHealthRequest(skip_disks=True, with_capacity=True)
+        with closing(InterBrokerClient(self._peers, self._metadata)) as client:
+            responses = await asyncio.gather(
+                *(client.send(node, request, DescribeHealthResponse, 0) for node in brokers)
+            )
+        return {
+            node: response.capacity
+            for node, response in zip(brokers, responses, strict=True)
+            if response is not None and response.capacity is not None
+        }
+
+
+def _key(name: str, topic: znodes.TopicNode) -> str:
+    return f"{name}:{topic.topic_id.hex()}"
