@@ -340,6 +340,7 @@ class Assembly:
                 metadata=metadata,
                 store=store,
                 logs=logs,
+                fs=self.world.disk,
                 peers=peers,
                 teardown=self._teardown,
                 on_isr_written=note_change,

@@ -98,6 +98,8 @@ class RemoteReplica:
         """
         if offset >= leader_end:
             self.last_caught_up = now
+        elif offset < self.log_end_offset and offset <= log_start_offset:  # it starts over
+            self.last_caught_up = NEVER
         elif offset >= self._end_at_last_fetch and self._fetched_at > self.last_caught_up:
             self.last_caught_up = self._fetched_at
         self.log_end_offset = offset

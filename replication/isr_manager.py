@@ -72,7 +72,11 @@ class IsrManager:
         if partition.should_join_isr(broker_id):
             if self._metadata.is_alive(broker_id) and not offline:
                 self._write(partition, partition.expand_isr(broker_id))
-        elif partition.has_lost_records(broker_id):
+        else:
+            self._remove_if_incomplete(partition, broker_id)
+
+    def _remove_if_incomplete(self, partition: Partition, broker_id: int) -> None:
+        if partition.has_lost_records(broker_id):
             change = partition.remove_from_isr(broker_id)
             if change is not None:
                 self._write(partition, change)
@@ -158,6 +162,8 @@ class IsrManager:
         outcome = write.result()
         if outcome.partition_epoch is not None:
             partition.isr_written(change, outcome.partition_epoch)
+            for broker_id in partition.remotes:  # one may have sent its last fetch meanwhile
+                self._remove_if_incomplete(partition, broker_id)
         else:
             partition.isr_rejected(change, outcome.found, REJECTED_BACKOFF_S)
             log.info(

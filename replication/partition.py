@@ -104,6 +104,7 @@ class Partition:
         "repair_failure",
         "repair_read_at",
         "replace_from",
+        "replaced_to",
         "replicas",
         "topic",
         "topic_id",
@@ -149,6 +150,7 @@ class Partition:
         self.elsewhere = False  # if deleted: whether the partition still exists on other brokers
         self.replace_from: int | None = None
         """If the log must be replaced with a peer's, the offset at which the copy starts."""
+        self.replaced_to = 0  # the last stable offset of the peer whose log last replaced this one
         self.repair_read_at = NEVER  # when another replica last read from this one for a repair
         self.repair_failure = ""  # why the log has not been repaired or replaced in good time
         self.is_beyond_repair = False  # every other replica lacks damaged batches too
@@ -464,7 +466,7 @@ class Partition:
         follower with :meth:`require_replica`.
         """
         remote = self.remotes[broker_id]
-        moved = offset > remote.log_end_offset
+        moved = offset != remote.log_end_offset  # one that starts over is no longer waited for
         deleted = log_start_offset > 0 and log_start_offset > remote.log_start_offset
         remote.fetched(offset, log_start_offset, self.log.log_end_offset, self._clock.monotonic())
         return (moved and self.advance_high_watermark()) or deleted

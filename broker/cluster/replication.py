@@ -3,10 +3,13 @@
 from functools import partial
 from typing import TYPE_CHECKING
 
+from kavka.replication.fetching.absence import Absences
 from kavka.replication.fetching.manager import FetcherManager
 from kavka.replication.isr_writer import StoreIsrWriter
 from kavka.replication.repair.repairer import Repairer
+from kavka.replication.store_monitor import StoreMonitor
 from kavka.replication.throttling import ReplicationThrottle
+from kavka.runtime.supervision import start_restarting
 from kavka.wire_client import BrokerAddress, BrokerClient, BrokerUnavailable
 
 if TYPE_CHECKING:
@@ -16,10 +19,12 @@ if TYPE_CHECKING:
 
     from kavka.broker.cluster.peers import Peers
     from kavka.config.broker import BrokerConfig
+    from kavka.protocol.topics import TopicPartition
     from kavka.replication.metadata import MetadataCache
     from kavka.replication.replica_manager import ReplicaManager
     from kavka.replication.store.base import MetadataStore
     from kavka.runtime.clock import Clock
+    from kavka.storage.fs import FileSystem
     from kavka.storage.manager import LogManager
 
 
@@ -32,6 +37,7 @@ def create_replica_manager(
     metadata: "MetadataCache",
     store: "MetadataStore",
     logs: "LogManager",
+    fs: "FileSystem",
     peers: "Peers",
     teardown: "AsyncExitStack",
     on_isr_written: "Callable[[], None]",
@@ -57,6 +63,8 @@ def create_replica_manager(
             raise BrokerUnavailable("it has no known address")
         return await connect(address, f"broker-{node_id}-repair")
 
+    absences = Absences(logs, fs, clock)
+    throttle = ReplicationThrottle("follower", config, node_id, clock)
     fetchers = FetcherManager(
         node_id,
         config,
@@ -64,7 +72,8 @@ def create_replica_manager(
         loop,
         connect,
         partial(peers.address, metadata),
-        ReplicationThrottle("follower", config, node_id, clock),
+        absences,
+        throttle,
     )
     writer = StoreIsrWriter(store, clock, loop, on_isr_written)
     teardown.push_async_callback(writer.stop)
@@ -79,9 +88,27 @@ def create_replica_manager(
     if logs.cleaner is not None:
         logs.cleaner.is_copied = replicas.is_copied
     replicas.repairer = Repairer(
-        config, logs, metadata, store, connect_for_repair, replicas.reload, fetchers.follow
+        config,
+        logs,
+        metadata,
+        store,
+        connect_for_repair,
+        throttle,
+        absences,
+        replicas.reload,
+        fetchers.follow,
     )
     teardown.push_async_callback(replicas.repairer.stop)
     replicas.start(loop)
     teardown.callback(replicas.stop)
+    monitor = StoreMonitor(store)
+
+    def is_caught_up(topic_partition: "TopicPartition") -> bool:
+        partition = replicas.find(*topic_partition)
+        if partition is not None and partition.is_leader:
+            return monitor.is_connected  # otherwise another broker may lead by now
+        return fetchers.is_caught_up(topic_partition)
+
+    interval = config.get_int("replica.high.watermark.checkpoint.interval.ms") / 1000
+    teardown.callback(start_restarting(partial(absences.watch, is_caught_up, interval)).cancel)
     return replicas

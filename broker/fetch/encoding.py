@@ -59,6 +59,13 @@ def encode_response(
     return _encode_classic(version, error, session_id, topics)
 
 
+def set_throttle_time(version: int, parts: "list[Part]", throttle_ms: int) -> None:
+    """Write ``throttle_time_ms`` into a result of :func:`encode_response`."""
+    if version >= 1:
+        assert isinstance(parts[0], bytearray)
+        _TOP_V1.pack_into(parts[0], 0, throttle_ms)
+
+
 def _encode_classic(
     version: int, error: int, session_id: int, topics: Sequence[Sequence[PartitionRead]]
 ) -> "list[Part]":

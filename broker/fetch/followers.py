@@ -62,3 +62,13 @@ def is_throttled(
         and throttle.covers(partition)
         and throttle.is_exceeded
     )
+
+
+def repair_pause(throttle: "ReplicationThrottle | None", partitions: "list[Partition]") -> float:
+    """Return the seconds that a repair must wait after a read, for the replication quota.
+
+    Its records are not withheld, because releases before 0.8.0 take that for damage.
+    """
+    if throttle is None:
+        return 0.0
+    return throttle.wait if any(map(throttle.covers, partitions)) else 0.0

@@ -49,6 +49,7 @@ class FetchOptions:
     __slots__ = (
         "charge",
         "incremental",
+        "is_repair",
         "isolation_level",
         "magic",
         "max_bytes",
@@ -69,6 +70,7 @@ class FetchOptions:
         incremental: bool,
         selector: "ReplicaSelector | None",
         charge: "Callable[[Sequence[Part]], bool] | None",
+        is_repair: bool = False,
     ) -> None:
         version = request.version
         self.request: Final = request
@@ -76,6 +78,8 @@ class FetchOptions:
         self.magic: Final = 0 if version < 2 else 1 if version < 4 else 2
         """The newest message format that the client can read (KIP-98)."""
         self.replica_id: Final = replica_id
+        self.is_repair: Final = is_repair
+        """Whether another broker reads in order to repair or replace its log."""
         self.isolation_level: Final = isolation_level
         self.min_bytes: Final = min_bytes
         self.max_bytes: Final = max_bytes

@@ -33,7 +33,7 @@ from kavka.protocol.records.batch import (
     crc_ok,
     read_header,
 )
-from kavka.replication.fetching.absence import encode_bounds
+from kavka.replication.fetching.deletions import encode_bounds
 from kavka.replication.partition import (
     CONSUMER_REPLICA_ID,
     DEBUGGING_REPLICA_ID,
@@ -243,7 +243,7 @@ def _read(
                     or broker.logs.scrubber.must_verify(log, read.records)
                 ):
                     result.unverified += (read,)
-                if replica_id == DEBUGGING_REPLICA_ID:
+                if options.is_repair:
                     partition.repair_read_at = broker.clock.monotonic()
                 is_copier = replica_id != CONSUMER_REPLICA_ID and offset < log.high_watermark
                 if is_copier and options.isolation_level != READ_COMMITTED:
@@ -285,6 +285,12 @@ def _apply_selector(read: PartitionRead, partition: Partition, options: FetchOpt
         read.urgent = partition.high_watermark > read.entry.sent_high_watermark
 
 
+def is_from_broker(broker: FetchServices, request: "Request", replica_id: int) -> bool:
+    """Return whether a Fetch is that of a follower or a repair, and has ClusterAction."""
+    claims_to_be = replica_id >= 0 or replica_id == DEBUGGING_REPLICA_ID
+    return claims_to_be and would_allow(broker, request, *_CLUSTER_ACTION)
+
+
 def _authorize(
     broker: FetchServices, request: "Request", replica_id: int, entry: FetchPartition
 ) -> None:
@@ -293,9 +299,7 @@ def _authorize(
     The check is repeated on every read, so a fetch that is already waiting also fails if the
     permission is revoked.
     """
-    if replica_id >= 0 or (
-        replica_id == DEBUGGING_REPLICA_ID and would_allow(broker, request, *_CLUSTER_ACTION)
-    ):
+    if replica_id >= 0 or is_from_broker(broker, request, replica_id):
         permission = _CLUSTER_ACTION
     else:
         topic = entry.topic or broker.metadata.topic_name(entry.topic_id)

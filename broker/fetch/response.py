@@ -5,7 +5,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
 from kavka.broker.fetch.conversion import convert_reads, decrypt_reads, is_slow_to_decrypt, warm_up
-from kavka.broker.fetch.encoding import encode_response, group_by_topic
+from kavka.broker.fetch.encoding import encode_response, group_by_topic, set_throttle_time
+from kavka.broker.fetch.followers import repair_pause
 from kavka.broker.fetch.model import FetchOptions, FetchResult, FetchServices, PartitionRead
 from kavka.broker.fetch.reader import read_partitions
 from kavka.broker.fetch.sessions import FetchContext, FetchSession
@@ -135,6 +136,10 @@ def respond(
     if options.charge is not None and not options.charge(parts):
         return _throttled(broker, context, version)
     _record_metrics(broker, options, reads)
+    if options.is_repair:
+        partitions = [read.partition for read in reads if read.partition is not None]
+        pause = repair_pause(broker.replicas.leader_throttle, partitions)
+        set_throttle_time(version, parts, round(pause * 1000))
     if session is not None:
         _record_sent(session, reads, context.incremental)
     if len(parts) == 1 and result.size <= _SMALL_RESPONSE_BYTES:
@@ -171,7 +176,7 @@ def _record_metrics(
     broker: FetchServices, options: FetchOptions, reads: list[PartitionRead]
 ) -> None:
     """Count bytes and errors per partition, and add follower traffic to the replication quota."""
-    is_follower = options.replica_id >= 0
+    is_follower = options.replica_id >= 0 or options.is_repair
     failed = False
     for read in reads:
         size, partition = read.size, read.partition

@@ -31,7 +31,7 @@ from kavka.broker.fetch import preferred_replica
 from kavka.broker.fetch.delayed_fetch import DelayedFetch, must_wait
 from kavka.broker.fetch.encoding import encode_response
 from kavka.broker.fetch.model import FetchOptions
-from kavka.broker.fetch.reader import read_partitions
+from kavka.broker.fetch.reader import is_from_broker, read_partitions
 from kavka.broker.fetch.response import must_defer, respond, respond_later
 from kavka.broker.network import lanes
 from kavka.broker.requests.request import Pending, Raw
@@ -43,7 +43,7 @@ from kavka.config.limits import (
 from kavka.protocol import codec
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k01_fetch import FetchRequest
-from kavka.replication.partition import CONSUMER_REPLICA_ID
+from kavka.replication.partition import CONSUMER_REPLICA_ID, DEBUGGING_REPLICA_ID
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -114,10 +114,26 @@ def _options(
     if broker.replicas.rack_aware and version >= preferred_replica.FIRST_VERSION:
         selector = preferred_replica.ReplicaSelector(body.rack_id, broker.metadata.brokers.values())
     quotas = broker.quotas
-    if quotas is not None and (limit := quotas.fetch_limit(request, replica_id)) is not None:
-        min_bytes, max_bytes = min(min_bytes, limit), min(max_bytes, limit)
-        charge = partial(quotas.charge_fetch, request)
+    if quotas is not None:
+        is_broker = is_from_broker(broker, request, replica_id)
+        limit = quotas.fetch_limit(request, replica_id if is_broker else CONSUMER_REPLICA_ID)
+        if limit is not None:
+            min_bytes, max_bytes = min(min_bytes, limit), min(max_bytes, limit)
+            charge = partial(quotas.charge_fetch, request)
+    is_repair = (
+        replica_id == DEBUGGING_REPLICA_ID
+        and broker.replicas.repairer is not None  # a standalone broker has no peers
+        and is_from_broker(broker, request, replica_id)
+    )
     isolation = body.isolation_level
     return FetchOptions(
-        request, replica_id, isolation, min_bytes, max_bytes, incremental, selector, charge
+        request,
+        replica_id,
+        isolation,
+        min_bytes,
+        max_bytes,
+        incremental,
+        selector,
+        charge,
+        is_repair,
     )

@@ -16,6 +16,7 @@ from kavka.broker.quotas.entities import (
 from kavka.broker.quotas.shares import LimitShare
 from kavka.config.flavours import flavour_of
 from kavka.config.profiles import PUBLIC
+from kavka.replication.partition import DEBUGGING_REPLICA_ID
 from kavka.runtime.loggers import get_logger
 
 if TYPE_CHECKING:
@@ -169,6 +170,8 @@ class QuotaManager:
         return self._quotas
 
     def _is_replica(self, broker_id: int) -> bool:
+        if broker_id == DEBUGGING_REPLICA_ID:  # a repair does not name its broker
+            return len(self._metadata.brokers) > 1
         return broker_id in self._metadata.brokers and broker_id != self._node_id
 
     def _attach(self) -> None:

@@ -101,7 +101,7 @@ class Quotas:
         window: QuotaWindow,
         *,
         burst: float | None = None,
-        is_replica: Callable[[int], bool] = lambda broker_id: True,
+        is_replica: Callable[[int], bool] = lambda broker_id: broker_id >= 0,
         producer_default: float | None = None,
         consumer_default: float | None = None,
     ) -> None:
@@ -256,7 +256,7 @@ class Quotas:
         """
         if not _is_tracked(request):
             return None
-        if replica_id >= 0 and self._is_replica(replica_id):
+        if self._is_replica(replica_id):
             request.throttle = THROTTLE_EXEMPT
             return None
         meter = self.fetch_quota.meter(request.connection.principal, request.client_id, self._now())

@@ -1,80 +1,108 @@
-"""The rules that keep a replica from missing tombstones and transaction markers (*deletions*).
+"""The time for which each compacted replica has been behind, by this broker's own clock.
 
-* A broker sends its log's compaction bounds to a replica that is behind, with the records.
-* That replica appends no gap that may hide a deletion of its own records. Its log is replaced.
-* Log cleaners keep deletions while a replica copies, so that a slow copy ends.
+A leader keeps a deletion for at least ``delete.retention.ms``. Where its compaction bounds are
+unknown, only a longer absence is a reason to suspect a gap (``deletions.py``).
 
-Only the last rule depends on time, and it only saves work.
+An absence outlasts restarts. Each log directory has a file that lists the replicas that are behind,
+and since when. The others were caught up when the directory was last in use.
 """
 
+import asyncio
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from typing import Final
 
-from kavka.protocol.messages.k01_fetch import PartitionData
-from kavka.protocol.records.batch import iter_batches, read_header
-from kavka.storage.log.compaction_bounds import Bounds
+from kavka.protocol.topics import TopicPartition
+from kavka.replication.fetching.deletions import may_be_compacted
+from kavka.runtime.clock import Clock
+from kavka.storage.checkpoints import CorruptCheckpoint, read_offsets, write_offsets
+from kavka.storage.directories.log_directory import LogDirectory
+from kavka.storage.fs import FileSystem
 from kavka.storage.log.log import Log
-from kavka.storage.log.txn_index import AbortedTxn
+from kavka.storage.manager import LogManager
 
-_NO_PRODUCERS: Final = (-1, -2)
+_FILE: Final = ".kavka_behind"
+_INTERVAL_MIN: Final = 0.25  # seconds
 
-
-def encode_bounds(log: Log) -> list[AbortedTxn] | None:
-    """Return a log's bounds as aborted transactions, which Kafka's replicas and ours ignore.
-
-    Replicas fetch with the version of Kafka 2.3, which has no tagged fields.
-    """
-    bounds = log.bounds.value
-    if not (log.config.compact or any(bounds)):
-        return None
-    return [AbortedTxn(*each, 0, 0) for each in zip(_NO_PRODUCERS, bounds, strict=True)]
+Times = dict[TopicPartition, int]  # milliseconds since the epoch
 
 
-def source_bounds(log: Log, data: PartitionData) -> Bounds:
-    """Return the bounds of the replica that sent ``data``, or the worst ones if it sent none."""
-    sent = {each.producer_id: each.first_offset for each in data.aborted_transactions or ()}
-    unknown = data.high_watermark if log.config.compact else 0
-    return Bounds(*(sent.get(each, unknown) for each in _NO_PRODUCERS))
+class Absences:
+    """The absences of one broker's replicas. Owned by the event loop."""
+
+    def __init__(self, logs: LogManager, fs: FileSystem, clock: Clock) -> None:
+        """Read what the last run has stored. *Blocks.*"""
+        self._logs = logs
+        self._fs = fs
+        self._clock = clock
+        self._checked_at = clock.wall_ms()
+        self._behind_since: Times = {}  # the other replicas were caught up at the last check
+        self._copies: set[TopicPartition] = set()  # new logs that have not caught up yet
+        self._stored: dict[LogDirectory, Times] = {}
+        for directory in logs.directories:
+            stored = self._stored[directory] = self._read(directory)
+            last_used = directory.last_used_ms or self._checked_at
+            for each in filter(may_be_compacted, directory.logs):
+                tp = each.topic_partition
+                self._behind_since[tp] = stored.get(tp, last_used)
+
+    def is_long(self, log: Log) -> bool:
+        """Return whether a replica has been behind for longer than ``delete.retention.ms``."""
+        if log.topic_partition in self._copies:
+            return False
+        since = self._behind_since.get(log.topic_partition, self._checked_at)
+        return self._clock.wall_ms() - since > log.config.delete_retention_ms
+
+    def begin_copy(self, topic_partition: TopicPartition) -> None:
+        """Note that a log is new. Its lag is no absence, since another copy would lag as well."""
+        self._behind_since.pop(topic_partition, None)
+        self._copies.add(topic_partition)
+
+    def end(self, topic_partition: TopicPartition) -> None:
+        """Note that a replica has caught up, without waiting for the next check."""
+        self._behind_since.pop(topic_partition, None)
+        self._copies.discard(topic_partition)
+
+    async def watch(self, is_caught_up: Callable[[TopicPartition], bool], interval: float) -> None:
+        """Check the replicas every ``interval`` seconds, and store those that are behind."""
+        interval = max(interval, _INTERVAL_MIN)
+        while True:
+            await self._store()
+            await asyncio.sleep(interval)
+            # A process that was frozen has yet to learn what it has missed.
+            was_frozen = self._clock.wall_ms() - self._checked_at > 2 * interval * 1000
+            self._check((lambda _: False) if was_frozen else is_caught_up)
+
+    def _check(self, is_caught_up: Callable[[TopicPartition], bool]) -> None:
+        compacted = (each.topic_partition for each in self._logs if may_be_compacted(each))
+        behind = [tp for tp in compacted if not is_caught_up(tp)]
+        self._copies.intersection_update(behind)
+        self._behind_since = {
+            tp: self._behind_since.get(tp, self._checked_at)
+            for tp in behind
+            if tp not in self._copies
+        }
+        self._checked_at = self._clock.wall_ms()
+
+    async def _store(self) -> None:
+        behind = self._behind_since
+        for directory, stored in self._stored.items():
+            listed = {tp: at for tp, at in behind.items() if directory.find(tp) is not None}
+            if listed == stored or directory.offline is not None:
+                continue
+            write = partial(write_offsets, self._fs, _path(directory), listed)
+            with suppress(OSError):  # the logs report a failed disk, and the next check retries
+                await self._logs.directories.disk_of(directory.path).ordered.run(write)
+                self._stored[directory] = listed
+
+    def _read(self, directory: LogDirectory) -> Times:
+        try:
+            return read_offsets(self._fs, _path(directory))
+        except (CorruptCheckpoint, OSError):
+            return {}
 
 
-def admit(log: Log, records: memoryview, source: Bounds) -> bool:
-    """Return whether ``records`` may continue the log, and if so store the resulting bounds.
-
-    Raises KafkaError.
-    """
-    end, bounds = log.log_end_offset, log.bounds.value
-    if not log.size or source == bounds:  # a copy begins, or its source has not changed
-        bounds = source
-    elif _has_gap(records, end, max(end, bounds.clean_to), source.purged_to):
-        return False
-    elif bounds.clean_to > end:  # an unfinished copy, whose source may have changed
-        clean_to = min(bounds.clean_to, max(end, source.clean_to))
-        bounds = Bounds(min(max(bounds.purged_to, source.purged_to), clean_to), clean_to)
-    if bounds != log.bounds.value:
-        before, log.bounds.value = log.bounds.value, bounds
-        try:  # A new disk starts many copies at once. Without the file, loading assumes the worst.
-            log.bounds.save(sync=log.segments.last.exists or not log.config.compact)
-        except OSError as error:
-            log.bounds.value = before
-            raise log.health.handle_error(error, "store the compaction bounds of") from error
-    return True
-
-
-def _has_gap(records: memoryview, offset: int, first: int, end: int) -> bool:
-    """Return whether the records, fetched from ``offset``, may lack one in ``[first, end)``."""
-    for at, _, magic in iter_batches(records) if first < end else ():
-        if magic != 2 or offset >= end:
-            break
-        header = read_header(records, at)
-        if header.next_offset > first and header.records_count < header.next_offset - offset:
-            return True
-        offset = header.next_offset
-    return False
-
-
-def lacks_marker(log: Log, data: PartitionData) -> bool:
-    """Return whether a follower has caught up, but has a transaction open that its leader ended.
-
-    The bounds cannot show this: a commit marker goes once later records supersede those before it.
-    """
-    is_decided = log.last_stable_offset < min(data.last_stable_offset, log.bounds.value.clean_to)
-    return is_decided and log.high_watermark >= data.high_watermark
+def _path(directory: LogDirectory) -> str:
+    return os.path.join(directory.path, _FILE)

@@ -5,6 +5,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, NamedTuple, Protocol
 
 from kavka.protocol.schema import Message
+from kavka.replication.fetching.absence import Absences
 from kavka.replication.partition import Partition
 from kavka.replication.throttling import ReplicationThrottle
 from kavka.runtime.clock import Clock
@@ -78,3 +79,4 @@ class FetcherContext(NamedTuple):
     find_address: Callable[[int], BrokerAddress | None]
     replicas: FetchListener
     throttle: ReplicationThrottle | None
+    absences: Absences

@@ -21,6 +21,7 @@ class FetchStage(Enum):
     TRUNCATING = "truncating"  # the batches to truncate are being set aside
     SETTLE = "settle"  # an append or truncation is being flushed
     FETCH = "fetch"
+    LEAVE = "leave"  # needs one last Fetch, which takes the replica out of the ISR
     FAILED = "failed"  # stopped until the next LeaderAndIsr, or an attempt to replace the log
 
 
@@ -88,6 +89,11 @@ class PartitionFetchState:
         fields = (log.log_end_offset, start, self.leader_epoch)
         params = self.last_params = tuple.__new__(PartitionFetchParams, fields)  # twice as fast
         return params
+
+    def leaving_params(self) -> PartitionFetchParams:
+        """Return the parameters of a fetch that claims no records, as after a loss of the log."""
+        params = self.next_params()
+        return params._replace(fetch_offset=self.partition.log.log_start_offset)
 
     def pause(self, now: float, longest: float) -> None:
         """Count a failure, and postpone the partition's next request.

@@ -34,8 +34,6 @@ from kavka.wire_client import BrokerUnavailable
 
 log = get_logger("kavka.replication.fetching")
 
-# The version for inter.broker.protocol.version=2.3, so that a Kafka 2.3 leader understands it.
-
 _IN_FLIGHT_MAX: Final = 2
 
 
@@ -59,6 +57,7 @@ class Fetcher:
             leader_id, settings.node_id, self.partitions, self._send, context.replicas.truncated
         )
         self._session = FetchSessionHandler(settings.partition_max_bytes)
+        self.has_contact = False  # the leader has served a Fetch on the current connection
         self._connection: LeaderConnection | None = None
         self._connecting: asyncio.Task[None] | None = None
         self._connect_failures = 0
@@ -171,6 +170,7 @@ class Fetcher:
         if self._connection is not connection:
             return
         self._connection = None
+        self.has_contact = False
         self._session.reset()
         self._in_flight = 0
         self.partitions.restart_reconciliation()
@@ -248,6 +248,7 @@ class Fetcher:
                 self._not_before = self._context.clock.monotonic() + self._settings.backoff
             self._wake()
             return
+        self.has_contact = True
         self._session.on_response(generation, response.session_id)
         self.partitions.take(number, response)
         if not self._woken:

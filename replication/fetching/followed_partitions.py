@@ -16,16 +16,22 @@ from typing import Final, cast
 
 from kavka.protocol.errors import ErrorCode, KafkaError, error_name
 from kavka.protocol.messages.k01_fetch import FetchResponse, PartitionData
-from kavka.protocol.records.batch import HEADER_SIZE, BatchHeader, read_header
+from kavka.protocol.records.batch import HEADER_SIZE, MAGIC_OFFSET, read_header
 from kavka.protocol.topics import TopicPartition
-from kavka.replication.fetching.absence import admit, lacks_marker, source_bounds
 from kavka.replication.fetching.context import FetcherContext
+from kavka.replication.fetching.deletions import (
+    hides_deletion,
+    inherit_bounds,
+    lacks_marker,
+    source_bounds,
+)
 from kavka.replication.fetching.fetch_state import FetchStage, PartitionFetchState
 from kavka.replication.fetching.session import (
     FetchSessionHandler,
     PartitionFetchParams,
     SessionRequest,
 )
+from kavka.replication.partition import Partition
 from kavka.replication.throttling import ReplicationThrottle
 from kavka.runtime.loggers import get_logger
 from kavka.storage.log.log import Log
@@ -35,6 +41,8 @@ log = get_logger("kavka.replication.fetching")
 
 _FETCH: Final = FetchStage.FETCH  # enum members are slow to look up
 _THROTTLED_PAUSE: Final = (0.05, 1.0)  # minimum and maximum seconds between throttle checks
+
+_NO_RECORDS: Final = memoryview(b"")
 
 _read_base_offset: Final = Struct(">q").unpack_from
 
@@ -100,6 +108,13 @@ class FollowedPartitions:
             tp: max(each.leader_end_offset - each.partition.log.log_end_offset, 0)
             for tp, each in self._states.items()
         }
+
+    def is_caught_up(self, topic_partition: TopicPartition) -> bool:
+        """Return whether a partition had all committed records at the leader's last response."""
+        state = self._states.get(topic_partition)
+        if state is None or state.stage not in (_FETCH, FetchStage.SETTLE):
+            return False
+        return 0 <= state.leader_end_offset <= state.partition.log.log_end_offset
 
     # -- stages -------------------------------------------------------------------------------
 
@@ -205,6 +220,8 @@ class FollowedPartitions:
         """
         now = self._context.clock.monotonic()
         state.pause(now, self._backoff)
+        if state.leader_end_offset <= state.partition.log.log_end_offset:
+            state.leader_end_offset = -1  # only the next response can show that it is caught up
         log.log(
             logging.INFO if state.failures == 1 else logging.DEBUG,
             "Paused fetching from the leader reason=%s partition=%s leader=%d leader_epoch=%d",
@@ -278,19 +295,23 @@ class FollowedPartitions:
         """
         candidates = self._states if session.is_full else self._changed
         fetchable: dict[TopicPartition, PartitionFetchParams] = {}
+        leaving: list[PartitionFetchState] = []
         for tp in candidates:
             state = self._states.get(tp)
-            if (
-                state is not None
-                and state.stage is _FETCH
-                and state.not_before <= now
-                and state.is_current
-                and not self._is_throttled(state, now)
-            ):
-                fetchable[tp] = state.next_params()
+            if state is None or not state.is_current:
+                continue
+            if state.stage is _FETCH:
+                if state.not_before <= now and not self._is_throttled(state, now):
+                    fetchable[tp] = state.next_params()
+            elif state.stage is FetchStage.LEAVE:
+                fetchable[tp] = state.leaving_params()
+                leaving.append(state)
         request = session.request(fetchable, self._changed)
         self._changed.clear()
         self.urgent = False
+        for state in leaving:
+            state.stage = FetchStage.FAILED
+            self._changed[state.topic_partition] = None
         if request is None:
             return None
         number, self._requests = self._requests, self._requests + 1
@@ -318,26 +339,16 @@ class FollowedPartitions:
             return
         partition = state.partition
         partition_log = partition.log
-        size, is_stale = 0, False
-        records = data.records
+        size = 0
+        is_first_response = state.leader_end_offset < 0
+        was_behind = is_first_response or partition_log.log_end_offset < data.high_watermark
         try:
-            # Skip records that an overlapping fetch has already appended. The rest of the response
-            # still applies, because the leader sends each change only once.
-            if (
-                records is not None
-                and len(records) >= HEADER_SIZE
-                and (
-                    _read_base_offset(records)[0] >= partition_log.log_end_offset
-                    or _accept_overlap(partition_log, read_header(records), data.log_start_offset)
-                )
-            ):
-                view = records if records.__class__ is memoryview else memoryview(records)
-                if partition_log.log_end_offset < data.high_watermark:  # never if it may be elected
-                    is_stale = not admit(partition_log, view, source_bounds(partition_log, data))
-                if not is_stale:
-                    size = partition_log.append_as_follower(view, state.max_batch_epoch).size
-                    if len(view) - size >= HEADER_SIZE:
-                        self._confirm_epoch(state, read_header(view, size).leader_epoch)
+            records = _new_records(partition_log, data)
+            is_outdated = not self._admit(partition, records, data)
+            if records and not is_outdated:
+                size = partition_log.append_as_follower(records, state.max_batch_epoch).size
+                if len(records) - size >= HEADER_SIZE and records[size + MAGIC_OFFSET] == 2:
+                    self._confirm_epoch(state, read_header(records, size).leader_epoch)
             moved = partition.follow_high_watermark(data.high_watermark)
             if data.log_start_offset > partition_log.deleted_before:
                 moved = partition_log.increment_log_start_offset(data.log_start_offset)
@@ -347,12 +358,13 @@ class FollowedPartitions:
             self.on_local_error(state, error)
             return
         state.leader_end_offset = data.high_watermark
-        if is_stale or (partition_log.bounds.value.clean_to and lacks_marker(partition_log, data)):
+        if is_outdated:
             why = "the leader has removed tombstones or markers that this replica lacks"
-            self.replace_log(state, partition_log.log_start_offset, why, stops=is_stale)
-        elif size:
-            partition.replace_from = None  # a new leader has what the last one lacked
+            self.replace_log(state, partition_log.log_start_offset, why)
+        elif was_behind and partition_log.log_end_offset >= data.high_watermark:
+            self._context.absences.end(state.topic_partition)
         if size:
+            partition.replace_from = None  # a new leader has what the last one lacked
             state.failures = 0
             # Move the partition to the end: without a session, request order decides which
             # partitions get the response's bytes.
@@ -372,6 +384,20 @@ class FollowedPartitions:
             self._changed[state.topic_partition] = None
             self.urgent = True
 
+    def _admit(self, partition: Partition, records: memoryview, data: PartitionData) -> bool:
+        """Return whether ``records`` may continue the log, and prepare it. Raises KafkaError."""
+        ours = partition.log
+        if records and ours.log_end_offset < data.high_watermark:  # never if it may be elected
+            absences, source = self._context.absences, source_bounds(ours, data)
+            if not ours.size:
+                absences.begin_copy(partition.topic_partition)
+            if hides_deletion(ours, records, source, was_absent=absences.is_long(ours)):
+                return False
+            inherit_bounds(ours, records, source)
+        if ours.producers.first_unstable_offset is None:
+            return True
+        return not lacks_marker(ours, records, data, partition.replaced_to)
+
     def _start_saved(self, state: PartitionFetchState) -> None:
         state.unsaved_starts -= 1
         if self.is_at(state, _FETCH) and state.log_start_changed:
@@ -379,10 +405,8 @@ class FollowedPartitions:
             self.urgent = True
             self._wake()
 
-    def replace_log(
-        self, state: PartitionFetchState, start: int, why: str, *, stops: bool = True
-    ) -> None:
-        """Have the log replaced with a peer's from ``start``, and stop fetching if ``stops``."""
+    def replace_log(self, state: PartitionFetchState, start: int, why: str) -> None:
+        """Leave the ISR, stop fetching, and have the log replaced with a peer's from ``start``."""
         partition = state.partition
         if partition.replace_from is None:
             log.warning(
@@ -393,9 +417,8 @@ class FollowedPartitions:
             )
         partition.replace_from = start
         self._context.replicas.replace_log(partition)
-        if stops:
-            state.stage = FetchStage.FAILED
-            self._changed[state.topic_partition] = None
+        state.stage = FetchStage.LEAVE
+        self._ready(state)
 
     def _confirm_epoch(self, state: PartitionFetchState, batch_epoch: int) -> None:
         """Repeat the fetch if a batch has a newer leader epoch than this follower expects.
@@ -413,16 +436,34 @@ class FollowedPartitions:
             self._ready(state)
 
 
-def _accept_overlap(ours: Log, first: BatchHeader, leader_start: int) -> bool:
+def _new_records(ours: Log, data: PartitionData) -> memoryview:
+    """Return a response's records, unless an overlapping fetch has already appended them.
+
+    The rest of such a response still applies, because the leader sends each change only once.
+    """
+    records = data.records
+    if records is None or len(records) <= MAGIC_OFFSET:
+        return _NO_RECORDS
+    view = records if records.__class__ is memoryview else memoryview(records)
+    if _read_base_offset(view)[0] >= ours.log_end_offset:
+        return view
+    return view if _accept_overlap(ours, view, data.log_start_offset) else _NO_RECORDS
+
+
+def _accept_overlap(ours: Log, records: memoryview, leader_start: int) -> bool:
     """Return whether to try appending a fetched batch that starts before the local log's end.
 
-    ``first`` is the batch's header. Return False if the local log already has the whole batch.
+    Return False if the local log already has the whole batch.
 
     Otherwise the local log ends in the middle of the batch, which can happen because DeleteRecords
     accepts any offset. If all local records have been deleted (here or on the leader), the local
     log is reset to start at the batch, so that the append succeeds. If local records remain, the
     log is left unchanged, and the caller's append fails.
     """
+    # A message in format 0 or 1 begins with its last offset, so the log has it.
+    if records[MAGIC_OFFSET] < 2 or len(records) < HEADER_SIZE:
+        return False
+    first = read_header(records)
     end = ours.log_end_offset
     if first.next_offset <= end:
         return False

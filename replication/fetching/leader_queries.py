@@ -25,7 +25,7 @@ from kavka.protocol.messages.k23_offset_for_leader_epoch import (
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
-from kavka.protocol.records.batch import HEADER_SIZE, read_header
+from kavka.protocol.records.batch import MAGIC_OFFSET
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.fetching.fetch_state import PartitionFetchState
 
@@ -119,6 +119,6 @@ def read_base_offset(body: memoryview) -> int | None:
         for data in topic.partitions:
             if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
                 return data.log_start_offset
-            if data.records is not None and len(data.records) >= HEADER_SIZE:
-                return read_header(data.records).base_offset
+            if data.records is not None and len(data.records) > MAGIC_OFFSET:
+                return int.from_bytes(data.records[:8], "big", signed=True)  # in any format
     return None

@@ -7,6 +7,7 @@ from zlib import crc32
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.messages.k04_leader_and_isr import LeaderAndIsrLiveLeader
 from kavka.protocol.topics import TopicPartition
+from kavka.replication.fetching.absence import Absences
 from kavka.replication.fetching.context import (
     Connect,
     FetcherContext,
@@ -40,6 +41,7 @@ class FetcherManager:
         loop: asyncio.AbstractEventLoop,
         connect: Connect,
         find_address: Callable[[int], BrokerAddress | None],
+        absences: Absences,
         throttle: ReplicationThrottle | None = None,
     ) -> None:
         self._node_id = node_id
@@ -48,6 +50,7 @@ class FetcherManager:
         self._loop = loop
         self._connect = connect
         self._find_address = find_address
+        self._absences = absences
         self._throttle = throttle
         self._addresses: dict[int, BrokerAddress] = {}
         self._fetchers: dict[tuple[int, int], Fetcher] = {}
@@ -113,6 +116,14 @@ class FetcherManager:
             lags.update(fetcher.partitions.lags())
         return lags
 
+    def is_caught_up(self, topic_partition: TopicPartition) -> bool:
+        """Return whether a partition is being fetched, and has all committed records."""
+        place = self._places.get(topic_partition)
+        if place is None:
+            return False
+        fetcher = self._fetchers[place]
+        return fetcher.has_contact and fetcher.partitions.is_caught_up(topic_partition)
+
     def close(self) -> None:
         """Close all fetchers."""
         self._closed = True
@@ -145,6 +156,7 @@ class FetcherManager:
             self._address,
             self._replicas,
             self._throttle,
+            self._absences,
         )
         return Fetcher(leader_id, number, settings, context)
 

@@ -1,8 +1,10 @@
 """Reads of committed batches from the other replicas of a partition, followers included.
 
-They are Fetch requests with Kafka's debugging replica id, which every release serves.
+They are Fetch requests with Kafka's debugging replica id, which every release serves. They obey
+the replication throttles of both brokers, as a follower's fetches do.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final
 
@@ -13,10 +15,12 @@ from kavka.protocol.messages.k01_fetch import (
     FetchResponse,
     FetchTopic,
 )
-from kavka.protocol.records.batch import BatchHeader, crc_ok, iter_batches, read_header
-from kavka.replication.fetching.absence import source_bounds
+from kavka.protocol.records.batch import BatchHeader, crc_ok
+from kavka.protocol.records.replicated import iter_headers
+from kavka.replication.fetching.deletions import source_bounds
 from kavka.replication.fetching.leader_queries import FETCH_VERSION
 from kavka.replication.partition import DEBUGGING_REPLICA_ID, Partition
+from kavka.replication.throttling import ReplicationThrottle
 from kavka.storage.log.compaction_bounds import Bounds
 from kavka.wire_client import BrokerClient, BrokerUnavailable
 
@@ -36,12 +40,22 @@ class PeerReader:
     """A reader of one other replica. Close it after use."""
 
     def __init__(
-        self, partition: Partition, broker_id: int, connect: ConnectToBroker, *, in_sync: bool
+        self,
+        partition: Partition,
+        broker_id: int,
+        connect: ConnectToBroker,
+        throttle: ReplicationThrottle,
+        *,
+        in_sync: bool,
     ) -> None:
         self.broker_id = broker_id
         self.in_sync = in_sync
         self.lacks_batches = False  # it has answered that it is damaged too, or has deleted them
-        self.high_watermark, self.bounds = 0, Bounds()  # as of the last read
+        # As of the last read:
+        self.high_watermark = 0
+        self.last_stable_offset = 0
+        self.bounds = Bounds()
+        self._throttle = throttle
         self._partition = partition
         self._connect = connect
         self._client: BrokerClient | None = None
@@ -53,15 +67,32 @@ class PeerReader:
     async def read(self, offset: int, end: int) -> Batches:
         """Return the next verified batches in ``[offset, end)``, or none if the rest is a gap.
 
-        An empty range only updates ``high_watermark``. Raises NoIntactCopy.
+        An empty range only updates the peer's offsets. Raises NoIntactCopy.
         """
         try:
-            data = await self._fetch(offset)
+            data = await self._fetch(offset, CHUNK if offset < end else 1)
             return self._verified(data, offset, end) if offset < end else []
         except (BrokerUnavailable, KafkaError, OSError) as error:
             raise NoIntactCopy(f"broker {self.broker_id}: {error}") from None
 
-    async def _fetch(self, offset: int) -> bytes:
+    async def _fetch(self, offset: int, max_bytes: int) -> bytes:
+        """Return the records from ``offset``, after the pause that the throttles require."""
+        response = await self._send(offset, max_bytes)
+        # Kafka, and Kavka before 0.8.0, respond as to a consumer that is over its quota.
+        while response.throttle_time_ms > 0 and not response.responses:
+            await asyncio.sleep(response.throttle_time_ms / 1000)
+            response = await self._send(offset, max_bytes)
+        records = self._take(response)
+        pause = response.throttle_time_ms / 1000
+        self._partition.traffic.replicated_in += len(records)
+        if self._throttle.covers(self._partition):
+            self._throttle.record(len(records))
+            pause = max(pause, self._throttle.wait)
+        if pause > 0:
+            await asyncio.sleep(pause)
+        return records
+
+    async def _send(self, offset: int, max_bytes: int) -> FetchResponse:
         if self._client is None or self._client.closed:
             self._client = await self._connect(self.broker_id)
         partition = self._partition
@@ -69,43 +100,51 @@ class PeerReader:
             partition=partition.index,
             current_leader_epoch=partition.leader_epoch,
             fetch_offset=offset,
-            partition_max_bytes=CHUNK,
+            partition_max_bytes=max_bytes,
         )
         topics = [FetchTopic(topic=partition.topic, partitions=[wanted])]
         request = FetchRequest(replica_id=DEBUGGING_REPLICA_ID, topics=topics)
-        response = await self._client.send(request, FetchResponse, FETCH_VERSION, _TIMEOUT_SECONDS)
+        return await self._client.send(request, FetchResponse, FETCH_VERSION, _TIMEOUT_SECONDS)
+
+    def _take(self, response: FetchResponse) -> bytes:
         for data in (each for topic in response.responses for each in topic.partitions):
             if data.error_code:
                 self.lacks_batches |= data.error_code in _LACKING
                 raise BrokerUnavailable(error_name(data.error_code))
             self.high_watermark = data.high_watermark
-            self.bounds = source_bounds(partition.log, data)
+            self.last_stable_offset = data.last_stable_offset
+            self.bounds = source_bounds(self._partition.log, data)
             return bytes(data.records or b"")
         return b""
 
     def _verified(self, data: bytes, offset: int, end: int) -> Batches:
-        log, replace_from, found = self._partition.log, self._partition.replace_from, Batches()
-        for at, size, magic in iter_batches(data):
-            if magic != 2 or not crc_ok(data, at, size):
+        found = Batches()
+        for at, header in iter_headers(data, offset):
+            is_old_format = header.magic < 2  # already verified, and only its last offset is exact
+            if not is_old_format and not crc_ok(data, at, header.size):
                 break
-            header = read_header(data, at)
-            if header.base_offset >= end:
+            if (header.last_offset if is_old_format else header.base_offset) >= end:
                 return found
-            # Only the log start offset can lie inside a batch. Either replica may not have
-            # truncated its diverging records yet.
-            is_common = self.in_sync and (
-                header.last_offset < log.high_watermark or replace_from is not None
-            )
-            epoch = log.leader_epochs.epoch_for_offset(header.last_offset)
-            if (
-                (header.base_offset < offset not in (log.log_start_offset, replace_from))
-                or header.next_offset > end
-                or not (is_common or header.leader_epoch == epoch)
-            ):
+            if not self._fits(header, offset, end):
                 raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"its batch at {offset} does not fit")
-            found.append((header, data[at : at + size]))
-            if (offset := header.next_offset) == end:
+            found.append((header, data[at : at + header.size]))
+            offset = header.next_offset
+            if offset == end:
                 break
         if not found:
             raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"it has no intact batch at {offset}")
         return found
+
+    def _fits(self, header: BatchHeader, offset: int, end: int) -> bool:
+        """Return whether a batch belongs into ``[offset, end)`` of the local log."""
+        log, replace_from = self._partition.log, self._partition.replace_from
+        may_start_inside_batch = offset in (log.log_start_offset, replace_from)
+        starts_too_early = header.base_offset < offset and not may_start_inside_batch
+        ends_too_late = header.next_offset > end
+        if starts_too_early or ends_too_late:
+            return False
+        is_committed = header.last_offset < log.high_watermark or replace_from is not None
+        if self.in_sync and is_committed:
+            return True
+        # Either replica may not have truncated its diverging records yet.
+        return header.leader_epoch == log.leader_epochs.epoch_for_offset(header.last_offset)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import KafkaError
+from kavka.replication.fetching.absence import Absences
 from kavka.replication.isr_writer import notify_controller
 from kavka.replication.partition import NO_LEADER, Partition
 from kavka.replication.repair.expired_head import skip_expired_head
@@ -20,6 +21,7 @@ from kavka.replication.repair.peer_reader import ConnectToBroker, NoIntactCopy, 
 from kavka.replication.repair.restore import Restore
 from kavka.replication.store.base import MetadataStore, StoreError
 from kavka.replication.store.retrying import SessionRetryingStore
+from kavka.replication.throttling import ReplicationThrottle
 from kavka.replication.unclean_start import state_after_loss, update_state
 from kavka.replication.znodes import StateNode
 from kavka.runtime.backoff import backoff
@@ -76,6 +78,8 @@ class Repairer:
         metadata: "MetadataCache",
         store: MetadataStore,
         connect: ConnectToBroker,
+        throttle: ReplicationThrottle,
+        absences: Absences,
         on_readable: "Callable[[Partition], None]",
         follow: "Callable[[Partition], None]",
     ) -> None:
@@ -84,6 +88,8 @@ class Repairer:
         self._metadata = metadata
         self._store = SessionRetryingStore(store)
         self._connect = connect
+        self._throttle = throttle
+        self._absences = absences
         self._on_readable = on_readable
         self._follow = follow
         self._now = asyncio.get_running_loop().time
@@ -185,6 +191,8 @@ class Repairer:
         try:
             await self._rebuild(repair, restore)
             partition.replace_from = None
+            partition.replaced_to = restore.decided_to
+            self._absences.begin_copy(partition.topic_partition)
             log.warning("Replaced an outdated log partition=%s", partition.topic_partition)
         finally:  # after a failure, the leader's next response shows what is needed now
             if partition.leader_id not in (NO_LEADER, partition.node_id) and not partition.deleted:
@@ -209,7 +217,7 @@ class Repairer:
         others = [each for each in partition.replicas if each != partition.node_id]
         turn = repair.rebuilds % max(len(others), 1)
         return [
-            PeerReader(partition, each, self._connect, in_sync=each in isr)
+            PeerReader(partition, each, self._connect, self._throttle, in_sync=each in isr)
             for each in sorted(others[turn:] + others[:turn], key=lambda each: each not in isr)
             if self._metadata.is_alive(each)
         ]

@@ -21,12 +21,11 @@ from typing import Final
 
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.replication.fetching.absence import admit
+from kavka.replication.fetching.deletions import hides_deletion, inherit_bounds, may_be_compacted
 from kavka.replication.partition import Partition
 from kavka.replication.repair.peer_reader import CHUNK, Batches, NoIntactCopy, PeerReader
 from kavka.storage.encryption.batches import OVERHEAD
 from kavka.storage.integrity.survey import Damage, read_around_errors
-from kavka.storage.log.compaction_bounds import Bounds
 from kavka.storage.log.damage import damage_in, save_damage
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment import Segment
@@ -61,6 +60,8 @@ class Restore:
         self._disk = logs.directories.disk_of(log.directory)
         self._exact: dict[int, tuple[PeerReader, int, int]] = {}
         """By the base offset of a damaged range: the replica and the offsets that fill it."""
+        self.decided_to = 0
+        """The last stable offset of the peer from which the log is replaced."""
         self.has_source = False
         """Whether another replica can serve batches that this one still cannot."""
 
@@ -202,6 +203,7 @@ class Restore:
         if not self._peers or not (peer := self._peers[0]).in_sync:
             raise NoIntactCopy("no in-sync replica is online")
         await peer.read(start := max(start, self._log.log_start_offset), start)
+        self.decided_to = peer.last_stable_offset
         return peer
 
     def _require_room(self, size: int) -> None:
@@ -214,12 +216,8 @@ class Restore:
         """Write the batches of all rolled segments to ``copy``, or more if the copy is whole."""
         log, damage = self._log, [found for _, found in self._damage()]
         end, offset = log.segments.last.base_offset, log.log_start_offset
-        bounds = [log.bounds.value, *(each.bounds for each in self._peers)]
-        was_compacted = log.config.compact or any(map(any, bounds))
-        if self._replace_from is not None or (
-            was_compacted and any(each.base_offset not in self._exact for each in damage)
-        ):
-            if log.bounds.value.purged_to > end:  # the active segment was copied with its gaps
+        if self._must_copy_whole(damage):
+            if log.bounds.value.complete_from > end:  # the active segment was copied with its gaps
                 end = log.high_watermark
             if self._replace_from is not None:
                 offset = self._replace_from
@@ -245,15 +243,23 @@ class Restore:
         old = [each for each in ranges if each.is_damaged or each.base_offset < replaced_to]
         await self._logs.truncated.keep(log, old, min(end, log.log_end_offset) - 1)
 
+    def _must_copy_whole(self, damage: list[Damage]) -> bool:
+        if self._replace_from is not None:
+            return True
+        has_compacted_peer = any(any(peer.bounds) for peer in self._peers)
+        was_compacted = may_be_compacted(self._log) or has_compacted_peer
+        has_exact_copies = all(each.base_offset in self._exact for each in damage)
+        return was_compacted and not has_exact_copies
+
     def _approve(self, copy: Log) -> None:
         self._require_wanted()
         log, end = self._log, self._whole_to
         if end is None:
-            copy.bounds.value = log.bounds.value
+            copy.bounds.inherit(log.bounds)
         elif log.log_end_offset > end:
-            if log.bounds.value.purged_to > end:
+            if log.bounds.value.complete_from > end:
                 raise NoIntactCopy("the newest records may lack tombstones for the copied ones")
-            copy.bounds.value = Bounds(*(min(each, end) for each in copy.bounds.value))
+            copy.bounds.truncate_to(end)
 
     async def _copy_whole(self, copy: Log, offset: int, end: int) -> None:
         log, peer = self._log, self._peers[0]
@@ -264,8 +270,9 @@ class Restore:
             if offset > log.log_end_offset and not copy.size:  # the leader has lost its head
                 truncate_fully(copy, min(offset, batches[0][0].base_offset))
             data = memoryview(b"".join(data for _, data in batches))
-            if not admit(copy, data, peer.bounds):
+            if hides_deletion(copy, data, peer.bounds, was_absent=False):
                 raise NoIntactCopy(f"broker {peer.broker_id} removed tombstones during the copy")
+            inherit_bounds(copy, data, peer.bounds)
             self._append(copy, data)
             offset = copy.log_end_offset
 

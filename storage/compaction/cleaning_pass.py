@@ -160,7 +160,7 @@ class CleaningPass:
         def update() -> None:
             if self.aborted.is_set():
                 raise CleaningAborted
-            bounds.value = Bounds(*map(max, bounds.value, least))
+            bounds.raise_to(least)
 
         on_loop(update)
         try:

@@ -51,6 +51,7 @@ class LogDirectory:
         "has_failed",
         "high_watermarks",
         "is_replaced",
+        "last_used_ms",
         "log_start_offsets",
         "lost_unsynced_writes",
         "may_be_snapshot",
@@ -67,6 +68,7 @@ class LogDirectory:
         self.offline: str | None = None
         self.meta: meta.Meta | None = None
         self.was_clean = False
+        self.last_used_ms: int | None = None  # when the previous broker process last wrote here
         self.lost_unsynced_writes = False
         """Whether a power loss, an I/O error or a remount may have lost unsynced writes."""
         self.is_replaced = False
@@ -111,6 +113,7 @@ class LogDirectory:
         try:
             self.meta = meta.read_meta(fs, path)
             self.was_clean = meta.was_clean_shutdown(fs, path)
+            self.last_used_ms = _last_used_ms(fs, path)
             self.is_replaced = self.meta is None
             remounted = False
             if mount_id is not None:
@@ -479,6 +482,13 @@ class LogDirectory:
         if self._lock is not None:
             self._lock.release()
             self._lock = None
+
+
+def _last_used_ms(fs: FileSystem, path: str) -> int | None:
+    """Return the time of the last checkpoint or shutdown, from files that Kafka writes too."""
+    names = (meta.META_PROPERTIES, HIGH_WATERMARKS, meta.CLEAN_SHUTDOWN)
+    found = (fs.stat(os.path.join(path, name)) for name in names)
+    return max((each.mtime_ms for each in found if each is not None), default=None)
 
 
 def _make(fs: FileSystem, path: str) -> None:

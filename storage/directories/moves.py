@@ -243,7 +243,7 @@ class LogDirMover:
     async def _run(self, move: LogDirMove) -> None:
         try:
             await self._copy(move)
-            move.future.bounds.value = move.current.bounds.value
+            move.future.bounds.inherit(move.current.bounds)
             self._swap(move)
         except (KafkaError, OSError) as error:
             log.error("Log directory move failed: %s partition=%s", error, move.topic_partition)
@@ -330,7 +330,7 @@ class LogDirMover:
             logs.directories.failed(target, error)
             current.health.go_offline(error, str(target.offline))
             raise
-        moved.bounds.value = future.bounds.value
+        moved.bounds.inherit(future.bounds)
         moved.restore_high_watermark(current.high_watermark)
         logs.replace(current, moved, target)
         try:
@@ -399,8 +399,8 @@ def _append(move: LogDirMove, chunks: list[_Chunk], contents: list[bytearray]) -
         if not size or move.future.log_end_offset > end_offset:  # no CRC covers an offset
             raise KafkaError(
                 ErrorCode.CORRUPT_MESSAGE,
-                f"{part.file.path} has a batch that is damaged or in an old message format, at or "
-                f"after offset {part.first_offset_hint} (byte {part.position})",
+                f"{part.file.path} has a batch that is damaged, at or after offset "
+                f"{part.first_offset_hint} (byte {part.position})",
             )
         if isinstance(part, EncryptedSlice):
             size += sum(OVERHEAD for _ in iter_batches(data))

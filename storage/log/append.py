@@ -8,6 +8,7 @@ from kavka.protocol.records.batch import (
     HeaderFields,
     header_fields,
     iter_batches,
+    named_header,
 )
 from kavka.protocol.records.crc import crc32c
 from kavka.protocol.topics import TopicPartition
@@ -46,6 +47,11 @@ AppendFields: TypeAlias = tuple[int, int, int, int, int, bool]
 """The fields of an :class:`AppendInfo` as a plain tuple, which is much faster to build and read."""
 
 
+def has_old_format(headers: list[HeaderFields]) -> bool:
+    """Return whether any of the headers belongs to a message in format 0 or 1."""
+    return any(named_header(each).magic < 2 for each in headers)
+
+
 def read_leader_batches(
     data: memoryview, next_offset: int, topic_partition: TopicPartition, max_epoch: int
 ) -> tuple[list[HeaderFields], int, int, int, int]:
@@ -63,8 +69,12 @@ def read_leader_batches(
     for position, size, magic in iter_batches(data):
         if magic == 2:
             header = header_fields(data, position)
-            base_offset, _, epoch, _, crc, _, delta, _, max_timestamp, _, _, _, _ = header
-        if magic != 2 or crc32c(data[position + CRC_START : position + size]) != crc:
+        else:
+            from kavka.protocol.records.replicated import legacy_header  # only Kafka's logs need it
+
+            header = legacy_header(data, position, size, next_offset)
+        base_offset, _, epoch, _, crc, _, delta, _, max_timestamp, _, _, _, _ = header
+        if magic == 2 and crc32c(data[position + CRC_START : position + size]) != crc:
             raise KafkaError(
                 ErrorCode.CORRUPT_MESSAGE,
                 f"corrupt batch for {topic_partition} at byte {position} of a Fetch response",

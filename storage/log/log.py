@@ -36,6 +36,7 @@ from kavka.storage.log.append import (
     AppendFields,
     AppendInfo,
     AppendOrigin,
+    has_old_format,
     read_leader_batches,
 )
 from kavka.storage.log.compaction_bounds import StoredBounds
@@ -372,6 +373,8 @@ class Log:
         )
         if not headers:
             return AppendInfo(offset, offset - 1, NO_TIMESTAMP, self.log_start_offset, 0)
+        if self.config.encryption_enable and has_old_format(headers):
+            return self._append_converted(data[:size])
         first, _, _, _, _, _, delta, _, _, _, _, _, _ = headers[0]
         last = end_offset - 1
         segment = self._segment_for(size, first, last, timestamp)
@@ -402,6 +405,13 @@ class Log:
             AppendInfo, (first, last, NO_TIMESTAMP, self.log_start_offset, size, False)
         )
 
+    def _append_converted(self, data: memoryview) -> AppendInfo:
+        """Append a leader's messages in format 2, because older formats cannot be encrypted."""
+        from kavka.protocol.records.replicated import in_format_2  # only Kafka's logs need it
+
+        converted = memoryview(in_format_2(data, self.log_end_offset))
+        return self.append_as_follower(converted)._replace(size=len(data))
+
     def _update_producer(
         self, segment: Segment, header: BatchHeader, first_offset: int, view: memoryview
     ) -> None:
@@ -428,8 +438,8 @@ class Log:
                 files.active.create()
                 self.unsynced.mark_new_entry()
                 write_topic_id(self.fs, self.directory, self.topic_id)
-                if self.config.compact and not any(self.bounds.value):
-                    self.bounds.try_save()
+                if self.config.compact:
+                    self.bounds.note_compacted()
             files.active.txn_index.preload()
             is_due = files.should_roll(size, timestamp, last, now_ms)
         segment = self.roll(now_ms, first) if is_due else files.active
@@ -707,8 +717,8 @@ class Log:
 
     def update_config(self, config: TopicConfig) -> None:
         """Apply a changed topic configuration."""
-        if config.compact and not (self.config.compact or any(self.bounds.value)) and self.size:
-            self.bounds.try_save()
+        if config.compact and not self.config.compact and self.size:
+            self.bounds.note_compacted()
         self.config = config
         self.files.configure(config)
         if self.on_config is not None:

@@ -517,6 +517,10 @@ class ProducerState:
         entry = self._entries.get(producer_id)
         return entry is not None and entry.txn_first_offset >= 0 and entry.epoch == epoch
 
+    def open_transactions(self) -> Iterable[tuple[int, int]]:
+        """Return the first offset and the producer id of each transaction that has no marker."""
+        return self._ongoing.items()
+
     def last_marker_offset(self, producer_id: int) -> int:
         """Return the offset of the producer's last marker since the log was loaded, or -1."""
         entry = self._entries.get(producer_id)

@@ -283,3 +283,35 @@ def test_the_console_says_that_it_cannot_ask_kafka(zookeeper: ZooKeeper, tmp_pat
         finally:
             cluster.kill()
     assert "if it runs Apache Kafka" in page and "security.protocol" not in page
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("version", ["0.9.0", "0.10.2"])
+def test_followers_copy_and_serve_kafkas_old_message_formats(mixed: Mixed, version: str) -> None:
+    ours = mixed.ours
+    ours.create(TOPIC, replica_assignment=[[KAFKA_ID, 1, 2]], message_format_version=version)
+    sent = []
+    for codec in ("none", "gzip", "snappy", "lz4", "none"):
+        producer = Producer({"bootstrap.servers": mixed.bootstrap, "compression.type": codec})
+        for count in (1, 20_000):
+            for _ in range(count):
+                sent.append(b"%d" % len(sent))
+                producer.produce(TOPIC, sent[-1], partition=0)
+            assert producer.flush(60) == 0
+    assert ours.isr(TOPIC) == {*OURS, KAFKA_ID}
+    assert log_bytes(ours[1].data_dir / f"{TOPIC}-0")[16] < 2
+    mixed.kill()
+    ours[1].kill()
+    ours[1].start()
+    ours.wait_for_brokers(OURS, 60)
+    received = []
+    with contextlib.closing(mixed.consumer(GROUP)) as consumer:
+        consumer.assign([TopicPartition(TOPIC, 0, 0)])
+
+        def has_all() -> bool:
+            received.extend(each.value() for each in consumer.consume(50_000, 0.5))
+            return len(received) >= len(sent)
+
+        wait_for("all records", has_all, 60)
+    assert received == sent
+    assert "damage" not in ours[1].log()

@@ -2,6 +2,7 @@
 
 import pytest
 
+from kavka.protocol.messages.k01_fetch import FetchResponse
 from kavka.protocol.messages.k48_describe_client_quotas import (
     DescribeClientQuotasRequest,
     DescribeClientQuotasResponse,
@@ -15,9 +16,10 @@ from kavka.protocol.messages.k49_alter_client_quotas import (
 )
 from kavka.protocol.records.batch import Record, build_batch
 from tests.cluster.kafka_cluster import Cluster, Member
+from tests.support import secured
 from tests.support.broker_process import wait_for
 from tests.support.kafka_process import zookeeper_tool
-from tests.support.wire import WireClient
+from tests.support.wire import WireClient, fetch_request
 from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
@@ -115,3 +117,25 @@ def test_a_starting_broker_loads_the_clusters_quotas(cluster: Cluster) -> None:
     assert cluster[3].stop() == 0
     cluster[3].start()
     assert throttle_ms(cluster[3], "x") > 0
+
+
+def test_only_a_fetch_with_cluster_action_escapes_client_quotas(zookeeper, tmp_path):
+    settings = {"quota.consumer.default": "1", "super.users": "User:ANONYMOUS;User:admin"}
+    cluster = Cluster(zookeeper, tmp_path, 0)
+    for number in (1, 2):
+        cluster.add(number, secured.settings(["alice"]) | settings)
+
+    def is_throttled(user, replica_id):
+        port = int(secured.sasl_address(cluster[1]).rpartition(":")[2])
+        request = fetch_request("nowhere", 0)
+        request.replica_id = replica_id
+        with WireClient(port, client_id=f"{user}{replica_id}") as client:
+            response = secured.log_in(client, user).call(request, FetchResponse, 11)
+        return response.throttle_time_ms > 0
+
+    try:
+        cluster.start()
+        assert [is_throttled("admin", each) for each in (-1, -2, 2)] == [True, False, False]
+        assert [is_throttled("alice", each) for each in (-1, -2, 2)] == [True, True, True]
+    finally:
+        cluster.stop()

@@ -8,10 +8,14 @@ are written, deleted and compacted, and random events happen. Then everything is
   about ``delete.retention.ms``.
 
 Damage hits one broker per schedule, and only records that another replica has intact.
+
+Some seeds have a tight quota for consumers. In some, the brokers send no compaction bounds, like
+Kafka and releases before 0.7.0.
 """
 
 import random
-from contextlib import suppress
+from contextlib import ExitStack, suppress
+from unittest import mock
 
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages import k44_incremental_alter_configs as k44
@@ -51,16 +55,27 @@ SETTINGS = {
     "replica.high.watermark.checkpoint.interval.ms": "500",
     "replication.quota.window.num": "2",
 }
+QUOTA = {"quota.consumer.default": "100"}
+TRAITS = ("quota", "no bounds")
+
+
+def config_change(name, value, resource):
+    configs = [k44.AlterableConfig(name=name, value=value)]
+    kind, owner = resource
+    change = k44.AlterConfigsResource(resource_type=kind, resource_name=owner, configs=configs)
+    return k44.IncrementalAlterConfigsRequest(resources=[change])
 
 
 class Run:
     """One cluster, and the schedules that its seed selects."""
 
-    def __init__(self, seed):
+    def __init__(self, seed, traits=()):
+        self.traits = traits
+        settings = SETTINGS | (QUOTA if "quota" in traits else {})
         self.rng = rng = random.Random(f"compacted {seed}")
         self.retention = rng.choice((SHORT_RETENTION, SHORT_RETENTION, DAY))
         self.cluster = Cluster(
-            seed=seed, log_cleaner_delete_retention_ms=str(self.retention * 1000), **SETTINGS
+            seed=seed, log_cleaner_delete_retention_ms=str(self.retention * 1000), **settings
         )
         self.world, self.nodes = self.cluster.world, self.cluster.nodes
         self.model, self.copies = Model(rng), CopyWatcher()
@@ -178,11 +193,8 @@ class Run:
 
     def _alter(self, name, value, resource=TOPIC):
         self._note(f"{name}={value}")
-        configs = [k44.AlterableConfig(name=name, value=value)]
-        kind, owner = resource
-        change = k44.AlterConfigsResource(resource_type=kind, resource_name=owner, configs=configs)
         self._ask_controller(
-            k44.IncrementalAlterConfigsRequest(resources=[change]),
+            config_change(name, value, resource),
             k44.IncrementalAlterConfigsResponse,
             lambda response: response.responses[0].error_code,
         )
@@ -302,9 +314,10 @@ class Run:
 
     def change_policy(self):
         if not self.lost_head:  # only compaction makes that damage
-            others = [
-                each for each in ("compact", "delete", "compact,delete") if each != self.policy
-            ]
+            policies = ["compact", "delete", "compact,delete"]
+            if "no bounds" in self.traits:  # nothing would tell a follower of earlier compaction
+                policies.remove("delete")
+            others = [each for each in policies if each != self.policy]
             self.policy = self.rng.choice(others)
             self._alter("cleanup.policy", self.policy)
 
@@ -481,7 +494,8 @@ class Run:
         return (
             f"schedule {self.schedules} at {self.world.now:.1f} s: {'; '.join(self.events)}\n"
             f"  cleanup.policy={self.policy}, delete.retention.ms={self.retention * 1000}, "
-            f"timestamps {self.age} s old; leader {state.leader}, ISR {list(state.isr)} of "
+            f"timestamps {self.age} s old, traits {self.traits}; "
+            f"leader {state.leader}, ISR {list(state.isr)} of "
             f"{self.replicas}; offsets {', '.join(logs)}"
         )
 
@@ -498,11 +512,18 @@ EVENTS = {
 """The weight of each event."""
 
 
-def simulate_compacted(seed, schedules=SCHEDULES):
-    """Run one seed, and return its ``SimulationResult``."""
+def simulate_compacted(seed, schedules=SCHEDULES, traits=None):
+    """Run one seed, and return its ``SimulationResult``. By default the seed selects the traits."""
+    if traits is None:
+        chance = random.Random(f"compacted traits {seed}")
+        traits = [each for each in TRAITS if chance.random() < 0.35]
     problem = None
-    with cleaning_in_steps():
-        run = Run(seed)
+    with cleaning_in_steps(), ExitStack() as patches:
+        if "no bounds" in traits:
+            patches.enter_context(
+                mock.patch("kavka.broker.fetch.reader.encode_bounds", lambda _: None)
+            )
+        run = Run(seed, traits)
         try:
             with run.copies.watching():
                 run.play(schedules)

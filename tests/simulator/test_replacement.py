@@ -9,117 +9,41 @@ from kavka.protocol.messages.k30007_describe_health import (
     DescribeHealthRequest,
     DescribeHealthResponse,
 )
-from kavka.protocol.records.batch import Record, build_batch
 from kavka.replication.repair.peer_reader import NoIntactCopy
 from kavka.replication.repair.restore import Restore
 from kavka.storage.log.compaction_bounds import StoredBounds
 from tests.simulator.cleaning import cleaning_in_steps
-from tests.simulator.cluster import TP, Cluster
-from tests.simulator.damage import overwrite, segment_files
-from tests.simulator.steps import kill, pass_time, start, state
+from tests.simulator.cluster import TP
+from tests.simulator.compacted_steps import (
+    HOME,
+    KEYS,
+    append,
+    assert_converges,
+    churn,
+    compacted,
+    configure,
+    copy_slowly,
+    delete_key,
+    has_live_keys,
+    miss_commit_marker,
+    miss_tombstone,
+    restart,
+    scrub,
+    spoil,
+    stored,
+    upgrade,
+    was_replaced,
+)
+from tests.simulator.damage import segment_files
+from tests.simulator.steps import kill, pass_time, start
 
 pytestmark = pytest.mark.simulator
-
-HOME = "/data/t-0"
-KEYS = [b"<live %02d>" % number for number in range(12)]
-TRANSACTION = {"producer_id": 7, "producer_epoch": 0, "transactional": True}
 
 
 @pytest.fixture(autouse=True)
 def cleaners():
     with cleaning_in_steps():
         yield
-
-
-def compacted(retention_ms=1000, age_ms=0, **settings):
-    """Return a cluster with a key to delete, followed by several segments of live keys."""
-    cluster = Cluster(
-        log_cleanup_policy="compact",
-        log_retention_ms="-1",
-        log_cleaner_enable="true",
-        log_cleaner_backoff_ms="400",
-        log_cleaner_min_cleanable_ratio="0.01",
-        log_cleaner_dedupe_buffer_size="2000000",
-        log_cleaner_delete_retention_ms=str(retention_ms),
-        replica_fetch_max_bytes="1500",
-        **settings,
-    )
-    cluster.age_ms = age_ms
-    append(cluster, (b"gone", b"<deleted>"), (b"stays", b"<neighbour>"))
-    for key in KEYS:
-        append(cluster, (key, bytes(1000)))
-    pass_time(cluster, 6)  # the high watermarks are checkpointed
-    return cluster
-
-
-def append(cluster, *pairs, **how):
-    node = cluster.nodes[state(cluster).leader]
-    now = node.clock.wall_ms() - cluster.age_ms
-    records = [Record(index, now, *pair) for index, pair in enumerate(pairs)]
-    batch = bytearray(build_batch(records, base_offset=0, **how))
-    node.process.loop.call_soon(node.process.broker.replicas.append_internal, *TP, batch)
-    pass_time(cluster, 0.05)
-
-
-def churn(cluster, rounds=12):
-    """Keep the cleaners busy, by default for longer than they keep tombstones."""
-    for _ in range(rounds):
-        append(cluster, (b"filler", bytes(2500)))
-        pass_time(cluster, 0.4)
-
-
-def delete_key(cluster):
-    append(cluster, (b"gone", None))
-    churn(cluster)
-
-
-def miss_tombstone(cluster, *numbers):
-    kill(cluster, *numbers)
-    delete_key(cluster)
-    assert b"gone" not in stored(cluster, state(cluster).leader)
-
-
-def stored(cluster, number):
-    return b"".join(file.content() for file in segment_files(cluster.nodes[number], TP))
-
-
-def has_live_keys(cluster, number):
-    return all(key in stored(cluster, number) for key in (*KEYS, b"<neighbour>"))
-
-
-def assert_converges(cluster, *numbers):
-    cluster.wait(lambda: cluster.isr() == set(numbers), 60)
-    churn(cluster, 4)
-    for number in numbers:
-        assert has_live_keys(cluster, number) and not cluster.log(number).is_damaged
-        assert b"<deleted>" not in stored(cluster, number)
-
-
-def was_replaced(cluster, number):
-    return any(name.startswith("truncated") for name in cluster.nodes[number].fs.listdir(HOME))
-
-
-def spoil(cluster, number, text):
-    file = next(e for e in segment_files(cluster.nodes[number], TP) if text in e.content())
-    overwrite(file, file.content().index(text), b"!")
-    if log := cluster.nodes[number].log(TP):
-        log.old_before = log.log_end_offset
-    return file
-
-
-def scrub(cluster, number):
-    process = cluster.nodes[number].process
-    process.loop.call_soon(process.broker.logs.scrubber.directories["/data"].request)
-
-
-def configure(cluster, overrides):
-    for node in cluster.nodes.values():
-        node.settings |= overrides
-
-
-def restart(cluster, number):
-    kill(cluster, number)
-    start(cluster, number)
 
 
 def no_room(*_):
@@ -287,17 +211,6 @@ def test_a_tombstone_is_not_missed_at_offsets_that_an_unclean_election_reused():
 # -- slow copies ----------------------------------------------------------------------------------
 
 
-def copy_slowly(cluster):
-    """Give broker 3 a new disk, and wait until it has the first batch again."""
-    node = cluster.nodes[3]
-    kill(cluster, 3)
-    node.replace_disk()
-    node.start()
-    cluster.wait(lambda: node.is_ready and b"<neighbour>" in stored(cluster, 3))
-    cluster.network.cut(1, 3)
-    assert not has_live_keys(cluster, 3)
-
-
 @pytest.mark.parametrize("event", ["none", "restart", "leader dies", "hold ends"])
 def test_a_copy_that_outlasts_delete_retention_ms_revives_no_key(event, monkeypatch):
     if event == "hold ends":
@@ -336,17 +249,6 @@ def test_a_new_copy_does_not_sync_its_bounds_on_the_event_loop(monkeypatch):
     assert syncs == [False]
 
 
-def upgrade(cluster, number):
-    """Restart a broker without its compaction bounds, and let it lead."""
-    kill(cluster, number)
-    cluster.nodes[number].fs.unlink(f"{HOME}/compaction-bounds")
-    cluster.nodes[number].settings["log.cleaner.enable"] = "false"
-    start(cluster, number)
-    cluster.wait(lambda: cluster.isr() == {1, 2, 3})
-    assert cluster.zookeeper.elect(cluster.tps)
-    cluster.wait(lambda: cluster.leads(number))
-
-
 def test_an_upgraded_leader_with_gaps_that_it_never_cleaned_is_copied_once():
     cluster = compacted(fast_failover_enable="false", zookeeper_session_timeout_ms="2000")
     delete_key(cluster)
@@ -376,24 +278,7 @@ def test_a_copy_does_not_continue_from_a_leader_whose_cleaner_was_further(is_upg
 
 
 def test_a_copy_that_missed_a_commit_marker_does_not_leave_the_transaction_open():
-    cluster = compacted(
-        fast_failover_enable="false",
-        zookeeper_session_timeout_ms="2000",
-        producer_id_expiration_ms="1000",
-        producer_id_expiration_check_interval_ms="500",
-    )
-    append(cluster, (b"txn", b"<superseded>"), base_sequence=0, **TRANSACTION)
-    for number in range(20):
-        append(cluster, (b"pad%d" % number, bytes(1000)))
-    append(cluster, (b"\0\0\0\1", bytes(6)), control=True, **TRANSACTION)
-    churn(cluster, 4)
-    kill(cluster, 3)
-    cluster.nodes[3].replace_disk()
-    cluster.nodes[3].start()
-    cluster.wait(lambda: cluster.nodes[3].is_ready and b"<superseded>" in stored(cluster, 3))
-    kill(cluster, 3)
-    append(cluster, (b"txn", b"new"))
-    churn(cluster, 20)
+    cluster = miss_commit_marker()
     start(cluster, 3)
     cluster.wait(lambda: cluster.isr() == {1, 2, 3})
     cluster.wait(lambda: cluster.log(3).last_stable_offset == cluster.log(1).log_end_offset)

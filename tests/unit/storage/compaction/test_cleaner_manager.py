@@ -306,7 +306,7 @@ def test_a_log_is_not_compacted_during_a_move(tmp_path: Path) -> None:
         manager.mover.move(A, next(each for each in manager.directories if each is not to).path)
         await until(lambda: manager.directory_of(A) is not to)
         moved = need(manager, A)
-        assert moved.bounds.value == bounds == (0, 100)
+        assert moved.bounds.value == bounds == (0, 100, 0)
         assert Path(moved.directory, "compaction-bounds").read_text() == "0 100\n"
 
     disks.run(work)

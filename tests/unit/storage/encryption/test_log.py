@@ -6,6 +6,8 @@ from pathlib import Path
 import pytest
 
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.records import legacy
+from kavka.protocol.records.batch import Record
 from kavka.protocol.records.crc import crc32c
 from kavka.storage.compaction.workers import ProcessWorker
 from kavka.storage.encryption.batches import CRC_OF_FORMAT
@@ -265,3 +267,16 @@ def test_a_full_disk_leaves_an_encrypted_log_intact(tmp_path: Path) -> None:
     fs.full = False
     fill(log, 1)
     assert len(read_values(log)) == 4
+
+
+@pytest.mark.parametrize("codec", range(4))
+@pytest.mark.parametrize("magic", [0, 1])
+def test_a_follower_encrypts_messages_in_old_formats(partition_dir, magic, codec):
+    sent = [Record(offset, 5 if magic else -1, b"key", b"secret") for offset in (0, 1, 4)]
+    data = legacy.build_message_set(sent, magic, codec=codec)
+    log = partition_dir.open()
+    assert log.append_as_follower(memoryview(data + data[:20])).size == len(data)
+    log.close()
+    log = partition_dir.open()
+    assert key_ids(log) == [OLD.id] and b"secret" not in content(partition_dir)
+    assert [each[:4] for each in records(log.read(0, 1 << 20, 5).view())] == [e[:4] for e in sent]

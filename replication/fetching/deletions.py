@@ -1,0 +1,111 @@
+"""The rules that keep a replica from missing tombstones and transaction markers (*deletions*).
+
+* A broker sends its log's compaction bounds to a replica that is behind, with the records.
+* That replica appends no gap that hides a deletion of its own records. Its log is replaced.
+* Where the bounds are unknown, a gap counts as hiding one only after a long absence
+  (``absence.py``). Otherwise the replica continues, as Kafka's would.
+* Log cleaners keep deletions while a replica copies, so that a slow copy ends.
+"""
+
+from typing import Final
+
+from kavka.protocol.messages.k01_fetch import PartitionData
+from kavka.protocol.records.replicated import iter_headers
+from kavka.storage.log.compaction_bounds import Bounds
+from kavka.storage.log.log import Log
+from kavka.storage.log.txn_index import AbortedTxn
+
+_NO_PRODUCERS: Final = (-1, -2, -3)  # one id for each bound; 0.7.0 has the first two
+
+
+def may_be_compacted(log: Log) -> bool:
+    """Return whether a log is compacted, or was under an earlier ``cleanup.policy``."""
+    return log.config.compact or any(log.bounds.value)
+
+
+def encode_bounds(log: Log) -> list[AbortedTxn] | None:
+    """Return a log's bounds as aborted transactions, which Kafka's replicas and ours ignore.
+
+    Replicas fetch with the version of Kafka 2.3, which has no tagged fields.
+    """
+    if not may_be_compacted(log):
+        return None
+    return [AbortedTxn(*each, 0, 0) for each in zip(_NO_PRODUCERS, log.bounds.value, strict=True)]
+
+
+def source_bounds(log: Log, data: PartitionData) -> Bounds:
+    """Return the bounds of the replica that sent ``data``."""
+    sent = {each.producer_id: each.first_offset for each in data.aborted_transactions or ()}
+    if not sent and may_be_compacted(log):
+        return Bounds(unknown_to=data.high_watermark)
+    return Bounds(*(sent.get(each, 0) for each in _NO_PRODUCERS))
+
+
+def hides_deletion(log: Log, records: memoryview, source: Bounds, *, was_absent: bool) -> bool:
+    """Return whether ``records`` cannot continue the log, because they lack a deletion for it.
+
+    A replica ``was_absent`` if it has been behind for longer than ``delete.retention.ms``.
+    """
+    own = log.bounds.value
+    if not log.size:  # there is nothing to delete
+        return False
+    if source == own:  # the source has not changed since this copy began
+        return False
+    suspect_to = source.complete_from if was_absent else source.purged_to
+    return _has_gap(log, records, own.clean_to, suspect_to)
+
+
+def inherit_bounds(log: Log, records: memoryview, source: Bounds) -> None:
+    """Store the bounds that the log will have with ``records``. Raises KafkaError."""
+    own = log.bounds.value
+    if source == own:
+        return
+    with log.health.during("store the compaction bounds of"):
+        if log.size:
+            has_gap = _has_gap(log, records, own.unknown_to, source.unknown_to)
+            log.bounds.continue_copy(source, log.log_end_offset, has_unknown_gap=has_gap)
+        else:
+            # A new disk starts many copies at once. If this file is lost, its bounds are unknown.
+            is_new = log.config.compact and not log.segments.last.exists
+            log.bounds.begin_copy(source, sync=not is_new)
+
+
+def _has_gap(log: Log, records: memoryview, first: int, end: int) -> bool:
+    """Return whether the records that follow the log may lack one in ``[first, end)``."""
+    offset = log.log_end_offset
+    if max(first, offset) >= end:
+        return False
+    for _, header in iter_headers(records, offset):
+        if offset >= end:
+            break
+        lacks_records = header.records_count < header.next_offset - offset
+        if lacks_records and header.next_offset > first:
+            return True
+        offset = header.next_offset
+    return False
+
+
+def lacks_marker(log: Log, records: memoryview, data: PartitionData, copied_to: int) -> bool:
+    """Return whether a follower would catch up with a transaction open that its leader has ended.
+
+    The bounds cannot show this: a commit marker goes once later records supersede those before it.
+    Call this before appending ``records``, because a follower that has caught up joins the ISR.
+    Transactions below ``copied_to`` came with a replacement, so another would not end them.
+    """
+    compacted_to = max(log.bounds.value)
+    ended = range(copied_to, min(data.last_stable_offset, compacted_to))
+    if log.last_stable_offset >= ended.stop:
+        return False
+    unended = {
+        producer_id
+        for first_offset, producer_id in log.producers.open_transactions()
+        if max(first_offset, log.log_start_offset) in ended
+    }
+    if not unended:
+        return False
+    end = log.log_end_offset
+    for _, header in iter_headers(records, end):
+        end = header.next_offset
+        if header.is_control and header.records_count:
+            unended.discard(header.producer_id)
+    return bool(unended) and end >= data.high_watermark
