@@ -25,6 +25,7 @@ from kavka.broker.cluster.recovery.plan import (
     partition_of,
     plan_recovery,
 )
+from kavka.broker.cluster.recovery.safeguards import Overrides, Safeguards, plan_safeguards
 from kavka.broker.cluster.recovery.survey import Machine, Survey, survey_disks
 from kavka.broker.cluster.standalone_migration import write_nodes
 from kavka.broker.coordination import internal_topics
@@ -35,6 +36,7 @@ from kavka.protocol.messages.k30012_append_schemas import TOPIC as SCHEMAS_TOPIC
 from kavka.protocol.topics import INTERNAL_TOPICS
 from kavka.replication import registration, rollback, znodes
 from kavka.replication.controller.elections import NO_LEADER
+from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.store.base import MetadataStore, NoNode, StoreError
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.stored_metadata import read_topic_nodes
@@ -202,9 +204,20 @@ class _Recovery:
             await self._delete_tree(znodes.config_path("topics", name))
             await self._delete_tree(znodes.topic_path(name))
         controller_epoch = int(await self._data(znodes.CONTROLLER_EPOCH) or 0)
-        compacts = await self._compacts_by_default()
+        broker_configs = await self._all_overrides("brokers")
+        topic_configs = await self._all_overrides("topics")
+        kept = {name: topic_configs.get(name, {}) for name, t in plan.topics.items() if t.is_stored}
+        safeguards = plan_safeguards(surveys, broker_configs, kept)
+        compacts = self._compacts_by_default(broker_configs)
         for name, topic in plan.topics.items():
-            await self._write_topic(name, topic, controller_epoch, compacts)
+            before = kept.get(name, {})
+            configs = self._safe_configs(name, before, compacts)
+            if name in safeguards.encrypted_topics:
+                configs["encryption.enable"] = "true"
+            for line in self._describe(name, topic, before, configs):
+                self._say(line)
+            await self._write_topic(name, topic, controller_epoch, configs)
+        await self._write_brokers(broker_configs, safeguards)
         await self._write_diverged(plan)
         await self._skip_used_ids(surveys)
         for broker_id in sorted(self._brokers):  # an old history would vouch for old copies
@@ -255,21 +268,29 @@ class _Recovery:
             if int(name.partition("-")[0]) in self._brokers:
                 await self._delete_tree(f"{znodes.STALE_REPLICAS}/{name}")
 
-    async def _compacts_by_default(self) -> bool:
-        policies = list(self._config.get_list("log.cleanup.policy"))
-        for name in await self._children(f"{znodes.CONFIG}/brokers"):
-            overrides = await self._overrides(znodes.config_path("brokers", name))
-            policies.append(overrides.get("log.cleanup.policy", ""))
+    def _compacts_by_default(self, broker_configs: Overrides) -> bool:
+        policies = self._config.get_list("log.cleanup.policy")
+        policies += [each.get("log.cleanup.policy", "") for each in broker_configs.values()]
         return any("compact" in policy for policy in policies)
 
+    async def _write_brokers(self, before: Overrides, safeguards: Safeguards) -> None:
+        for name, changes in sorted(safeguards.brokers.items()):
+            body = znodes.encode_config({**before.get(name, {}), **changes})
+            await write_nodes(self._store, [(znodes.config_path("brokers", name), body)])
+            is_default = name == znodes.DEFAULT_ENTITY
+            subject = "all brokers" if is_default else f"broker {name}"
+            option = "--entity-type brokers --entity-default" if is_default else f"--broker {name}"
+            for key, value in changes.items():
+                self._say(
+                    f"Set {key}={value} for {subject}, to protect the records. Once all configs "
+                    f"are set again, undo it with: kavka configs alter {option} "
+                    f"--delete-config {key}"
+                )
+
     async def _write_topic(
-        self, name: str, topic: TopicPlan, controller_epoch: int, compacts: bool
+        self, name: str, topic: TopicPlan, controller_epoch: int, configs: Mapping[str, str]
     ) -> None:
         config_path = znodes.config_path("topics", name)
-        before = await self._overrides(config_path) if topic.is_stored else {}
-        configs = self._safe_configs(name, before, compacts)
-        for line in self._describe(name, topic, before, configs):
-            self._say(line)
         if not topic.is_stored:
             await self._delete_tree(znodes.topic_path(name))
         assignment = {index: each.replicas for index, each in enumerate(topic.partitions)}
@@ -303,6 +324,8 @@ class _Recovery:
         yield f"{origin} topic {name}: partitions {count}, replication factor {factors}."
         if replaced := [f"{key}={value}" for key, value in before.items() if configs[key] != value]:
             yield f"  The backup had {', '.join(replaced)}."
+        if configs.get("encryption.enable") != before.get("encryption.enable"):
+            yield "  Its latest records are encrypted, so it has encryption.enable=true."
         for index, each in enumerate(topic.partitions):
             if each.end is None and self._brokers.isdisjoint(each.isr):
                 yield f"  Partition {index} stays offline without broker {_listed(each.isr)}."
@@ -358,8 +381,8 @@ class _Recovery:
         except NoNode:
             return b""
 
-    async def _overrides(self, path: str) -> dict[str, str]:
-        return znodes.decode_config(path, await self._data(path))
+    async def _all_overrides(self, kind: znodes.EntityType) -> Overrides:
+        return await OverrideStore(self._store, self._clock).read_all(kind)
 
     async def _children(self, path: str) -> list[str]:
         try:
@@ -383,6 +406,11 @@ def _summary(topics: int, was_wiped: bool) -> Iterator[str]:
     yield (
         "Not recovered: topic and broker configs, users, ACLs, quotas, delegation tokens and the "
         f"console's settings. They are {'gone' if was_wiped else 'as in the backup'}."
+    )
+    yield (
+        "That includes the listeners' allowed users and addresses, public access, uploaded "
+        "certificates, and encryption of topics that are empty or new. Keep clients away until "
+        "you have set those again, or put them into the brokers' files before the start."
     )
     yield (
         "So that no records are deleted, topics now have "

@@ -51,13 +51,17 @@ class Copy(NamedTuple):
 
 
 class Survey(NamedTuple):
-    """The contents of one broker's disks."""
+    """The contents of one broker's disks, and what its file says about keeping them."""
 
     broker_id: int
     cluster_id: str
     change_count: int
     highest_producer_id: int
     copies: tuple[Copy, ...]
+    deletes_when_full: bool = True  # capacity.policy=time_base; surveys before 0.8.0 do not say
+    has_key: bool = False
+    encrypts_by_default: bool = False
+    encrypted_topics: tuple[str, ...] = ()  # those whose latest records are encrypted
 
     def encode(self) -> bytes:
         return zlib.compress(json.dumps(self).encode())
@@ -66,14 +70,14 @@ class Survey(NamedTuple):
     def decode(cls, data: bytes) -> "Survey":
         """Decode the result of ``encode``. Raises ValueError."""
         try:
-            survey = cls._make(json.loads(zlib.decompress(data)))
+            survey = cls(*json.loads(zlib.decompress(data)))
             copies = tuple(
                 copy._replace(epochs=tuple(map(Epoch._make, copy.epochs)))
                 for copy in map(Copy._make, survey.copies)
             )
         except (zlib.error, TypeError) as error:
             raise ValueError(str(error)) from None
-        return survey._replace(copies=copies)
+        return survey._replace(copies=copies, encrypted_topics=tuple(survey.encrypted_topics))
 
 
 class Machine(Protocol):
@@ -123,13 +127,23 @@ async def _survey(logs: LogManager, config: BrokerConfig, fs: FileSystem) -> Sur
     if reasons := directories.offline_reasons():
         raise LogDirectoryError(f"{reasons}; repair it, or remove it from log.dirs")
     producer_ids = (entry.producer_id for each in logs for entry in each.producers.entries())
+    encrypted = {each.topic_partition.topic for each in logs if _ends_encrypted(each)}
     return Survey(
         owner.broker_id,
         owner.cluster_id,
         directories.change_count,
         max((each for each in producer_ids if each < MAX_TRUSTED_ID), default=-1),
         tuple(_describe(each, owner.broker_id, fs) for each in logs),
+        deletes_when_full=config.get_str("capacity.policy") == "time_base",
+        has_key=len(logs.key_manager.keys) > 0,
+        encrypts_by_default=config.get_bool("log.encryption.enable"),
+        encrypted_topics=tuple(sorted(encrypted)),
     )
+
+
+def _ends_encrypted(log: Log) -> bool:
+    written = [each for each in log.segments if each.size]
+    return bool(written) and written[-1].may_be_encrypted and bool(written[-1].key_id)
 
 
 def _describe(log: Log, broker_id: int, fs: FileSystem) -> Copy:

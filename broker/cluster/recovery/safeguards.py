@@ -1,0 +1,58 @@
+"""The settings that keep a recovered cluster from deleting or decrypting records. No I/O."""
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
+
+from kavka.broker.cluster.recovery.survey import Survey
+from kavka.replication.znodes import DEFAULT_ENTITY
+from kavka.storage.directories.key_manager import ENABLE
+
+_POLICY: Final = "capacity.policy"
+
+Overrides = Mapping[str, Mapping[str, str]]
+"""Dynamic settings by the name of a broker entity or a topic."""
+
+
+class Safeguards(NamedTuple):
+    """The dynamic settings to add."""
+
+    brokers: Overrides
+    encrypted_topics: frozenset[str]
+
+
+def plan_safeguards(surveys: Sequence[Survey], brokers: Overrides, topics: Overrides) -> Safeguards:
+    """Return the safeguards, given the settings that ZooKeeper still has.
+
+    They are added only where needed, because they hide later changes of the brokers' files.
+    """
+    changes: defaultdict[str, dict[str, str]] = defaultdict(dict)
+    # A raised budget may be lost, and so may the cleanup.policy for which a topic was spared.
+    deleting = [name for name in brokers if brokers[name].get(_POLICY, "").strip() == "time_base"]
+    if any(each.deletes_when_full for each in surveys):
+        deleting.append(DEFAULT_ENTITY)
+    for name in deleting:
+        changes[name][_POLICY] = "produce_reject"
+
+    without_key = {copy.topic for each in surveys if not each.has_key for copy in each.copies}
+    encrypted = set()
+    for survey in surveys:
+        for topic in survey.encrypted_topics:
+            if _stays_encrypted(survey, brokers, topics.get(topic, {})):
+                continue
+            if topic in without_key:  # a topic config would stop those replicas
+                changes[str(survey.broker_id)][ENABLE] = "true"
+            else:
+                encrypted.add(topic)
+    return Safeguards(dict(changes), frozenset(encrypted))
+
+
+def _stays_encrypted(survey: Survey, brokers: Overrides, topic: Mapping[str, str]) -> bool:
+    by_precedence = (
+        topic.get("encryption.enable"),
+        brokers.get(str(survey.broker_id), {}).get(ENABLE),
+        brokers.get(DEFAULT_ENTITY, {}).get(ENABLE),
+    )
+    for value in filter(None, by_precedence):
+        return value.strip().lower() == "true"
+    return survey.encrypts_by_default
