@@ -11,7 +11,6 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from kavka.audit.log import audit_automatic_deletion
-from kavka.broker.config_admin import BrokerOverrides
 from kavka.broker.context import Broker
 from kavka.broker.network.listener_registration import ListenerRegistration
 from kavka.broker.network.socket_server import SocketServer
@@ -99,6 +98,7 @@ class Assembly:
         quotas = await self._load_overrides(
             override_store, network, authentication, metadata, node_id
         )
+        await startup.apply_overrides(store, override_store, node_id)
         authorizer = await open_authorizer(
             self.config, store, self.clock, self.world.chance, self._teardown
         )
@@ -270,14 +270,12 @@ class Assembly:
         metadata: MetadataCache,
         node_id: int,
     ) -> QuotaManager:
-        """Load the dynamic broker configs, the users and the quotas, and follow their changes."""
-        overrides = BrokerOverrides(self.config, node_id, override_store)
+        """Load the dynamic configs, the users and the quotas, and follow their changes."""
         quotas = QuotaManager(self.config, self.clock, node_id, metadata, override_store)
         quotas.limit_connections(network.admission)
         authentication.watch_users(override_store, network.manager.connections)
         await override_store.start()
         self._teardown.push_async_callback(override_store.stop)
-        await overrides.renew_secrets()
         return quotas
 
     def _peers(self, tls: TlsReloader, node_id: int) -> "Peers | None":

@@ -1,4 +1,4 @@
-"""Dynamic configs of topics, groups and brokers (KIP-226): describing, altering and applying them.
+"""Dynamic configs of topics, groups and brokers (KIP-226): describing and altering them.
 
 ``ConfigAdmin`` implements DescribeConfigs, AlterConfigs, IncrementalAlterConfigs and the configs in
 a CreateTopics response, including sources, synonyms and sensitive values. Dynamic configs
@@ -14,13 +14,14 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from kavka.broker.config_changes import AlterConfigOp, ConfigChange, ConfigResourceType, apply
 from kavka.broker.security import stored_secrets
-from kavka.config import dynamic, topic
+from kavka.config import dynamic, listener_overrides, topic
 from kavka.config.limits import (
     CONFIG_CHARACTERS_MAX,
     GROUP_CONFIG_ID_CHARACTERS_MAX,
     GROUPS_WITH_CONFIGS_MAX,
     STRING_BYTES_MAX,
 )
+from kavka.config.listeners import LISTENER_SETTINGS
 from kavka.config.options import (
     BROKER_OPTIONS,
     DYNAMIC_ONLY_OPTIONS,
@@ -52,60 +53,6 @@ if TYPE_CHECKING:
 log = get_logger("kavka.configs")
 
 _ClusterCheck = Callable[[], Awaitable[str | None]]
-
-
-def _warn_of_ignored(overrides: Mapping[str, str], previous: Mapping[str, str]) -> None:
-    if names := dynamic.newly_ignored(overrides, previous):
-        log.warning(
-            "Ignored dynamic settings that are unknown or have no effect in Kavka names=%.1000s",
-            ",".join(names),
-        )
-
-
-class BrokerOverrides:
-    """The component that applies cluster-wide and per-broker dynamic configs to this broker.
-
-    This object subscribes to the store of dynamic configs. Create the object before that store
-    loads, so that no stored config is missed.
-    """
-
-    def __init__(self, config: "BrokerConfig", node_id: int, store: "OverrideStore") -> None:
-        self._config = config
-        self._node_id = node_id
-        self._store = store
-        self._secrets_are_old = False
-        store.subscribe("brokers", self._changed)
-
-    def _changed(self, name: str, overrides: Mapping[str, str]) -> None:
-        if name == DEFAULT_ENTITY:
-            _warn_of_ignored(overrides, self._config.dynamic_default)
-            self._config.set_dynamic_default(overrides)
-        elif name == str(self._node_id):
-            # imported late: most brokers have none
-            from kavka.broker.security import stored_secrets
-
-            decrypted, self._secrets_are_old = stored_secrets.decrypt_secrets(
-                self._config, overrides
-            )
-            _warn_of_ignored(decrypted, self._config.dynamic_broker)
-            self._config.set_dynamic_broker(decrypted)
-
-    async def renew_secrets(self) -> None:
-        """Re-encrypt stored passwords with the current ``password.encoder.secret``.
-
-        Does nothing unless one of this broker's dynamic configs could only be decrypted with
-        ``password.encoder.old.secret``. Raises StoreError.
-        """
-        if self._secrets_are_old:
-            from kavka.broker.security import stored_secrets
-
-            entity = str(self._node_id)
-            stored = await self._store.read("brokers", entity)
-            decrypted, _ = stored_secrets.decrypt_secrets(self._config, stored)
-            # Keep values that could not be decrypted: the operator may still have their secret.
-            renewed = {**stored, **stored_secrets.encrypt_secrets(self._config, decrypted)}
-            await self._store.alter("brokers", entity, renewed)
-            log.info("Re-encrypted secrets with password.encoder.secret broker=%s", entity)
 
 
 class ConfigSource(IntEnum):
@@ -180,13 +127,15 @@ class ConfigAdmin:
         keys: "KeyManager | None" = None,
         missing_keys: _ClusterCheck | None = None,
         missing_dead_letters: _ClusterCheck | None = None,
+        record_listeners: Callable[[Mapping[str, str]], Awaitable[None]] | None = None,
     ) -> None:
         """Create the component.
 
         Without ``listeners`` and ``keys``, changes of listeners and encryption keys are stored
         unchecked. ``missing_keys`` returns None if every broker of the cluster supports encryption,
         and otherwise the reason why a broker cannot encrypt. ``missing_dead_letters`` does the
-        same for dead-letter queues.
+        same for dead-letter queues. ``record_listeners`` is called with this broker's configs
+        before a change of its listeners is stored.
         """
         self._config = config
         self._node_id = node_id
@@ -198,6 +147,7 @@ class ConfigAdmin:
         self._keys = keys
         self._missing_keys = missing_keys
         self._missing_dead_letters = missing_dead_letters
+        self._record_listeners = record_listeners
 
     # -- describe --------------------------------------------------------------------------
 
@@ -418,16 +368,26 @@ class ConfigAdmin:
         async with self._altering:
             # This API repeats every setting, so only a request without a change asks for a reload.
             named = overrides if overrides == self._config.dynamic_broker else ()
-            await self._replace_broker(name, overrides, named, validate_only)
+            await self._replace_broker(name, overrides, named, validate_only, {})
 
     async def _replace_broker(
-        self, name: str, overrides: Mapping[str, str], named: Collection[str], validate_only: bool
+        self,
+        name: str,
+        overrides: Mapping[str, str],
+        named: Collection[str],
+        validate_only: bool,
+        unreadable: Mapping[str, str],
     ) -> None:
+        """Validate and store a broker's configs. The ``unreadable`` secrets stay as they are."""
         per_broker = self._is_this_broker(name, "")
         rebinding = None
         try:
-            changed = dynamic.validate(self._config, overrides, per_broker)
-            stored = stored_secrets.encrypt_secrets(self._config, overrides)
+            usable = dynamic.without_rejected(self._config, overrides, per_broker, named)
+            changed = dynamic.validate(self._config, usable, per_broker)
+            sets_listeners = per_broker and self._sets_listeners(usable, named)
+            if sets_listeners:
+                overrides = listener_overrides.without_leftovers(self._config, overrides)
+            stored = {**unreadable, **stored_secrets.encrypt_secrets(self._config, overrides)}
             if self._keys is not None:
                 await self._keys.prepare(changed, validate_only=validate_only)
             if not per_broker and changed.get_bool(ENABLE) and not self._config.get_bool(ENABLE):
@@ -445,7 +405,12 @@ class ConfigAdmin:
         try:
             if not validate_only:
                 entity = str(self._node_id) if per_broker else DEFAULT_ENTITY
+                if sets_listeners and self._record_listeners is not None:
+                    async with store_timeout():
+                        await self._record_listeners(overrides)
                 await self._write("brokers", entity, stored)
+        except StoreError as error:
+            raise store_failure(error) from None
         finally:
             if rebinding is not None:
                 rebinding.abandon()
@@ -453,6 +418,12 @@ class ConfigAdmin:
             if not validate_only:
                 self._listeners.reload_stores(named)
             await self._listeners.settled()
+
+    def _sets_listeners(self, overrides: Mapping[str, str], named: Collection[str]) -> bool:
+        current = self._config.dynamic_broker
+        return any(
+            name in named or overrides.get(name) != current.get(name) for name in LISTENER_SETTINGS
+        )
 
     async def _require(self, check: _ClusterCheck | None, code: ErrorCode) -> None:
         """Raise KafkaError if ``check`` finds that a broker of the cluster lacks a feature."""
@@ -495,12 +466,13 @@ class ConfigAdmin:
             return
         entity = str(self._node_id) if self._is_this_broker(name, "") else DEFAULT_ENTITY
         async with self._altering:
-            overrides, _ = stored_secrets.decrypt_secrets(
-                self._config, await self._read("brokers", entity)
-            )
+            stored = await self._read("brokers", entity)
+            overrides, _ = stored_secrets.decrypt_secrets(self._config, stored)
+            unreadable = {key: stored[key] for key in stored.keys() - overrides - counts.keys()}
             for change in changes:
                 apply(change, overrides, kind)
-            await self._replace_broker(name, overrides, counts.keys() & overrides, validate_only)
+            named = counts.keys() & overrides
+            await self._replace_broker(name, overrides, named, validate_only, unreadable)
 
     async def _alter_group(
         self, group_id: str, changes: Sequence[ConfigChange], *, replace: bool, validate_only: bool

@@ -209,6 +209,7 @@ class Broker:
         """The component that describes and alters configs."""
         if self._config_admin is None:
             from kavka.broker.config_admin import ConfigAdmin
+            from kavka.broker.inheritance.listener_base import record
 
             self._config_admin = ConfigAdmin(
                 self.config,
@@ -219,6 +220,7 @@ class Broker:
                 keys=self.logs.key_manager,
                 missing_keys=partial(registration.missing_keys, self.store),
                 missing_dead_letters=partial(registration.missing_dead_letters, self.store),
+                record_listeners=partial(record, self.store, self.node_id, self.config),
             )
         return self._config_admin
 

@@ -8,7 +8,7 @@
 4. Set stray logs aside, and leave the ISRs of the replicas that may have lost writes.
 5. Begin a new generation. This erases the evidence of a loss, so it must follow step 4.
 6. Start counting metadata changes, for step 1 of the next start.
-7. Listen and register. From here on the broker can be elected.
+7. Store the inherited settings, listen and register. From here on the broker can be elected.
 8. Serve clients, once the controller has sent the metadata and the replicas are open.
 
 A standalone broker has no ZooKeeper and no other replicas. It too handles a loss before it erases
@@ -21,12 +21,16 @@ import os
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from kavka.broker.broker_overrides import BrokerOverrides
 from kavka.broker.context import Broker
+from kavka.broker.inheritance.service import InheritedSettings
 from kavka.config.volumes import STORE_FILE, main_directory, store_directories
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC
 from kavka.replication import registration
+from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.controller_inbox import DeletionSyncChannel
 from kavka.replication.store.base import MetadataStore
+from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 from kavka.storage.directories.meta import LogDirectoryError
@@ -57,7 +61,13 @@ def store_directory(config: "BrokerConfig", logs: LogManager) -> str:
 
 
 class Startup:
-    """The start of one broker. Call ``identify``, then ``start_standalone`` or ``join_cluster``."""
+    """The start of one broker.
+
+    Call ``identify`` and ``apply_overrides``, and then ``start_standalone`` or ``join_cluster``.
+    """
+
+    _inherited: InheritedSettings
+    _overrides: BrokerOverrides
 
     def __init__(
         self,
@@ -70,11 +80,20 @@ class Startup:
         self._world = world
         self._teardown = teardown
         self._failed = failed
+        self._has_new_disk = False
+        self._first_id: int | None = None  # of the machine's first broker, if this is another
 
     async def identify(
         self, store: MetadataStore, logs: LogManager, node_id: int | None
     ) -> tuple[str, int]:
         """Check the store, record the cluster id and the broker id on disk, and return both."""
+        self._has_new_disk = logs.directories.owner is None
+        if self._config.get_str("brokers.per.machine") != "1":
+            from kavka.broker.inheritance.machine import first_broker
+
+            self._first_id = await first_broker(
+                self._config, self._world.disk, SessionRetryingStore(store), wait=self._has_new_disk
+            )
         if not self._config.embedded:
             from kavka.replication.rollback import require_current
 
@@ -88,12 +107,28 @@ class Startup:
         logs.directories.claim(node_id, cluster_id)
         return cluster_id, node_id
 
+    async def apply_overrides(
+        self, store: MetadataStore, loaded: OverrideStore, node_id: int
+    ) -> None:
+        """Apply the broker's dynamic configs, including those that it inherits at this start."""
+        config = self._config
+        self._inherited = InheritedSettings(config, node_id, SessionRetryingStore(store), loaded)
+        self._teardown.callback(self._inherited.close)
+        await self._inherited.plan(self._first_id, has_new_disk=self._has_new_disk)
+        self._overrides = BrokerOverrides(config, node_id, loaded, self._inherited.apply)
+        self._overrides.load()
+
+    async def _save_overrides(self) -> None:
+        await self._inherited.save()
+        await self._overrides.renew_secrets()
+
     async def start_standalone(self, broker: Broker, inbox: DeletionSyncChannel) -> None:
         """Register the broker, start its controller, and accept clients."""
         directories, current = broker.logs.directories, broker.listeners.registration
         if directories.lost_unsynced_writes:  # no other replica has the lost records
             await _start_new_leader_epochs(broker)
         await directories.clear_data_loss()
+        await self._save_overrides()
         await registration.register(broker.store, broker.node_id, current(), broker.clock.wall_ms())
         await broker.controller.start()
         await _start_coordinators(broker, inbox)
@@ -122,6 +157,7 @@ class Startup:
         self._teardown.callback(start_restarting(heads.watch).cancel)
         if broker.rollback is not None and not self._failed.is_set():
             await broker.rollback.start()
+        await self._save_overrides()
         # if elected controller, this broker would drop others from the ISR
         if self._failed.is_set():
             raise LogDirectoryError(directories.offline_reasons())

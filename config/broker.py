@@ -1,11 +1,13 @@
 """A broker's configuration: defaults, static settings and dynamic overrides."""
 
 import logging
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from typing import Final, TypeAlias
 
-from kavka.config import checks, kafka_defaults, profiles
+from kavka.config import checks, conflicts, kafka_defaults, profiles
 from kavka.config.broker_values import BrokerValues
+from kavka.config.conflicts import Layers, Rejected
 from kavka.config.option import LONG_MAX, ConfigError, Dynamic, UnknownOptionError, Value
 from kavka.config.options import (
     BROKER_OPTIONS,
@@ -53,13 +55,15 @@ class BrokerConfig(BrokerValues):
     The constructor raises ConfigError for an unknown name, an invalid value or a conflict.
     """
 
-    __slots__ = ("_replaced", "_subscribers", "image_defaults")
+    __slots__ = ("_replaced", "_subscribers", "image_defaults", "rejected")
 
     def __init__(self, static: Mapping[str, str] | None = None) -> None:
         self.static = dict(static or {})
         self.image_defaults: frozenset[str] = frozenset()  # names in static that no user has set
         self.dynamic_default = {}
         self.dynamic_broker = {}
+        self.closing = {}
+        self.rejected: list[Rejected] = []  # the stored settings that are not in effect
         self.defaults = dict(_DEFAULTS)
         if kafka_defaults.are_selected(self.static):
             self.defaults.update(kafka_defaults.DEFAULTS)
@@ -102,11 +106,11 @@ class BrokerConfig(BrokerValues):
 
     def set_dynamic_default(self, overrides: Mapping[str, str]) -> None:
         """Replace the cluster-wide dynamic defaults."""
-        self._replace_dynamic(overrides, self.dynamic_broker)
+        self.set_dynamic(Layers(overrides, self.dynamic_broker))
 
     def set_dynamic_broker(self, overrides: Mapping[str, str]) -> None:
         """Replace this broker's dynamic settings."""
-        self._replace_dynamic(self.dynamic_default, overrides)
+        self.set_dynamic(Layers(self.dynamic_default, overrides))
 
     def with_dynamic(self, default: Mapping[str, str], broker: Mapping[str, str]) -> "BrokerConfig":
         """Return a copy of this configuration with different dynamic settings.
@@ -119,21 +123,34 @@ class BrokerConfig(BrokerValues):
         copy.static, copy.defaults = self.static, self.defaults
         copy._subscribers, copy._replaced = [], []
         copy.dynamic_default, copy.dynamic_broker = dict(default), dict(broker)
+        copy.closing = {}
+        copy.rejected = []
         copy._values = copy._parse_all({**_parse_dynamic(default), **_parse_dynamic(broker)})
         checks.check(copy)
         return copy
 
-    def _replace_dynamic(self, default: Mapping[str, str], broker: Mapping[str, str]) -> None:
-        try:
-            updated = self.with_dynamic(default, broker)
-        except ConfigError as error:
-            # The settings can be valid for other brokers. This one keeps its previous values.
-            log.error(
-                "Ignored dynamic settings that would conflict with other settings on this broker "
-                "reason=%s",
-                error,
-            )
-            return
+    def set_dynamic(self, stored: Layers, unreadable: Iterable[Rejected] = ()) -> None:
+        """Replace all dynamic settings. Those that cannot be applied are listed in ``rejected``.
+
+        ``unreadable`` are further stored settings, which the caller could not decrypt.
+        """
+        previous = Layers(self.dynamic_default, self.dynamic_broker)
+        applied, conflicting = conflicts.resolve(
+            stored, previous, lambda layers: self.with_dynamic(*layers)
+        )
+        updated = self.with_dynamic(*applied)
+        ignored = [*conflicting, *_invalid(False, stored.default), *_invalid(True, stored.broker)]
+        for each in ignored:
+            if each not in self.rejected:
+                listed = ",".join(each.values)
+                log.error("Ignored a dynamic setting names=%s reason=%s", listed, each.reason)
+        self.rejected = [*ignored, *unreadable]
+        self.closing = {}
+        if self.rejected:
+            from kavka.config.closed_listeners import closing_settings  # rarely needed
+
+            self.closing = closing_settings(updated, self.rejected)
+            updated._values.update(_parse_dynamic(self.closing))
         before, self._values = self._values, updated._values
         self.dynamic_default = updated.dynamic_default
         self.dynamic_broker = updated.dynamic_broker
@@ -144,7 +161,7 @@ class BrokerConfig(BrokerValues):
         )
         if changed:
             log.info("Applied changes to the dynamic settings names=%s", ",".join(sorted(changed)))
-        for name in sorted(changed & (default.keys() | broker.keys())):
+        for name in sorted(changed & (applied.default.keys() | applied.broker.keys())):
             if reason := self.why_unused(name):
                 log.warning(
                     "Dynamic setting applies to no listener and is ignored name=%s reason=%s",
@@ -164,13 +181,22 @@ def _parse_dynamic(overrides: Mapping[str, str]) -> dict[str, Value]:
     values: dict[str, Value] = {}
     for name, text in overrides.items():
         option = DYNAMIC_ONLY_OPTIONS.get(name) or option_of(name)
+        if option is not None and option.dynamic is not Dynamic.READ_ONLY:
+            with suppress(ConfigError):
+                values[name] = option._replace(name=name).parse(text)
+    return values
+
+
+def _invalid(per_broker: bool, overrides: Mapping[str, str]) -> Iterator[Rejected]:
+    """Yield the dynamic settings with invalid values, and log the read-only ones."""
+    for name, text in overrides.items():
+        option = DYNAMIC_ONLY_OPTIONS.get(name) or option_of(name)
         if option is None:
             continue  # unknown names are stored and described, but have no effect
         if option.dynamic is Dynamic.READ_ONLY:
             log.error("Ignored a dynamic value for a read-only setting name=%s", name)
             continue
         try:
-            values[name] = option._replace(name=name).parse(text)
+            option._replace(name=name).parse(text)
         except ConfigError as error:
-            log.error("Ignored an invalid dynamic setting name=%s reason=%s", name, error)
-    return values
+            yield Rejected(per_broker, {name: text}, error.message)

@@ -21,11 +21,12 @@ class BrokerValues:
     strings for DescribeConfigs, and the getters return parsed values.
     """
 
-    __slots__ = ("_values", "defaults", "dynamic_broker", "dynamic_default", "static")
+    __slots__ = ("_values", "closing", "defaults", "dynamic_broker", "dynamic_default", "static")
 
     static: dict[str, str]
     dynamic_default: dict[str, str]
     dynamic_broker: dict[str, str]
+    closing: dict[str, str]  # see closed_listeners.py
     defaults: dict[str, Value]
     _values: dict[str, Value]
 
@@ -113,7 +114,7 @@ class BrokerValues:
 
     def explicit_values(self) -> Iterator[tuple[str, Value]]:
         """Yield the name and effective value of every setting that was set explicitly."""
-        for name in {**self.static, **self.dynamic_default, **self.dynamic_broker}:
+        for name in {**self.static, **self.dynamic_default, **self.dynamic_broker, **self.closing}:
             if name in self._values:
                 yield name, self._values[name]
 
@@ -265,6 +266,11 @@ class BrokerValues:
         """The name of the inter-broker listener."""
         name = self.get_optional_str("inter.broker.listener.name")
         return self.get_str("security.inter.broker.protocol") if name is None else name.upper()
+
+    def is_for_brokers(self, listener: str) -> bool:
+        """Return whether other brokers or the controller connect to ``listener``."""
+        control_plane = (self.get_optional_str("control.plane.listener.name") or "").upper()
+        return not self.embedded and listener in (self.inter_broker_listener, control_plane)
 
     @property
     def has_fixed_protocol(self) -> bool:

@@ -9,7 +9,7 @@
 """
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 from kavka.config import kafka_table
@@ -24,6 +24,8 @@ from kavka.config.options import (
 from kavka.config.profiles import check_listener_changes, profile_of
 from kavka.config.security_table import PREFIXED_ONLY
 
+DEFAULTS_ENTITY: Final = "'brokers/<default>'"  # as an argument of kavka overrides delete
+_UNDO: Final = "kavka overrides delete"
 _PUBLIC_BANDWIDTH: Final = "public.bandwidth.mbits"
 _THREAD_COUNTS: Final = (
     "num.io.threads",
@@ -62,6 +64,22 @@ def newly_ignored(overrides: Mapping[str, str], previous: Mapping[str, str]) -> 
     return sorted(
         name for name in changed if (option := dynamic_option(name)) is None or not option.effective
     )
+
+
+def without_rejected(
+    config: BrokerConfig, overrides: Mapping[str, str], per_broker: bool, named: Collection[str]
+) -> dict[str, str]:
+    """Return ``overrides`` without the stored ones that the broker could not apply.
+
+    These must not block other changes. They are validated again if the request has ``named`` them.
+    """
+    usable = dict(overrides)
+    for each in config.rejected:
+        is_untouched = each.values.items() <= overrides.items() and not each.values.keys() & named
+        if each.per_broker == per_broker and is_untouched:
+            for name in each.values:
+                usable.pop(name, None)
+    return usable
 
 
 def validate(config: BrokerConfig, overrides: Mapping[str, str], per_broker: bool) -> BrokerConfig:
@@ -207,10 +225,12 @@ def _check_listeners(config: BrokerConfig, changed: BrokerConfig) -> None:
 
 def with_undo_advice(config: BrokerConfig, message: str) -> str:
     """Append to an error message how to delete the dynamic settings that it names, if any."""
+    if _UNDO in message:
+        return message
     words = {word.rstrip(".") for word in re.findall(r"[\w.-]+", message)}
     for entity, overrides in (
         (None, config.dynamic_broker),
-        ("'brokers/<default>'", config.dynamic_default),
+        (DEFAULTS_ENTITY, config.dynamic_default),
     ):
         if names := sorted(name for name in overrides if {name, base_name(name)} & words):
             return (
@@ -222,8 +242,10 @@ def with_undo_advice(config: BrokerConfig, message: str) -> str:
 
 def undo_command(config: BrokerConfig, names: Iterable[str], entity: str | None = None) -> str:
     """Return the command that deletes dynamic settings offline, by default this broker's own."""
+    import shlex  # rarely needed
+
     node = config.get_int("broker.id")
     entity = entity or (
         "'brokers/*'" if config.embedded else f"brokers/{'ID' if node < 0 else node}"
     )
-    return f"kavka overrides delete {entity} {' '.join(names)} --config FILE"
+    return f"{_UNDO} {entity} {shlex.join(names)} --config FILE"

@@ -13,6 +13,8 @@ MANAGEMENT: Final = "MANAGEMENT"
 Per-listener settings are one such place. The console is not listed in the ``listeners`` setting.
 """
 SCHEMA_REGISTRY_SETTING: Final = "schema.registry.listener"
+LISTENER_SETTINGS: Final = ("listeners", "advertised.listeners", "listener.security.protocol.map")
+"""The settings that change together when a listener is opened."""
 SECURITY_PROTOCOLS: Final = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
 
 
@@ -82,6 +84,12 @@ def parse_endpoints(key: str, text: str, protocols: Mapping[str, str]) -> list[E
         raise ConfigError(key, f"{key} must name at least one address")
     _check_unique(key, text, endpoints)
     return endpoints
+
+
+def entries_by_name(text: str) -> dict[str, str]:
+    """Split a value of one of the ``LISTENER_SETTINGS`` by listener, without validating it."""
+    parts = (entry.partition(":") for entry in _split_list(text))
+    return {name.strip().upper(): f"{name.strip().upper()}:{rest}" for name, _, rest in parts}
 
 
 def _check_unique(key: str, text: str, endpoints: list[Endpoint]) -> None:

@@ -94,6 +94,11 @@ def main_directory(log_dirs: Sequence[str]) -> str:
     return (store_directories(log_dirs) or store_directories(log_dirs, ".moved") or log_dirs)[0]
 
 
+def is_uploaded(value: str) -> bool:
+    """Return whether a setting's value is the path of an uploaded, passwordless PEM store."""
+    return re.fullmatch(r".*/tls-\w+\.(key|trust)store\.pem", value) is not None
+
+
 def _kafka_mount_point(mounts: Mapping[str, str], environment: Mapping[str, str]) -> str | None:
     # Only wurstmeister's image, which always needs ZooKeeper, keeps data in /kafka. With the other
     # images, people mount scripts there.

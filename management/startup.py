@@ -15,6 +15,7 @@ from contextlib import suppress
 from typing import IO, Any, Final, NamedTuple
 
 from kavka.config.broker import BrokerConfig
+from kavka.config.conflicts import Layers
 from kavka.protocol.keys import CONSOLE_CLIENT_ID
 from kavka.runtime import platform
 from kavka.wire_client import BrokerAddress, BrokerClient
@@ -80,8 +81,7 @@ def wait_for_broker(params: StartupParams, source: IO[bytes]) -> StartupParams |
 
 def _config(data: dict[str, Any]) -> BrokerConfig:
     config = BrokerConfig(data["static"])
-    config.set_dynamic_default(data["dynamic_default"])
-    config.set_dynamic_broker(data["dynamic_broker"])
+    config.set_dynamic(Layers(data["dynamic_default"], data["dynamic_broker"]))
     return config
 
 

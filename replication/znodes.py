@@ -44,6 +44,8 @@ RECOVERY: Final = "/kavka/recovery"
 RECOVERED: Final = "/kavka/recovered"
 WITNESSES: Final = "/kavka/witnesses"
 DIVERGED: Final = "/kavka/diverged"
+LISTENER_BASES: Final = "/kavka/listener_bases"
+MANAGEMENT: Final = "/kavka/management"
 
 PERSISTENT_PATHS: Final = (
     "/consumers",

@@ -189,7 +189,7 @@ def _startup_params(config: "BrokerConfig", broker: "Broker | None", **sockets: 
         {
             "static": config.static,
             "dynamic_default": config.dynamic_default,
-            "dynamic_broker": config.dynamic_broker,
+            "dynamic_broker": config.dynamic_broker | config.closing,
             "broker_id": -1 if broker is None else broker.node_id,
             "cluster_id": "" if broker is None else broker.cluster_id,
             "secret": _secret.hex(),

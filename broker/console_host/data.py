@@ -34,13 +34,12 @@ from kavka.replication.store.base import (
     NoNode,
     StoreError,
 )
-from kavka.replication.znodes import desanitize, sanitize
+from kavka.replication.znodes import MANAGEMENT, desanitize, sanitize
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
 
 
-_ROOT: Final = "/kavka/management"
 _KIND: Final = re.compile(r"[a-z][a-z-]{0,49}")
 _BATCH_SIZE: Final = 100  # znodes read concurrently
 
@@ -82,7 +81,7 @@ def keep_copy(broker: "Broker") -> None:
     if broker.management_mirror is None:
         from kavka.replication.store_mirror import StoreMirror
 
-        broker.management_mirror = StoreMirror(broker.store, _ROOT)
+        broker.management_mirror = StoreMirror(broker.store, MANAGEMENT)
 
 
 async def read_or_recall(
@@ -174,7 +173,7 @@ def _path(kind: str) -> str:
         raise KafkaError(
             ErrorCode.INVALID_REQUEST, f"{kind!r} is not a valid kind of management data"
         )
-    return f"{_ROOT}/{kind}"
+    return f"{MANAGEMENT}/{kind}"
 
 
 @asynccontextmanager

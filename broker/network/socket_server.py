@@ -33,6 +33,7 @@ from kavka.config.limits import (
     QUEUED_BYTES_PER_CONNECTION_MAX,
     RECEIVE_BUFFER_BYTES,
 )
+from kavka.config.listeners import LISTENER_SETTINGS
 from kavka.config.option import ConfigError
 from kavka.runtime.host_name import full_host_name
 from kavka.runtime.loggers import get_logger
@@ -54,7 +55,6 @@ _ADMISSION_SETTINGS: Final = (
     "source.deny",
     "source.rule.sets",
 )
-_ADDRESS_SETTINGS: Final = ("listeners", "advertised.listeners", "listener.security.protocol.map")
 _WILDCARDS: Final = ("", "0.0.0.0", "::")
 
 TlsFactory: TypeAlias = "Callable[[Endpoint], TlsSettings]"
@@ -197,7 +197,7 @@ class SocketServer:
         self._rebinding: Rebinding | None = None
         config.on_change(_ADMISSION_SETTINGS, self._on_admission_settings)
         config.on_replaced(self._on_dynamic_settings)
-        config.on_change(_ADDRESS_SETTINGS, self._on_address_settings)
+        config.on_change(LISTENER_SETTINGS, self._on_address_settings)
 
     # -- lifecycle ------------------------------------------------------------------------
 

@@ -12,6 +12,7 @@ from kavka.client.admin.configs import ConfigResource
 from kavka.client.admin.listeners import Listener, Verdict
 from kavka.client.diagnostics.probe import Probe
 from kavka.client.diagnostics.probe import probe as probe_addresses
+from kavka.config import allowed_users
 from kavka.config.listeners import Endpoint
 from kavka.config.source_rules import ALLOW, DENY, SETS
 from kavka.management.api.brokers import ALL_BROKERS, ConfigChanges, alter_settings
@@ -20,6 +21,7 @@ from kavka.management.api.tasks import TaskInfo, start_task
 from kavka.management.http.permissions import require_role
 from kavka.management.http.routes import Call, get, post, put
 from kavka.management.problems import Problem
+from kavka.management.store import Store
 from kavka.management.tasks.broker_settings import Changes, NewSettings, change
 from kavka.management.tasks.kinds import BROKER_SETTINGS
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -143,29 +145,33 @@ class AllowedUsers(msgspec.Struct, forbid_unknown_fields=True):
     users: list[Annotated[str, msgspec.Meta(pattern=r"^[^;\x00-\x1f]+$")]] | None = None
 
 
+class _ClusterList(msgspec.Struct):
+    """The stored form of a listener's list: see :data:`allowed_users.CLUSTER_LISTS`."""
+
+    principals: str | None
+    brokers: list[int]
+
+
 @put("/listeners/{listener}/users")
 async def save_users(
     call: Call, listener: str, body: AllowedUsers, *, dry_run: bool = False
 ) -> TaskInfo | None:
     """Start a background task that restricts a listener to the given users.
 
-    Other listeners are not affected.
+    The list also applies to brokers that join later. Other listeners are not affected.
     """
     await _listener(call, listener)
     configs = await _configs(call)
     value = ";".join(f"User:{name}" for name in body.users or ()) or None
-    changes: Changes = {broker: {users_setting(listener): value} for broker in configs}
+    changes: Changes = {broker: {allowed_users.setting_of(listener): value} for broker in configs}
+    await _dry_run(call, changes)
     if dry_run:
-        await _dry_run(call, changes)
         return None
-    return await start_settings_task(
-        call, tr("Change the allowed users of listener %(listener)s", listener=listener), [changes]
-    )
-
-
-def users_setting(listener: str) -> str:
-    """Return the name of the setting that lists a listener's allowed principals."""
-    return f"listener.name.{listener.lower()}.allowed.principals"
+    # The cluster's list takes effect with the first copy, so it needs no rollback.
+    lists = Store(call.app.brokers, allowed_users.CLUSTER_LISTS, _ClusterList)
+    await lists.put(listener.lower(), _ClusterList(value, sorted(configs)))
+    purpose = tr("Change the allowed users of listener %(listener)s", listener=listener)
+    return await start_task(call, BROKER_SETTINGS, NewSettings(purpose, [changes]))
 
 
 # -- addresses ------------------------------------------------------------------------------

@@ -10,6 +10,7 @@ from kavka.client.admin.configs import ConfigResource, describe_configs
 from kavka.client.admin.listeners import Listener, Verdict
 from kavka.client.diagnostics.probe import Probe
 from kavka.client.errors import unwrap
+from kavka.config import allowed_users
 from kavka.config.profiles import CROSS_VPC, PUBLIC
 from kavka.config.source_rules import SETS
 from kavka.management.api import listeners as api
@@ -151,7 +152,7 @@ async def _render(
     except msgspec.ValidationError as failure:
         error, query = form_error(failure), api.ClientQuery()
         files = await api.clients(call, name, query)
-    setting = api.users_setting(name)
+    setting = allowed_users.setting_of(name)
     users = (await _settings(call, setting)).get(setting, "")
     return page(
         call,

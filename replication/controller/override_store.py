@@ -108,6 +108,10 @@ class OverrideStore:
         """
         self._subscribers.setdefault(entity_type, []).append(subscriber)
 
+    def cached(self, entity_type: EntityType) -> Mapping[str, Mapping[str, str]]:
+        """Return the cached overrides of all entities of a type, by znode name."""
+        return self._cache[entity_type]
+
     def topic_overrides(self, topic: str) -> Mapping[str, str]:
         """Return a topic's cached overrides, which are empty if it has none."""
         return self._topics.get(topic, _NO_OVERRIDES)

@@ -14,12 +14,16 @@ from pathlib import Path
 import click
 
 from kavka.broker.cluster.zookeeper import open_store
-from kavka.client.admin.addresses import LISTENER_SETTINGS, is_uploaded
+from kavka.broker.inheritance import listener_base
+from kavka.config import allowed_users
+from kavka.config.listeners import LISTENER_SETTINGS
 from kavka.config.load import load
+from kavka.config.volumes import is_uploaded
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.store.base import StoreError
-from kavka.runtime.atomic_file import PRIVATE, write_file
 from kavka.runtime.clock import SystemClock
+from kavka.security.tls.staging import copy_upload
+from kavka.storage.directories.meta import META_PROPERTIES
 
 
 def inherit(first: Path, new: Path, listeners: Mapping[str, str]) -> None:
@@ -37,10 +41,13 @@ def inherit(first: Path, new: Path, listeners: Mapping[str, str]) -> None:
 
 async def _copy_settings(first: Path, new: Path, listeners: Mapping[str, str]) -> None:
     first_config, new_config = load(str(first), {}, ()), load(str(new), {}, ())
+    new_id = new_config.get_int("broker.id")
+    # A broker that has started has taken the cluster's lists, which can differ from the first's.
+    with_users = not Path(new_config.log_dirs[0], META_PROPERTIES).exists()
 
     def change(own: dict[str, str]) -> None:
         # May be left from a scaling that was undone.
-        for name in (*_inherited(own), *LISTENER_SETTINGS):
+        for name in (*_inherited(own, with_users), *LISTENER_SETTINGS):
             own.pop(name, None)
         own.update({**inherited, **listeners})
 
@@ -48,24 +55,19 @@ async def _copy_settings(first: Path, new: Path, listeners: Mapping[str, str]) -
     try:
         overrides = OverrideStore(store, SystemClock())
         stored = await overrides.read("brokers", str(first_config.get_int("broker.id")))
-        inherited = _inherited(stored)
+        inherited = _inherited(stored, with_users)
         for name, value in inherited.items():
-            if is_uploaded(value):  # copy it: each broker deletes the stores that it no longer uses
-                inherited[name] = _copied(Path(value), new.with_suffix(""))
-        await overrides.update("brokers", str(new_config.get_int("broker.id")), change)
+            if is_uploaded(value):
+                inherited[name] = copy_upload(value, str(new.with_suffix("")))
+        await listener_base.record(store, new_id, new_config, listeners)
+        await overrides.update("brokers", str(new_id), change)
     finally:
         await store.close()
 
 
-def _inherited(settings: dict[str, str]) -> dict[str, str]:
+def _inherited(settings: dict[str, str], with_users: bool) -> dict[str, str]:
     return {
         name: value
         for name, value in settings.items()
-        if is_uploaded(value) or name.endswith(".allowed.principals")
+        if is_uploaded(value) or (with_users and allowed_users.listener_of(name))
     }
-
-
-def _copied(source: Path, directory: Path) -> str:
-    directory.mkdir(exist_ok=True)
-    write_file(directory / source.name, source.read_bytes(), PRIVATE)
-    return str(directory / source.name)

@@ -16,7 +16,7 @@ from kavka.client.admin.configs import ConfigResource, describe_configs
 from kavka.client.connection import ClusterClient, format_address
 from kavka.client.errors import unwrap
 from kavka.config.broker import BrokerConfig
-from kavka.config.listeners import Endpoint, parse_endpoints
+from kavka.config.listeners import LISTENER_SETTINGS, Endpoint, parse_endpoints
 from kavka.config.option import ConfigError
 from kavka.config.profiles import (
     CROSS_VPC,
@@ -28,24 +28,25 @@ from kavka.config.profiles import (
     profile_of,
     with_listeners,
 )
+from kavka.config.volumes import is_uploaded
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.texts import tr
 
 PUBLIC_BANDWIDTH: Final = "public.bandwidth.mbits"
 _MAP: Final = "listener.security.protocol.map"
-LISTENER_SETTINGS: Final = ("listeners", "advertised.listeners", _MAP)
-"""Settings that change when a listener is opened."""
 _READ: Final = (
     *LISTENER_SETTINGS,
     "profile",
     "host.name",
+    "port",
+    "advertised.host.name",
+    "advertised.port",
     "management.listener",
     "ssl.keystore.location",
     PUBLIC_BANDWIDTH,
 )
 _NUMERIC: Final = re.compile(r"[0-9.]+|.*:.*")  # hosts that must be IP addresses
 _PROTOCOLS: Final = {PUBLIC_PLAIN: "PLAINTEXT", PUBLIC_SASL_SSL: "SASL_SSL"}
-_UPLOADED: Final = re.compile(r".*/tls-\w+\.(key|trust)store\.pem")
 _STORES: Final = ("ssl.keystore.location", "ssl.truststore.location")
 
 Configs = Mapping[int, BrokerConfig]
@@ -86,11 +87,6 @@ async def read_configs(cluster: ClusterClient, brokers: list[int]) -> dict[int, 
         )
         for name in names
     }
-
-
-def is_uploaded(value: str) -> bool:
-    """Return whether a setting's value is the path of an uploaded, passwordless PEM store."""
-    return _UPLOADED.fullmatch(value) is not None
 
 
 def plan_advertised_addresses(

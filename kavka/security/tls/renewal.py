@@ -87,13 +87,17 @@ def _advertised_hosts(config: "BrokerConfig", listener: str) -> list[str]:
     return hosts and (named[:1] or [full_host_name(), socket.gethostname()])
 
 
-def _is_super_user(config: "BrokerConfig", listener: str, loaded: LoadedContext) -> bool:
+def principal_of(config: "BrokerConfig", listener: str, certificate: bytes) -> str:
+    """Return the principal that a listener gives to a client certificate. Raises ValueError."""
     rules = config.listener_value(listener, "ssl.principal.mapping.rules")
     assert isinstance(rules, tuple)
+    return f"User:{PrincipalRules(','.join(rules)).user(distinguished_name(certificate))}"
+
+
+def _is_super_user(config: "BrokerConfig", listener: str, loaded: LoadedContext) -> bool:
     names = {each.strip() for each in (config.get_optional_str("super.users") or "").split(";")}
     with suppress(ValueError):
-        subjects = (distinguished_name(each.chain[0]) for each in loaded.keys)
-        users = {f"User:{PrincipalRules(','.join(rules)).user(each)}" for each in subjects}
+        users = {principal_of(config, listener, each.chain[0]) for each in loaded.keys}
         return users <= names or not config.get_str("authorizer.class.name")
     return False
 

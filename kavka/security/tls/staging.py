@@ -9,7 +9,7 @@ import base64
 import json
 import secrets
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from hashlib import sha256
 from pathlib import Path
@@ -70,6 +70,19 @@ class Staged(NamedTuple):
     key_store: str
     trust_store: str  # empty if none was uploaded
     chains: list[bytes]
+
+
+def copy_upload(path: str, directory: str) -> str:
+    """Copy a saved store to another broker's ``directory``, and return its path there.
+
+    Brokers cannot share the file, because each deletes the stores that it no longer uses. If it is
+    missing, both report that. *Blocks*. Raises OSError.
+    """
+    copy = Path(directory, Path(path).name)
+    copy.parent.mkdir(exist_ok=True)
+    with suppress(FileNotFoundError):
+        write_file(copy, Path(path).read_bytes(), PRIVATE)
+    return str(copy)
 
 
 class Staging:

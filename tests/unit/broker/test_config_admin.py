@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 from kavka.broker import config_admin as subject
-from kavka.broker.config_admin import BrokerOverrides, ConfigAdmin
+from kavka.broker.broker_overrides import BrokerOverrides
+from kavka.broker.config_admin import ConfigAdmin
 from kavka.broker.config_changes import ConfigResourceType
 from kavka.broker.handlers import (
     k32_describe_configs,

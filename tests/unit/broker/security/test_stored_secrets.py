@@ -5,7 +5,8 @@ from typing import Any
 
 import pytest
 
-from kavka.broker.config_admin import BrokerOverrides, ConfigAdmin
+from kavka.broker.broker_overrides import BrokerOverrides
+from kavka.broker.config_admin import ConfigAdmin
 from kavka.broker.config_changes import AlterConfigOp, ConfigChange, ConfigResourceType
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import ErrorCode, KafkaError

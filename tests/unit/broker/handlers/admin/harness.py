@@ -7,7 +7,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, TypeVar
 
-from kavka.broker.config_admin import BrokerOverrides, ConfigAdmin
+from kavka.broker.broker_overrides import BrokerOverrides
+from kavka.broker.config_admin import ConfigAdmin
 from kavka.broker.requests.dispatch import offered_versions
 from kavka.broker.requests.request import Pending
 from kavka.broker.requests.time_slicing import SlicedWork, run_slice

@@ -1,0 +1,1 @@
+"""The settings that a starting broker takes from its cluster, its machine and its edited file."""
