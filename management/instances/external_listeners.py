@@ -11,6 +11,7 @@ from pathlib import Path
 
 from kavka.client.admin.addresses import Configs, plan_new_broker_listeners, read_configs
 from kavka.config.broker import BrokerConfig
+from kavka.config.listeners import LISTENER_SETTINGS
 from kavka.config.option import ConfigError
 from kavka.config.profiles import CROSS_VPC, PUBLIC
 from kavka.management.instances import files, ports
@@ -45,13 +46,14 @@ def plan_external_listeners(
     *,
     public: Sequence[str],
     cross: Sequence[str],
+    folder: Path | None = None,
 ) -> dict[int, dict[str, str]]:
     """Return the settings that give new brokers the same external listeners as the existing
     brokers.
 
     ``public`` and ``cross`` hold the new brokers' addresses for public and cross-network access.
     Raises InstanceError if a new broker has no address of its own, or if a port is in use or listed
-    in ``taken``.
+    in ``taken``. With the instance's ``folder``, edits of the first broker's listeners are kept.
     """
     existing = {each.name for config in configs.values() for each in config.listeners}
     used = {*taken, *(each.port for config in configs.values() for each in config.listeners)}
@@ -64,8 +66,8 @@ def plan_external_listeners(
         _require_count(kind, 0 if listener is None else len(new), len(given))
         if listener is None:
             continue
-        own = {node.id: _config(instance, node, settings.get(node.id, {})) for node in new}
         try:
+            own = {n.id: _config(folder, instance, n, settings.get(n.id, {})) for n in new}
             opened = plan_new_broker_listeners(
                 configs, own, listener, dict(zip(own, given, strict=True))
             )
@@ -86,8 +88,15 @@ def plan_external_listeners(
     return settings
 
 
-def _config(instance: Instance, node: Node, changes: dict[str, str]) -> BrokerConfig:
-    return BrokerConfig({**files.network_settings(instance, node, len(instance.nodes)), **changes})
+def _config(
+    folder: Path | None, instance: Instance, node: Node, changes: dict[str, str]
+) -> BrokerConfig:
+    settings = files.network_settings(instance, node, len(instance.nodes))
+    if folder is not None:
+        inherited = files.broker_settings(folder, instance, node, instance.size)
+        names = inherited.keys() & {*LISTENER_SETTINGS, "inter.broker.listener.name"}
+        settings |= {name: inherited[name] for name in names}
+    return BrokerConfig(settings | changes)
 
 
 def _require_count(kind: str, expected: int, given: int) -> None:

@@ -9,13 +9,16 @@ from typing import Final
 from msgspec.structs import replace
 
 from kavka.config.limits import INSTANCE_LOG_BYTES_MAX
-from kavka.config.properties import decode, parse, render
+from kavka.config.properties import PropertiesError, decode, parse, render
 from kavka.config.variables import READY_FILE
 from kavka.management.instances import security, zookeeper
+from kavka.management.instances.edits import with_edits
+from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.home import os_user_name
 from kavka.management.instances.instance import BYTES, Instance, Node, Size
 from kavka.management.instances.process_supervisor import Program
 from kavka.runtime.atomic_file import PRIVATE, write_file
+from kavka.runtime.texts import tr
 
 ZOOKEEPER: Final = "zookeeper"
 INSTANCE_ENV: Final = "KAVKA_INSTANCE"
@@ -78,17 +81,45 @@ def write_broker(folder: Path, instance: Instance, node: Node, size: Size) -> No
     path = folder / f"{node.name}.properties"
     if path.exists():
         return
+    settings = {**limit_settings(instance, size), **broker_settings(folder, instance, node, size)}
+    write_file(path, render(settings).encode(), PRIVATE)
+
+
+def broker_settings(folder: Path, instance: Instance, node: Node, size: Size) -> dict[str, str]:
+    """Return a new broker's settings, with the user's edits of the first broker's file.
+
+    Raises InstanceError if that file cannot be read.
+    """
+    brokers = len(size.nodes)
+    generated = _generated(folder, instance, node, brokers)
+    first = instance.nodes[0]
+    if node == first:
+        return generated
+    edited = _read_settings(folder / f"{first.name}.properties")
+    for name in limit_settings(instance, size).keys() - instance.settings.keys():
+        edited.pop(name, None)  # they follow the instance's size
+    # A standalone broker's file gets the settings of a cluster before any broker is added.
+    originals = [_generated(folder, instance, first, count) for count in (brokers, 2)]
+    return with_edits(generated, edited, originals)
+
+
+def _read_settings(path: Path) -> dict[str, str]:
+    try:
+        return {each.name: each.value for each in parse(decode(path.read_bytes()))}
+    except (OSError, PropertiesError) as error:
+        raise InstanceError(tr("Cannot read %(path)s: %(error)s", path=path, error=error)) from None
+
+
+def _generated(folder: Path, instance: Instance, node: Node, brokers: int) -> dict[str, str]:
     zone = instance.zone_of(node)
-    settings = {
-        **network_settings(instance, node, len(size.nodes)),
+    return {
+        **network_settings(instance, node, brokers),
         "management.listener": f"{_LOOPBACK}:{node.console}",
         "log.dirs": str(folder / node.name),
         **({} if zone is None else {"broker.rack": zone}),
-        **limit_settings(instance, size),
         **({} if instance.user is None else security.broker_settings(folder, instance)),
         **instance.settings,
     }
-    write_file(path, render(settings).encode(), PRIVATE)
 
 
 def network_settings(instance: Instance, node: Node, brokers: int) -> dict[str, str]:

@@ -318,7 +318,7 @@ def extend(
             before=current.size,
             size=replace(size, nodes=[*current.nodes, *nodes]),
             listeners=plan_external_listeners(
-                current, configs, nodes, taken, public=public, cross=cross
+                current, configs, nodes, taken, public=public, cross=cross, folder=folder.path
             ),
             zookeeper=zookeeper,
         )
