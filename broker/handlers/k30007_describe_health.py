@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from kavka import __version__
 from kavka.audit.log import audit
+from kavka.broker.handlers.broker_rules import describe_rules
 from kavka.broker.security.authorization import (
     CLUSTER_NAME,
     Operation,
@@ -18,6 +19,7 @@ from kavka.broker.security.authorization import (
     require_cluster,
     would_allow,
 )
+from kavka.config.override_notices import describe_rejected
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k30007_describe_health import (
     ConfiguredFactor,
@@ -87,6 +89,7 @@ async def handle(
     _add_truncations(broker, request, response)
     _add_damage(broker, request, response)
     _add_saturation(broker, response)
+    _add_settings(broker, request, response)
     _add_dead_letters(broker, request, response)
     if body.with_capacity:
         response.capacity = await broker.capacity.report(broker.clock.wall_ms())
@@ -117,6 +120,23 @@ async def _add_security(broker: "Broker", report: DescribeHealthResponse) -> Non
         (each.expires_ms for each in report.certificates), default=-1
     )
     report.security_problems = broker.tls.problems() + await broker.authentication.problems()
+
+
+def _add_settings(broker: "Broker", request: "Request", report: DescribeHealthResponse) -> None:
+    config = broker.config
+    control_plane = (config.get_optional_str("control.plane.listener.name") or "").upper()
+    report.listeners = [name for name in broker.advertised_endpoints if name != control_plane]
+    report.rejected_settings = len(config.rejected)
+    may_see_values = any(
+        would_allow(broker, request, operation, Resource.CLUSTER, CLUSTER_NAME)
+        for operation in (Operation.DESCRIBE_CONFIGS, Operation.CLUSTER_ACTION)
+    )
+    if may_see_values:
+        report.rules = describe_rules(broker)
+        report.setting_problems = [
+            describe_rejected(config, broker.node_id, each)
+            for each in config.rejected[:_PLACES_MAX]
+        ]
 
 
 def _add_truncations(broker: "Broker", request: "Request", report: DescribeHealthResponse) -> None:

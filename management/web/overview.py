@@ -11,6 +11,7 @@ from kavka.client.admin.groups import list_groups
 from kavka.client.admin.listeners import Listener, describe_listeners, merge_listeners
 from kavka.client.admin.statistics import has_all_coordinators
 from kavka.client.admin.topics import Topic
+from kavka.client.diagnostics.differences import check_differences
 from kavka.client.diagnostics.health import Health, assess
 from kavka.client.diagnostics.health_checks import Facts, HealthCheck
 from kavka.client.diagnostics.spread import check_spread
@@ -83,7 +84,10 @@ async def home(call: Call) -> Response:
         cluster=cluster,
         health=found,
         causes=_causes(found),
-        remarks=check_spread({e.id: e.rack for e in cluster.brokers}, facts.reports, topics),
+        remarks=[
+            *check_spread({e.id: e.rack for e in cluster.brokers}, facts.reports, topics),
+            *check_differences(facts.reports),
+        ],
         links=_links(found, cluster, viewer=viewer),
         responding=len(facts.reports),
         standalone=call.app.config.embedded,

@@ -5,6 +5,7 @@ its default value of -1.
 """
 
 from enum import IntEnum
+from typing import Final
 
 from kavka.protocol.schema import (
     Message,
@@ -19,6 +20,10 @@ from kavka.protocol.schema import (
     nested,
     string,
 )
+
+# The names of rules that are no settings. Their values are "true" or "false".
+ENCRYPTION_KEY: Final = "encryption key"
+UPLOADED_CERTIFICATE: Final = "uploaded certificate"
 
 
 class ZooKeeperState(IntEnum):
@@ -99,6 +104,12 @@ class CapacityReport(Struct):
     directories: list[DirectoryCapacity] = array(DirectoryCapacity)
 
 
+class Rule(Struct):
+    listener: str = string()  # empty if it applies to the whole broker
+    name: str = string()
+    value: str = string()
+
+
 class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
     throttle_time_ms: int = int32()
     error_code: int = int16()
@@ -134,6 +145,10 @@ class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
     missing_heads: list[ReplicaRange] = array(ReplicaRange, tag=35)  # segments deleted by hand
     certificates: list[ExpiringCertificate] = array(ExpiringCertificate, tag=40)
     security_problems: list[str] = array(string, tag=41)  # of TLS and SASL, each with its remedy
+    listeners: list[str] = array(string, tag=42)  # the names of those that are advertised
+    rejected_settings: int = int32(tag=43)  # dynamic settings that cannot be applied
+    setting_problems: list[str] = array(string, tag=44)  # the first of them, with their remedies
+    rules: list[Rule] = array(Rule, tag=45)  # what keeps records or admits users
     dead_letter_partitions: int = int32(tag=50)  # share partitions that cannot write theirs
     dead_letter_problems: list[str] = array(string, tag=51)  # the reasons of the first of them
     capacity: CapacityReport | None = nested(CapacityReport, tag=70)  # only on request

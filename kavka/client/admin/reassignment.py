@@ -12,6 +12,7 @@ from typing import Final
 import msgspec
 
 from kavka.client.admin import disk_space
+from kavka.client.admin.broker_rules import describe_gaps
 from kavka.client.admin.brokers import describe_cluster, find_machines, log_directories
 from kavka.client.admin.configs import Change, ConfigResource, Operation, alter_configs
 from kavka.client.admin.log_dirs import TopicPartitionReplica
@@ -248,13 +249,15 @@ async def review_plan(
         for broker in new:
             received[broker] += size
         moves.append(Move(tp.topic, tp.partition, list(before), list(after), size * len(new)))
+    reporting = {broker for disk in found.disks for broker in disk.brokers}
+    gaps = await describe_gaps(cluster, planned, reporting)
     return Review(
         moves=moves,
         bytes=sum(move.bytes for move in moves),
         seconds=max(received.values(), default=0) / throttle if throttle else None,
         disks=disk_space.describe_disks(found),
         waves=len(found.waves),
-        warnings=disk_space.describe_risks(found),
+        warnings=gaps + disk_space.describe_risks(found),
         shortage=disk_space.describe_shortage(found),
     )
 

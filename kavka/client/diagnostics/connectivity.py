@@ -19,6 +19,7 @@ from kavka.client.connection import (
     format_address,
 )
 from kavka.client.diagnostics.clocks import check_clocks
+from kavka.client.diagnostics.differences import check_differences
 from kavka.client.diagnostics.findings import (
     Finding,
     Identity,
@@ -131,6 +132,7 @@ async def diagnose(settings: ClientSettings) -> AsyncIterator[Finding]:
         others = [
             *check_clocks(identities),
             *check_certificates(reports, await _certificates(settings, reports, visited)),
+            *check_differences(reports),
             *check_oldest_segments(reports),
             *check_spread(racks, reports, topics_of(metadata)),
             *await check_internal_topics(cluster, metadata, reports),

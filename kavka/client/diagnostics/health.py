@@ -48,6 +48,8 @@ class HealthChecks(msgspec.Struct, frozen=True):
     clocks: HealthCheck
     internal_topics: HealthCheck
     dead_letters: HealthCheck
+    settings: HealthCheck
+    listeners: HealthCheck
 
     def by_name(self) -> dict[str, HealthCheck]:
         """Return the checks in order, by field name."""
@@ -196,6 +198,15 @@ _DEAD_LETTERS: Final = Reported(
         "once its window of in-flight records is full."
     ),
 )
+_SETTINGS: Final = Reported(
+    title=tr("Dynamic settings"),
+    state="warning",
+    affects=lambda report: report.rejected_settings,
+    reasons=lambda report: report.setting_problems,
+    problem=lambda names: tr("A dynamic setting cannot be applied on %(brokers)s", brokers=names),
+    passed=tr("All dynamic settings are in effect"),
+    advice=tr("Correct or delete that setting. The broker's other settings are in effect."),
+)
 
 CONDITIONS: Final[Mapping[str, Condition]] = {
     "zookeeper_unreachable": Condition("zookeeper", checks.zookeeper, "zookeeper-unreachable"),
@@ -245,6 +256,12 @@ CONDITIONS: Final[Mapping[str, Condition]] = {
         "dead_letters",
         _DEAD_LETTERS,
         DefaultAlarm(tr("Dead letters are waiting"), _DEAD_LETTERS.advice),
+    ),
+    "setting_not_applied": Condition(
+        "settings", _SETTINGS, DefaultAlarm(tr("Dynamic setting not applied"), _SETTINGS.advice)
+    ),
+    "listener_missing": Condition(
+        "listeners", checks.listeners, DefaultAlarm(tr("Listener missing"), checks.LISTENER_ADVICE)
     ),
 }
 """All conditions, by the name that metrics and default alarms use."""

@@ -32,6 +32,10 @@ REPLICATE_ADVICE: Final = tr(
     "Stopping a broker can stop groups, transactions or the schema registry. Add replicas with "
     "kavka cluster replicate --internal."
 )
+LISTENER_ADVICE: Final = tr(
+    "Clients of that listener cannot use the partitions that the broker leads. Add the listener to "
+    "its file, or repeat kavka listeners public or advertise with an address for every broker."
+)
 ENSEMBLE_ADVICE: Final = tr(
     "Restart them. ZooKeeper stops working when half of its servers are down."
 )
@@ -117,7 +121,8 @@ def with_leader_reports(topics: Collection[Topic], reports: Reports) -> Collecti
     ]
 
 
-def _named(brokers: Collection[int]) -> str:
+def name_brokers(brokers: Collection[int]) -> str:
+    """Return "broker 1" or "brokers 1, 2"."""
     ids = ", ".join(map(str, sorted(brokers)))
     return tr("broker %(id)s", id=ids) if len(brokers) == 1 else tr("brokers %(ids)s", ids=ids)
 
@@ -127,7 +132,7 @@ def _unknown(title: str, summary: str) -> HealthCheck:
 
 
 def _not_reported(title: str, brokers: Collection[int]) -> HealthCheck:
-    return _unknown(title, tr("No report from %(brokers)s", brokers=_named(brokers)))
+    return _unknown(title, tr("No report from %(brokers)s", brokers=name_brokers(brokers)))
 
 
 def current_reports(reports: Reports) -> dict[int, DescribeHealthResponse]:
@@ -164,7 +169,9 @@ def zookeeper(cluster: Cluster) -> HealthCheck:
         return HealthCheck(
             title=title,
             state="critical",
-            summary=tr("ZooKeeper has lost data that %(brokers)s saw", brokers=_named([*problems])),
+            summary=tr(
+                "ZooKeeper has lost data that %(brokers)s saw", brokers=name_brokers([*problems])
+            ),
             count=len({*problems, *lost}),
             partial=bool(slow or silent),
             brokers=sorted({*problems, *lost}),
@@ -174,7 +181,7 @@ def zookeeper(cluster: Cluster) -> HealthCheck:
         return HealthCheck(
             title=title,
             state="critical",
-            summary=tr("ZooKeeper is unreachable from %(brokers)s", brokers=_named(lost)),
+            summary=tr("ZooKeeper is unreachable from %(brokers)s", brokers=name_brokers(lost)),
             count=len(lost),
             partial=bool(slow or silent),
             brokers=lost,
@@ -184,7 +191,7 @@ def zookeeper(cluster: Cluster) -> HealthCheck:
         return HealthCheck(
             title=title,
             state="warning",
-            summary=tr("ZooKeeper is not responding to %(brokers)s", brokers=_named(slow)),
+            summary=tr("ZooKeeper is not responding to %(brokers)s", brokers=name_brokers(slow)),
             count=None,
             partial=True,
             brokers=slow,
@@ -257,7 +264,7 @@ def clocks(cluster: Cluster) -> HealthCheck:
         return HealthCheck(
             title=title,
             state="warning",
-            summary=tr("The clocks of %(brokers)s disagree", brokers=_named(nodes)),
+            summary=tr("The clocks of %(brokers)s disagree", brokers=name_brokers(nodes)),
             count=len(nodes),
             brokers=nodes,
             advice=CLOCK_ADVICE,
@@ -278,7 +285,7 @@ def clock_jumps(cluster: Cluster) -> HealthCheck:
         return HealthCheck(
             title=tr("Clocks"),
             state="warning",
-            summary=tr("The clock has jumped ahead on %(brokers)s", brokers=_named(ahead)),
+            summary=tr("The clock has jumped ahead on %(brokers)s", brokers=name_brokers(ahead)),
             count=len(ahead),
             brokers=ahead,
             advice=JUMP_ADVICE,
@@ -286,6 +293,48 @@ def clock_jumps(cluster: Cluster) -> HealthCheck:
     if silent := cluster.reports.keys() - cluster.known.keys():
         return _not_reported(tr("Clocks"), silent)
     return HealthCheck(title=tr("Clocks"), state="ok", summary=tr("The brokers' clocks agree"))
+
+
+def listeners(cluster: Cluster) -> HealthCheck:
+    """Check that no broker with partitions lacks a listener that all the others have."""
+    title = tr("Listeners")
+    holders = {n for topic in cluster.topics for each in topic.partitions for n in each.replicas}
+    missing = {node: _missing_listeners(cluster, node) for node in cluster.known if node in holders}
+    if lacking := [node for node in missing if missing[node]]:
+        return HealthCheck(
+            title=title,
+            state="warning",
+            summary=tr(
+                "A listener of the other brokers is missing on %(brokers)s",
+                brokers=name_brokers(lacking),
+            ),
+            count=len(lacking),
+            brokers=lacking,
+            details=[
+                tr("Broker %(broker)s has no listener %(listener)s", broker=node, listener=name)
+                for node in lacking
+                for name in sorted(missing[node])
+            ],
+            advice=LISTENER_ADVICE,
+        )
+    if silent := cluster.reports.keys() - cluster.known.keys():
+        return _not_reported(title, silent)
+    return HealthCheck(title=title, state="ok", summary=tr("No listener is known to be missing"))
+
+
+def _missing_listeners(cluster: Cluster, node: int) -> set[str]:
+    """Return the listeners that a broker lacks, and all brokers of the other machines have.
+
+    A broker that does not report its listeners may lack them too, so nothing is missing then.
+    """
+    own = cluster.known[node]
+    others = [each for other, each in cluster.known.items() if other != node]
+    is_complete = not cluster.down and len(cluster.known) == len(cluster.reports)
+    if not (is_complete and own.listeners and others):
+        return set()
+    elsewhere = [each for each in others if each.machine != own.machine]
+    shared = set.intersection(*(set(each.listeners) for each in elsewhere or others))
+    return shared.difference(own.listeners)
 
 
 class Reported(msgspec.Struct, frozen=True, kw_only=True):
@@ -308,7 +357,7 @@ class Reported(msgspec.Struct, frozen=True, kw_only=True):
             return HealthCheck(
                 title=self.title,
                 state=self.state,
-                summary=self.problem(_named(found)),
+                summary=self.problem(name_brokers(found)),
                 count=sum(map(self.count, found.values())) or (None if silent else 0),
                 partial=bool(silent),
                 brokers=list(found),

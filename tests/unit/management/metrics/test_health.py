@@ -385,3 +385,22 @@ def test_an_outage_session_in_use_does_not_become_idle(monkeypatch) -> None:
         assert await logins.find(idle, "session") is None
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize(
+    ("listeners", "machines", "lacking"),
+    [
+        pytest.param(["AB", "AB", "A"], "xyz", [3], id="one lacks it"),
+        pytest.param(["AB", "A", "A"], "xyy", [2, 3], id="one machine lacks it"),
+        pytest.param(["AB", "A", "A"], "xyz", [], id="one has more"),
+        pytest.param(["AB", "A"], "xy", [], id="one is down"),
+        pytest.param(["AB", "A", ""], "xyz", [], id="one is older"),
+        pytest.param(["AB", "AB", "AB", "A"], "wxyz", [], id="without partitions"),
+    ],
+)
+def test_only_a_listener_of_all_others_is_required(listeners, machines, lacking) -> None:
+    reports = {
+        node: report(node, listeners=list(names), machine=machine)
+        for node, (names, machine) in enumerate(zip(listeners, machines, strict=True), 1)
+    }
+    assert assess(facts(reports)).checks.listeners.brokers == lacking
