@@ -10,7 +10,14 @@ from binascii import crc32
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from kavka.protocol.records.batch import CRC_START, HEADER_SIZE, LOG_OVERHEAD, MAGIC_OFFSET
+from kavka.protocol.records.batch import (
+    CRC_START,
+    HEADER_SIZE,
+    LOG_OVERHEAD,
+    MAGIC_OFFSET,
+    BatchHeader,
+    read_header,
+)
 from kavka.protocol.records.crc import crc32c
 from kavka.storage.encryption.batches import CRC_OF_FORMAT, ENCRYPTED
 from kavka.storage.fs import PAGE_SIZE, File, FileSystem
@@ -146,6 +153,17 @@ class BatchReader:
         """Return the unverified batch at ``position``, or None if there is no complete one."""
         batch = self._header_at(position) if 0 <= position < self._end else None
         return batch if batch is not None and position + batch.size <= self._end else None
+
+    def headers_in(self, found: Damage) -> Iterator[BatchHeader]:
+        """Yield what may be the batch headers in a damaged range. Any field can be wrong."""
+        position = found.position
+        while position < found.position + found.size:
+            at = self._need(position, HEADER_SIZE)
+            header = read_header(self._chunk, at)
+            yield header
+            if header.size < HEADER_SIZE:
+                return
+            position += header.size
 
     def flaw(self, batch: BatchPosition, expected: int, epoch: int = -1) -> str:
         """Return what is wrong with a batch, or "". ``epoch`` is that of the previous batch."""

@@ -2,7 +2,6 @@
 
 import os
 from collections.abc import Collection
-from contextlib import suppress
 from typing import Final
 
 from kavka.config.topic import TopicConfig
@@ -10,10 +9,8 @@ from kavka.storage.encryption.keys import Keyring
 from kavka.storage.fs import TEMPORARY_SUFFIX, FileSystem
 from kavka.storage.loading.witnesses import is_half_deleted
 from kavka.storage.log.first_segment import note_name, noted_offset
-from kavka.storage.log.index import CorruptIndex
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments
-from kavka.storage.log.txn_index import AbortedTxn, TransactionIndex
 from kavka.storage.names import (
     CLEANED_SUFFIX,
     DELETED_SUFFIX,
@@ -61,8 +58,7 @@ class PartitionFiles:
         if self.noted_first is not None:
             self.names.discard(note_name(self.noted_first))  # it is no leftover
         self.snapshots: list[int] = []
-        self.lost_aborts: list[AbortedTxn] = []  # from the indexes of vanished segments
-        self.orphans: list[tuple[int, str]] = []  # the files that are left of those
+        self.orphans: list[tuple[int, str]] = []  # the files that are left of vanished segments
 
     def path(self, name: str) -> str:
         return f"{self.directory}/{name}"
@@ -183,15 +179,10 @@ class PartitionFiles:
             if suffix == SNAPSHOT_SUFFIX:
                 self.snapshots.append(base)
             elif base not in bases:
-                name = segment_file(base, suffix)
-                if suffix == TXN_INDEX_SUFFIX:
-                    with suppress(CorruptIndex):
-                        index = TransactionIndex(self.fs, self.path(name), base)
-                        self.lost_aborts += index.entries()
                 if base < max(bases, default=0):
                     self.orphans.append((base, suffix))
                 else:
-                    self.remove(name)
+                    self.remove(segment_file(base, suffix))
         return Segments(map(self.segment, sorted(bases)))
 
     def remove_orphans(self, segments: Segments, start: int) -> None:

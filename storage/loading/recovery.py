@@ -205,16 +205,27 @@ class LogRecovery:
         if rest.size and not is_loss:  # preallocated space, or what is left of a failed write
             segment.damage, segment.size = segment.damage[:-1], rest.position
             segment.cut_file()
-        elif is_loss and (not rest.size or any(map(rest.includes, self.witnesses.orphans))):
-            begun = [
-                each.first_offset
-                for each in self._files.lost_aborts
-                if rest.includes(each.last_offset)
-            ]
-            since = min([*begun, *self.witnesses.unreplayed_in(rest)], default=-1)
-            segment.mark(rest := rest._replace(reason=MISSING_END, unreplayed_from=since))
-            if not rest.size and segment.base_offset in self.replayer.recovered:
-                skip_in_replay(self.producers, segment, rest)
+        elif is_loss:
+            self._mark_lost_end(segments, segment, rest)
+
+    def _mark_lost_end(self, segments: Segments, segment: Segment, rest: Damage) -> None:
+        """Mark a loss at a segment's end, with the transactions whose outcome it makes unknown."""
+        witnesses = self.witnesses
+        is_missing = not rest.size or any(map(rest.includes, witnesses.orphans))
+        if not (is_missing or witnesses.may_hide_segment(segment, rest)):
+            return
+        unknown_from = witnesses.unreplayed_in(rest)
+        is_recovered = segment.base_offset in self.replayer.recovered
+        was_scanned = witnesses.known.get(rest.base_offset, -1) >= 0
+        if not (is_recovered or was_scanned):
+            unknown_from += witnesses.open_after(segments, segment).values()
+        if is_missing:
+            rest = rest._replace(reason=MISSING_END)
+            unknown_from.append(rest.base_offset)  # so that the next start needs no scan
+        rest = rest._replace(unreplayed_from=min(unknown_from, default=-1))
+        segment.mark(rest)
+        if is_recovered and not rest.size:
+            skip_in_replay(self.producers, segment, rest)
 
     def replay_to(
         self, segments: Segments | None, offset: int, savepoint: Savepoint | None = None

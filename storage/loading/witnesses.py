@@ -1,6 +1,6 @@
 """The evidence in a partition's directory, collected for the verdict. It changes no file."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from itertools import islice
 from typing import Final
@@ -9,8 +9,11 @@ from kavka.protocol.errors import KafkaError
 from kavka.storage.fs import FileSystem
 from kavka.storage.integrity.survey import Damage
 from kavka.storage.integrity.verdict import Evidence, Place, Suspect, Verdict, verdict
+from kavka.storage.loading.open_transactions import OpenTransactions, open_in
 from kavka.storage.log.compaction_bounds import BOUNDS_FILE
 from kavka.storage.log.damage import DAMAGE_FILE, read_damage
+from kavka.storage.log.index import CorruptIndex
+from kavka.storage.log.savepoint import Savepoints
 from kavka.storage.log.segment import MAX_RELATIVE_OFFSET, Segment
 from kavka.storage.log.segment_file import MAPPED_APPEND_LIMIT
 from kavka.storage.log.segments import Segments
@@ -25,6 +28,8 @@ from kavka.storage.names import (
     parse_segment_file,
     segment_file,
 )
+from kavka.storage.producers.entry import ProducerEntry
+from kavka.storage.producers.snapshots import CorruptSnapshot, decode_snapshot
 
 _BATCHES_SAMPLED: Final = 64  # of each segment that does not border the gap
 
@@ -66,6 +71,16 @@ class Witnesses:
             and not is_half_deleted(base, names)
         }
         """The base offsets of the indexes whose ``.log`` file has vanished."""
+        self._transactions = OpenTransactions()
+        self._replaced_snapshots: dict[int, bytes] = {}  # as they were before log recovery
+        if self._may_be_compacted and not evidence.is_clean:
+            for offset, suffix in files:
+                if suffix == SNAPSHOT_SUFFIX and offset >= evidence.recovery_point:
+                    self._replaced_snapshots[offset] = self._read_snapshot(offset)
+
+    @property
+    def _may_be_compacted(self) -> bool:
+        return self.evidence.is_compacted or self.evidence.was_compacted
 
     def marker(self, base_offset: int, suffix: str) -> int | None:
         """Return the offset in a ``.gap`` or ``.absent`` file."""
@@ -118,13 +133,79 @@ class Witnesses:
         lenient = verdict(suspect._replace(has_other_gaps=True), self.evidence)
         # Gaps in older segments do not explain one among those that a power loss may have hit.
         since = self.evidence.recovery_point if strict is Verdict.TORN_TAIL else 0
-        return lenient if lenient is not strict and _has_gaps(segments, since, segment) else strict
+        if lenient is not strict and _has_gaps(segments, since, segment):
+            return lenient
+        is_presumed_valid = strict is Verdict.VALID_GAP and not suspect.is_excused
+        if is_presumed_valid and self._has_lost_marker(segments, segment, found):
+            return verdict(suspect._replace(is_witnessed=True), self.evidence)
+        return strict
+
+    def may_hide_segment(self, segment: Segment, found: Damage) -> bool:
+        """Return whether a loss may include a segment whose transaction index has vanished too."""
+        if found.position + found.size < segment.size:
+            return False
+        if not found.size:
+            return True
+        if found.last_offset < self.evidence.cleaned_to:  # compaction has applied the aborts
+            return False
+        following = segment.next_base or self.evidence.known_end
+        end = self.marker(following, GAP_SUFFIX) or following
+        if end <= found.base_offset or end - 1 in _last_offsets(segment, found):
+            return False
+        return not Savepoints(self._fs, self._directory).confirm_end(segment, end)
+
+    def open_after(self, segments: Segments, segment: Segment) -> dict[int, int]:
+        """Return the first offsets of the transactions that a segment leaves open, by producer."""
+        # A snapshot can list a transaction that compaction has since removed with its marker.
+        snapshots = None if self._may_be_compacted else self._snapshot
+        return self._transactions.after(segments, segment, snapshots)
+
+    def _has_lost_marker(self, segments: Segments, segment: Segment, gap: Damage) -> bool:
+        """Return whether a transaction with records before a gap has ended in it.
+
+        Compaction cannot cause that, because it keeps a marker longer than the records.
+        """
+        if gap.last_offset < self.evidence.cleaned_to:
+            return False
+        snapshot = self._snapshot(gap.last_offset + 1) or []
+        has_markers = any(each.coordinator_epoch >= 0 for each in snapshot)
+        # These save the scan: a segment that was compacted has no aborted records.
+        if not has_markers or _has_gaps(segments, segment.base_offset, segment):
+            return False
+        continued = {each for each, first in open_in(snapshot).items() if first < gap.base_offset}
+        return not continued.issuperset(self.open_after(segments, segment))
+
+    def _snapshot(self, offset: int) -> list[ProducerEntry] | None:
+        data = self._replaced_snapshots.get(offset) or self._read_snapshot(offset)
+        with suppress(CorruptSnapshot):
+            return decode_snapshot(data)
+        return None
+
+    def _read_snapshot(self, offset: int) -> bytes:
+        with suppress(FileNotFoundError):
+            return self._fs.read_bytes(f"{self._directory}/{segment_file(offset, SNAPSHOT_SUFFIX)}")
+        return b""
 
     def _data_size(self, segment: Segment, found: Damage) -> int:
         """Return the number of bytes from a range's start to the segment's last non-zero byte."""
         if not segment.has_file:
             return found.size
         return segment.reader().data_end(found.position, found.base_offset) - found.position
+
+
+def _last_offsets(segment: Segment, found: Damage) -> Iterator[int]:
+    """Yield the offsets at which a segment's damaged batches may end, by any trace of them."""
+    expected = found.base_offset
+    for header in segment.reader().headers_in(found):
+        # One flipped bit spoils at most two of these.
+        yield header.last_offset
+        yield header.base_offset + header.records_count - 1
+        expected += header.last_offset_delta + 1
+        yield expected - 1
+    with suppress(CorruptIndex):
+        yield segment.offset_index.lookup(segment.base_offset + MAX_RELATIVE_OFFSET).offset
+        yield segment.time_index.last_entry.offset
+        yield from (each.last_offset for each in segment.txn_index.entries())
 
 
 def _has_gaps(segments: Segments, since: int, before_gap: Segment) -> bool:

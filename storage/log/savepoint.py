@@ -165,6 +165,16 @@ class Savepoints:
         stored = filter(None, map(self._read, (0, 1)))
         return max((each.offset for each in stored if self._matches(each, segments)), default=0)
 
+    def confirm_end(self, segment: Segment, offset: int) -> bool:
+        """Return whether a stored savepoint shows that a damaged segment reached ``offset``."""
+        for each in filter(None, map(self._read, (0, 1))):
+            state = each.state._replace(size=0)  # the file may be cut
+            has_indexes = state.time_entries > 0  # which tell the segments apart
+            with suppress(OSError):
+                if each.offset == offset and has_indexes and segment.has(state):
+                    return True
+        return False
+
     def _read(self, slot: int) -> Savepoint | None:
         with suppress(OSError):
             data = self._fs.read_bytes(f"{self._directory}/{SAVEPOINT_FILES[slot]}")

@@ -101,6 +101,7 @@ class DamagedLog(StoredLog):
         )
         was_skipped = self.witnesses.unreplayed_in(found)
         spans_segments = any(first < base <= last for base, _ in self.files)
+        spans_segments |= self.witnesses.may_hide_segment(segment, found)
         may_hold_marker = first <= last and not is_one_data_batch
         return Loss(segment, found, may_hold_marker, not (was_skipped or spans_segments))
 

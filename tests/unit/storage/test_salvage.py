@@ -34,11 +34,11 @@ def no_syncs(monkeypatch):
         monkeypatch.setattr(FileSystem, name, lambda *_: None)
 
 
-def with_log(root, work):
+def with_log(root, work, policy="delete"):
     """Load the directory as a broker does, call ``work`` with the log, and shut down."""
 
     async def main():
-        config = topic_config(segment_bytes=9_000)
+        config = topic_config(segment_bytes=9_000, cleanup_policy=(policy,))
         manager = new_manager(BrokerConfig({"log.dirs": str(root), "log.cleaner.threads": "0"}))
         manager.directories.open(lambda path: "mount")
         manager.directories.claim(1, "cluster")
@@ -160,7 +160,7 @@ def test_only_what_is_shown_is_lost_after_several_losses(tmp_path, monkeypatch, 
     batches, before = with_log(tmp_path, lambda log: fill(log, rng))
     for _ in range(rng.randint(2, 3)):
         left = [each for each in batches if each[1].base_offset not in hit]
-        kind = rng.choice(["flipped", "marker", "cut", "missing"])
+        kind = rng.choice(["flipped", "marker", "cut", "missing", "vanished"])
         hit |= damage(kind, left, rng, monkeypatch)
         go_through(rng.choice(HISTORIES), tmp_path)
     salvage_and_compare(tmp_path, batches, before, hit)
@@ -442,3 +442,108 @@ def test_deleted_offsets_that_were_marked_as_lost_can_be_given_up(tmp_path, firs
     assert run("salvage", str(tmp_path), "--execute").returncode == 0
     assert run("check", str(tmp_path)).returncode == 0
     assert with_log(tmp_path, committed) == {first}
+
+
+def vanish(path):
+    for each in path.parent.glob(f"{path.stem}.*"):
+        each.unlink()
+
+
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+@pytest.mark.parametrize("also", ["nothing", "flipped", "zeroed", "old snapshots", "crash"])
+def test_records_stay_aborted_if_the_marker_vanishes_with_its_indexes(tmp_path, policy, also):
+    def work(log):
+        write(log, 2)
+        end_transaction(log, 2, commit=True)
+        write(log, 1)  # 3
+        log.roll()
+        write(log, 0)
+        log.roll()
+        end_transaction(log, 1, commit=False)
+        log.roll()
+        write(log, 1)  # 8
+        end_transaction(log, 1, commit=True)
+
+    def assert_stops_at_transaction(log):
+        part = log.read(0, 9_000, log.log_end_offset)
+        aborted_transactions(log, 0, part)
+        assert part.size == log.segments.first.find_position(3)
+        with pytest.raises(KafkaError, match="is damaged at offset"):
+            aborted_transactions(log, 3, log.read(3, 100, log.log_end_offset))
+
+    with_log(tmp_path, work, policy)
+    _, before, missing, _ = segment_files(tmp_path)
+    vanish(missing)
+    if also == "flipped":
+        flip(before, -3)
+    elif also == "zeroed":
+        before.write_bytes(bytes(before.stat().st_size))
+    elif also == "old snapshots":
+        before.with_suffix(".snapshot").unlink()
+    elif also == "crash":
+        for pattern in (".kafka_clean*", "recovery-point*", "*/segment-checkpoint*"):
+            for path in tmp_path.glob(pattern):
+                path.unlink()
+    if also != "crash":
+        assert "offsets 3 to 4 get ABORTED" in run("salvage", str(tmp_path)).stdout
+    for _ in range(2):
+        with_log(tmp_path, assert_stops_at_transaction, policy)
+    assert "offsets 3 to 4 get ABORTED" in run("salvage", str(tmp_path), "--execute").stdout
+    assert with_log(tmp_path, committed, policy) - {5} == {0, 8}
+
+
+def test_a_transaction_may_span_a_gap_from_compaction(tmp_path):
+    def work(log):
+        write(log, 1)
+        end_transaction(log, 1, commit=True)
+        for producer in (1, 0):
+            write(log, producer)
+            log.roll()
+        end_transaction(log, 1, commit=True)
+
+    with_log(tmp_path, work, "compact")
+    vanish(segment_files(tmp_path)[1])  # as by a cleaning pass that was then interrupted
+    assert with_log(tmp_path, committed, "compact") == {0, 3}
+
+
+@pytest.mark.parametrize("position", [7, 11, 16, 26, 60, 70, "zeroed", "cut"])
+def test_damage_at_the_end_of_a_segment_aborts_no_committed_transaction(tmp_path, position):
+    """The damaged header, or else the time index, shows that no segment has vanished after it."""
+
+    def work(log):
+        write(log, 1)
+        is_newest = isinstance(position, str)
+        end_transaction(log, 1, commit=True, timestamp=log.segments.last.max_timestamp + is_newest)
+        log.roll()
+        write(log, 0)
+        return log.segments.first.find_position(2)
+
+    start = with_log(tmp_path, work)
+    path = segment_files(tmp_path)[0]
+    if isinstance(position, int):
+        flip(path, start + position)
+    else:
+        data = path.read_bytes()
+        is_cut = position == "cut"
+        path.write_bytes(data[: start + 15] if is_cut else data[:start].ljust(len(data), b"\0"))
+    with_log(tmp_path, lambda log: aborted_transactions(log, 0, log.read(0, 100, 2)))
+    assert "ABORTED" not in run("salvage", str(tmp_path), "--execute").stdout
+    assert with_log(tmp_path, committed) == {0, 3}
+
+
+@pytest.mark.parametrize("has_vanished", [False, True])
+def test_a_cut_at_the_end_of_the_log_may_hide_a_segment(tmp_path, has_vanished):
+    def work(log):
+        write(log, 1)
+        write(log, 0)
+        if has_vanished:
+            log.roll()
+        end_transaction(log, 1, commit=not has_vanished, timestamp=log.segments.first.max_timestamp)
+        return log.segments.first.find_position(2)
+
+    position = with_log(tmp_path, work)
+    if has_vanished:
+        vanish(segment_files(tmp_path)[1])
+    os.truncate(segment_files(tmp_path)[0], position + 20)
+    assert ("ABORTED" in run("salvage", str(tmp_path), "--execute").stdout) is has_vanished
+    assert with_log(tmp_path, committed) == (set() if has_vanished else {0})
