@@ -44,12 +44,13 @@ class StoredBounds:
     def load(self, end_offset: int, cleaned_to: int, *, is_compacted: bool) -> None:
         """Read the file. Compaction that it does not describe counts as unknown. Raises OSError."""
         stored = self._read()
-        # A cleaner checkpoint beyond the bounds comes from Kafka or from a release without them.
+        # A cleaner checkpoint beyond the bounds comes from Kafka or from a release without them,
+        # or belongs to a directory that was since replaced by hand.
         if stored is not None and stored.clean_to >= cleaned_to:
             self._value = stored
         elif end_offset and (is_compacted or cleaned_to):
-            purged_to = 0 if stored is None else stored.purged_to
-            self._value = Bounds(purged_to, min(cleaned_to, end_offset), end_offset)
+            known = Bounds(clean_to=min(cleaned_to, end_offset)) if stored is None else stored
+            self._value = known._replace(unknown_to=end_offset)
             self._try_save()
 
     def note_compacted(self) -> None:

@@ -189,3 +189,16 @@ def test_a_missing_log_counts_as_wiped_until_its_loss_is_handled(tmp_path: Path)
     disks.run(is_wiped)
     disks.run(is_wiped, begin_again, stop=False)
     disks.run(is_whole)
+
+
+def test_a_less_compacted_directory_in_place_of_a_log_counts_as_dirty(tmp_path: Path) -> None:
+    disks = Disks(tmp_path)
+    disks.run(clean_five)
+    disks.file(f"{A0}/compaction-bounds").write_text("0 2\n")  # as copied from another broker
+
+    async def look(manager: LogManager) -> None:
+        assert not manager.cleaned_to(A0)
+        assert need(manager, A0).bounds.value.clean_to == 2
+
+    disks.run(look, stop=False)
+    disks.run(look)
