@@ -35,7 +35,8 @@ def limit_settings(instance: Instance, size: Size) -> dict[str, str]:
     """
     budget = 0  # unlimited
     if size.space is not None:
-        budget = max(1, round(size.space.usable * BYTES[instance.unit]) // len(size.nodes))
+        brokers = sum(1 + len(node.further) for node in size.nodes)
+        budget = max(1, round(size.space.usable * BYTES[instance.unit]) // brokers)
     return {
         "instance.flavour": size.flavour,
         "capacity.budget.bytes": str(budget),
@@ -128,6 +129,8 @@ def network_settings(instance: Instance, node: Node, brokers: int) -> dict[str, 
         **_membership(instance, node, brokers),
         "profile": instance.profile,
         "host.name": instance.host,  # for listeners that are opened later
+        # A node's brokers restart together, so they must not hold replicas of one partition.
+        **({"broker.machine": node.name} if node.further else {}),
     }
 
 
@@ -228,6 +231,7 @@ Wants=network-online.target
 User={os_user_name()}
 ExecStart={command}
 Restart=on-failure
+OOMPolicy=continue
 # The supervisor stops the brokers. If it is killed, the next supervisor adopts them.
 KillMode=process
 TimeoutStopSec=180

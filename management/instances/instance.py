@@ -45,13 +45,18 @@ It exists for compatibility with the hosted Kafka service whose REST API Kavka f
 BYTES: Final[dict[Unit, int]] = {"GB": 10**9, "MB": 10**6}
 
 
-class Node(msgspec.Struct, frozen=True):
+class Node(msgspec.Struct, frozen=True, omit_defaults=True):
     """Broker with its client, inter-broker and console ports."""
 
     id: int
     clients: int
     brokers: int
     console: int
+    further: tuple[int, ...] = ()  # what brokers.per.machine adds to the id and the ports
+
+    def of_all_brokers(self, number: int) -> list[int]:
+        """Return this broker's id or port ``number``, and those of its further brokers."""
+        return [number + offset for offset in (0, *self.further)]
 
     @property
     def name(self) -> str:

@@ -17,7 +17,7 @@ from msgspec.structs import asdict, replace
 
 from kavka.client.admin.capacity import POLICY
 from kavka.config.flavours import FLAVOURS
-from kavka.management.instances import ports
+from kavka.management.instances import further_brokers, ports
 from kavka.management.instances.connection import AUTO_CREATE
 from kavka.management.instances.errors import ImmutableSetting, InstanceError, InvalidInstanceState
 from kavka.management.instances.external_listeners import (
@@ -120,6 +120,9 @@ def create(
     flavour = FLAVOURS.get(spec.flavour)
     count = spec.brokers or (flavour.brokers if flavour else 1)
     require_usable(storage, spec.unit, count)
+    settings = further_brokers.resolve(settings or {}, count)
+    further = further_brokers.offsets(settings)
+    is_standalone = count == 1 and not further
     with home.locked():
         others = [each for each in home.all() if each.state is not State.CREATEFAILED]
         _require_below_limit(len(others))
@@ -135,7 +138,7 @@ def create(
                 )
             )
         taken = ports.taken_by(others)
-        nodes = ports.nodes(range(1, count + 1), taken, port)
+        nodes = ports.nodes(range(1, count + 1), taken, port, further)
         instance = Instance(
             id=spec.name,
             name=spec.name,
@@ -151,10 +154,10 @@ def create(
             user=None if spec.login is None else spec.login.user,
             nodes=nodes,
             ports_given=port is not None,
-            zookeeper=None if count == 1 else ports.zookeeper(taken | ports.of(nodes), port),
+            zookeeper=None if is_standalone else ports.zookeeper(taken | ports.of(nodes), port),
             settings={
                 **settings_of(spec.retention_policy, spec.enable_auto_topic),
-                **(settings or {}),
+                **settings,
             },
             description=spec.description,
             tags=spec.tags,

@@ -20,7 +20,11 @@ _LOOPBACK: Final = "127.0.0.1"
 
 def of(brokers: Iterable[Node]) -> set[int]:
     """Return all ports of the given brokers."""
-    return {port for node in brokers for port in (node.clients, node.brokers, node.console)}
+    found: set[int] = set()
+    for node in brokers:
+        found.update(node.of_all_brokers(node.clients), node.of_all_brokers(node.brokers))
+        found.add(node.console)
+    return found
 
 
 def taken_by(instances: Iterable[Instance]) -> set[int]:
@@ -47,7 +51,9 @@ def free(start: int, taken: set[int]) -> Iterator[int]:
     )
 
 
-def nodes(ids: Iterable[int], taken: set[int], port: int | None = None) -> list[Node]:
+def nodes(
+    ids: Iterable[int], taken: set[int], port: int | None = None, further: tuple[int, ...] = ()
+) -> list[Node]:
     """Allocate ports for the brokers with the given ids.
 
     By default, free ports are picked, skipping those listed in ``taken``. If ``port`` is given
@@ -56,25 +62,31 @@ def nodes(ids: Iterable[int], taken: set[int], port: int | None = None) -> list[
     """
     if port is not None:
         return [
-            Node(number, port + at, port + at + BROKERS, port + at + _CONSOLES)
+            Node(number, port + at, port + at + BROKERS, port + at + _CONSOLES, further)
             for at, number in enumerate(ids)
         ]
-    return more_nodes(ids, taken, Node(0, CLIENTS - 1, CLIENTS + BROKERS - 1, CONSOLE - 1))
+    return more_nodes(ids, taken, Node(0, CLIENTS - 1, CLIENTS + BROKERS - 1, CONSOLE - 1, further))
 
 
 def more_nodes(ids: Iterable[int], taken: set[int], last: Node) -> list[Node]:
     """Allocate ports for additional brokers: the next free ports after those of broker ``last``."""
     taken = set(taken)
 
-    def pick(after: int) -> int:
+    def pick(after: int, further: tuple[int, ...] = ()) -> int:
         # With many instances, the three port ranges overlap.
-        port = next(free(after + 1, taken))
-        taken.add(port)
-        return port
+        candidates = free(after + 1, taken)
+        while True:
+            port = next(candidates)
+            derived = [port + offset for offset in further]
+            if taken.isdisjoint(derived) and all(is_free(each, _LOOPBACK) for each in derived):
+                taken.update([port, *derived])
+                return port
 
     found = []
     for number in ids:
-        last = Node(number, pick(last.clients), pick(last.brokers), pick(last.console))
+        clients = pick(last.clients, last.further)
+        brokers = pick(last.brokers, last.further)
+        last = Node(number, clients, brokers, pick(last.console), last.further)
         found.append(last)
     return found
 
@@ -100,6 +112,8 @@ def is_free(port: int, host: str) -> bool:
         platform.allow_rebind(probe)
         try:
             probe.bind((host, port))
+        except OverflowError:
+            return True  # the broker reports that the port is out of range
         except OSError as error:
             # The broker reports any other problem with the address when it starts.
             return error.errno != errno.EADDRINUSE

@@ -13,26 +13,26 @@ from kavka.runtime.texts import tr
 _MIN_ISR: Final = "min.insync.replicas"
 
 
-def hosted_partitions(topics: Iterable[Topic], broker: int) -> list[str]:
-    """Return the names of the partitions that have a replica on a broker."""
+def hosted_partitions(topics: Iterable[Topic], *brokers: int) -> list[str]:
+    """Return the names of the partitions that have a replica on one of the brokers."""
     return [
         f"{topic.name}-{each.index}"
         for topic in topics
         for each in topic.partitions
-        if broker in each.replicas
+        if not set(brokers).isdisjoint(each.replicas)
     ]
 
 
 async def restart_blocker(
-    cluster: ClusterClient, broker: int, *, assume_in_sync: bool = False
+    cluster: ClusterClient, *brokers: int, assume_in_sync: bool = False
 ) -> str | None:
-    """Return the reason why a broker cannot be restarted safely now, or None if a restart is safe.
+    """Return the reason why the brokers cannot restart together now, or None if that is safe.
 
     With ``assume_in_sync``, every replica counts as an ISR member. This reveals the obstacles that
     would remain even after all replicas have caught up.
     """
     topics, min_isr = await _min_isr_by_topic(cluster)
-    return next(_below_min_isr(topics, min_isr, broker, assume_in_sync=assume_in_sync), None)
+    return next(_below_min_isr(topics, min_isr, *brokers, assume_in_sync=assume_in_sync), None)
 
 
 async def _min_isr_by_topic(cluster: ClusterClient) -> tuple[list[Topic], Mapping[str, int]]:
@@ -49,16 +49,16 @@ async def _min_isr_by_topic(cluster: ClusterClient) -> tuple[list[Topic], Mappin
 
 
 def _below_min_isr(
-    topics: Iterable[Topic], min_isr: Mapping[str, int], broker: int, *, assume_in_sync: bool
+    topics: Iterable[Topic], min_isr: Mapping[str, int], *brokers: int, assume_in_sync: bool
 ) -> Iterator[str]:
-    """Yield a message for each partition that would fall below min ISR without the broker."""
+    """Yield a message for each partition that would fall below min ISR without the brokers."""
     for topic in topics:
         for each in topic.partitions:
-            if broker not in each.replicas:
+            if set(brokers).isdisjoint(each.replicas):
                 continue
             # The effective min ISR is capped at the replication factor.
             least = min(min_isr.get(topic.name, 1), len(each.replicas))
-            others = len(set(each.replicas if assume_in_sync else each.isr) - {broker})
+            others = len(set(each.replicas if assume_in_sync else each.isr) - set(brokers))
             if others < least:
                 tp = tr("partition %(index)s of %(topic)s", index=each.index, topic=topic.name)
                 yield tr(

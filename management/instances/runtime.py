@@ -108,16 +108,20 @@ class InstanceRuntime:
 
     def busy_port(self, instance: Instance) -> int | None:
         """Return one of the instance's ports that is in use, or None if all are free."""
-        required = [(node.clients, instance.host) for node in instance.nodes]
-        required += [
-            (p, _LOOPBACK) for node in instance.nodes for p in (node.brokers, node.console)
-        ]
+        required = []
+        for node in instance.nodes:
+            required += [(port, instance.host) for port in node.of_all_brokers(node.clients)]
+        for node in instance.nodes:
+            local = *node.of_all_brokers(node.brokers), node.console
+            required += [(port, _LOOPBACK) for port in local]
         required += [] if instance.zookeeper is None else [(instance.zookeeper, _LOOPBACK)]
         return next((port for port, host in required if not ports.is_free(port, host)), None)
 
     def _with_other_ports(self, current: Instance) -> Instance:
         taken = ports.taken_by(each for each in self.folder.home.all() if each.id != current.id)
-        nodes = ports.nodes([node.id for node in current.nodes], taken)
+        nodes = ports.nodes(
+            [node.id for node in current.nodes], taken, further=current.nodes[0].further
+        )
         zookeeper = None if current.zookeeper is None else ports.zookeeper(taken | ports.of(nodes))
         return replace(current, nodes=nodes, zookeeper=zookeeper)
 
@@ -197,8 +201,9 @@ class InstanceRuntime:
 
         A restart is safe if no partition would fall below min ISR while the broker is down.
         """
+        ids = node.of_all_brokers(node.id)
         async with connect_to_instance(self.folder.path, instance) as cluster:
-            if (reason := await restart_blocker(cluster, node.id, assume_in_sync=True)) is not None:
+            if (reason := await restart_blocker(cluster, *ids, assume_in_sync=True)) is not None:
                 raise InstanceError(
                     tr(
                         "%(name)s cannot be restarted safely, even with all replicas in sync: "
@@ -209,7 +214,7 @@ class InstanceRuntime:
                 )
             try:
                 async with asyncio.timeout(_SAFE_RESTART_TIMEOUT):
-                    while (reason := await restart_blocker(cluster, node.id)) is not None:
+                    while (reason := await restart_blocker(cluster, *ids)) is not None:
                         await asyncio.sleep(_POLL_SECONDS)
             except TimeoutError:
                 raise InstanceError(
@@ -262,7 +267,7 @@ class InstanceRuntime:
     async def remove(self, instance: Instance, node: Node) -> None:
         """Remove a broker and its data. Raises InstanceError if it hosts partitions."""
         async with connect_to_instance(self.folder.path, instance) as cluster:
-            held = hosted_partitions(await list_topics(cluster), node.id)
+            held = hosted_partitions(await list_topics(cluster), *node.of_all_brokers(node.id))
         if held:
             raise InstanceError(
                 tr(
@@ -289,7 +294,8 @@ class InstanceRuntime:
         """Apply ``settings`` as cluster-wide dynamic defaults, and remove per-broker overrides."""
         await self.configure(instance, settings)
         changes = [Change(name, None, Operation.DELETE) for name in settings]
-        await self._alter(instance, {str(node.id): changes for node in instance.nodes})
+        ids = [each for node in instance.nodes for each in node.of_all_brokers(node.id)]
+        await self._alter(instance, {str(each): changes for each in ids})
 
     async def _alter(self, instance: Instance, changes: Mapping[str, list[Change]]) -> None:
         async with connect_to_instance(self.folder.path, instance) as cluster:

@@ -1,0 +1,44 @@
+"""Instances with ``brokers.per.machine``."""
+
+import pytest
+from confluent_kafka.admin import AdminClient, NewTopic
+
+from kavka.management.instances import further_brokers, operations, ports
+from kavka.management.instances.states import Operation
+from tests.instances.conftest import finish
+from tests.support.broker_process import free_port, wait_for
+from tests.support.zookeeper import needs_zookeeper
+
+TWO = {"brokers.per.machine": "2"}
+
+
+@pytest.mark.parametrize(
+    ("step", "port"), [({}, None), ({}, 20_000), ({"brokers.per.machine.step": "100"}, None)]
+)
+def test_every_broker_gets_ports_of_its_own(monkeypatch, step, port):
+    monkeypatch.setattr(ports, "is_free", lambda port, host: True)
+    further = further_brokers.offsets(further_brokers.resolve(TWO | step, 2))
+    nodes = ports.nodes([1, 2], set(), port, further)
+    nodes += ports.more_nodes([3], ports.of(nodes), nodes[-1])
+    assert len(ports.of(nodes)) == 3 * 5
+
+
+@pytest.mark.long
+@pytest.mark.cluster
+@needs_zookeeper
+def test_an_instance_is_created_extended_and_restarted(home):
+    port = free_port(*(at + more for at in range(3) for more in (0, 100, 200, 300, 1000, 1100)))
+    spec = operations.InstanceSpec(name="cores", brokers=1, unit="MB")
+    folder = operations.create(home, spec, "me", port=port, settings=TWO)
+    finish(folder)
+    operations.extend(folder, "me", brokers=3)
+    finish(folder)
+    admin = AdminClient({"bootstrap.servers": folder.read().addresses, "log_level": 0})
+    wait_for("six brokers", lambda: len(admin.list_topics(timeout=60).brokers) == 6)
+    admin.create_topics([NewTopic("t", 12, 3)])["t"].result(60)
+    topic = wait_for("the topic", lambda: admin.list_topics(timeout=60).topics.get("t"))
+    for partition in topic.partitions.values():
+        assert {node % 1000 for node in partition.replicas} == {1, 2, 3}
+    operations.submit(folder, Operation.ROLL, "me")
+    finish(folder)
+    assert (folder.read().state, folder.read().past[0].error) == ("RUNNING", None)
