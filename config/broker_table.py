@@ -536,7 +536,7 @@ _OWN_ROWS: Final[tuple[_Row, ...]] = (
      "ID for a new cluster. If unset, a random ID is generated. An existing cluster keeps its ID."),
     ("brokers.per.machine", STRING, "1", BROKER_COUNTS, HIGH, FIXED,
      "Number of brokers that kavka serve runs from this configuration. auto runs three for every "
-     "four cores. Needs ZooKeeper."),
+     "four cores, but at most one per 512 MiB of memory. Needs ZooKeeper."),
     ("brokers.per.machine.step", INT, 100, Range(1, 65535), LOW, FIXED,
      "Amount that each further broker of brokers.per.machine adds to broker.id and to every "
      "port."),

@@ -16,13 +16,20 @@ from kavka.config.volumes import SIBLINGS_DIRECTORY
 COUNT: Final = "brokers.per.machine"
 STEP: Final = "brokers.per.machine.step"
 COUNT_MAX: Final = 32
+_MEMORY_PER_BROKER: Final = 512 << 20  # with full buffers, a running compaction and some page cache
 _HTTP_LISTENERS: Final = ("management.listener", SCHEMA_REGISTRY_SETTING)
 _ADVERTISED: Final = ("advertised.listeners", "advertised.host.name", "advertised.port")
 
 
-def automatic_count(cores: float) -> int:
-    """Return the brokers for ``auto``, which leaves a quarter of the cores to other work."""
-    return min(max(int(cores * 3 / 4), 1), COUNT_MAX)
+def automatic_count(cores: float, memory: int = -1) -> int:
+    """Return the brokers for ``auto``, which leaves a quarter of the cores to other work.
+
+    ``memory`` is in bytes, and negative if it is unknown.
+    """
+    count = int(cores * 3 / 4)
+    if memory >= 0:
+        count = min(count, memory // _MEMORY_PER_BROKER)
+    return min(max(count, 1), COUNT_MAX)
 
 
 def running_count(config: BrokerConfig) -> int:

@@ -81,8 +81,7 @@ def _from_psutil(response: DescribeMachineResponse) -> None:
 
 def _load(response: DescribeMachineResponse, root: Path) -> None:
     cores = float(platform.usable_cores())
-    quota, period = _cpu_limit(root)
-    response.cores = min(cores, quota / period) if quota > 0 else cores
+    response.cores = min([cores, *_cpu_limits(root)])
     response.load = float((root / "proc/loadavg").read_text().split()[0])
 
 
@@ -101,9 +100,9 @@ def _memory(response: DescribeMachineResponse, root: Path) -> None:
     }
     response.memory_total = sizes["MemTotal"]
     response.memory_used = sizes["MemTotal"] - sizes["MemAvailable"]
-    limited = _memory_limit(root)
-    if limited is not None and limited[1] < response.memory_total:
-        response.memory_used, response.memory_total = limited
+    for used, limit in _memory_limits(root):
+        if limit < response.memory_total:
+            response.memory_used, response.memory_total = used, limit
 
 
 def _resident(response: DescribeMachineResponse, root: Path) -> None:
@@ -134,22 +133,23 @@ def _files(response: DescribeMachineResponse, root: Path) -> None:
 # -- cgroups --------------------------------------------------------------------------------
 
 
-def _cpu_limit(root: Path) -> tuple[int, int]:
-    """Return the cgroup's CPU quota and period in microseconds. A quota of 0 means no limit."""
+def _cpu_limits(root: Path) -> Iterable[float]:
+    """Yield the cores that each cgroup with a CPU limit allows."""
     for group in _own_groups(root, "cpu"):
         try:
             if (group / "cpu.max").exists():
                 quota, period = (group / "cpu.max").read_text().split()
-                return (0 if quota == "max" else int(quota)), int(period)
-            quota = (group / "cpu.cfs_quota_us").read_text()
-            return max(int(quota), 0), int((group / "cpu.cfs_period_us").read_text())
+            else:
+                quota = (group / "cpu.cfs_quota_us").read_text()
+                period = (group / "cpu.cfs_period_us").read_text()
+            if quota != "max" and int(quota) > 0:
+                yield int(quota) / int(period)
         except (OSError, ValueError):
             continue
-    return 0, 1
 
 
-def _memory_limit(root: Path) -> tuple[int, int] | None:
-    """Return the cgroup's used and allowed bytes, or None if there is no limit."""
+def _memory_limits(root: Path) -> Iterable[tuple[int, int]]:
+    """Yield the used and allowed bytes of each cgroup with a memory limit."""
     for group in _own_groups(root, "memory"):
         for used, limit, cached in (
             ("memory.current", "memory.max", "inactive_file"),
@@ -158,18 +158,17 @@ def _memory_limit(root: Path) -> tuple[int, int] | None:
             try:
                 text = (group / limit).read_text().strip()
                 if text == "max":
-                    return None
+                    continue
                 statistics = dict(
                     line.split() for line in (group / "memory.stat").read_text().splitlines()
                 )
-                return int((group / used).read_text()) - int(statistics[cached]), int(text)
+                yield int((group / used).read_text()) - int(statistics[cached]), int(text)
             except (OSError, ValueError, KeyError):
                 continue
-    return None
 
 
 def _own_groups(root: Path, controller: str) -> Iterable[Path]:
-    """Yield the directories in which this process's cgroup files may be.
+    """Yield the directories in which the files of this process's cgroup and its parents may be.
 
     Inside a container, the files are in the root of the cgroup hierarchy.
     """
@@ -179,8 +178,9 @@ def _own_groups(root: Path, controller: str) -> Iterable[Path]:
         if controllers and controller not in controllers.split(","):
             continue
         base = groups / controller if controllers else groups
-        yield base / path.lstrip("/")
-        yield base
+        own = Path(path.lstrip("/"))
+        for each in (own, *own.parents):
+            yield base / each
 
 
 # -- disks ----------------------------------------------------------------------------------

@@ -95,7 +95,8 @@ def _count(config: BrokerConfig, has_replicas: list[bool]) -> int:
     if config.get_str(COUNT) != "auto":
         return int(config.get_str(COUNT))
     needed = [index + 1 for index, has in enumerate(has_replicas) if has]
-    return max([siblings.automatic_count(describe_machine(FileSystem(), ()).cores), *needed])
+    machine = describe_machine(FileSystem(), ())
+    return max([siblings.automatic_count(machine.cores, machine.memory_total), *needed])
 
 
 def _first_id(config: BrokerConfig) -> int:

@@ -88,10 +88,7 @@ class _Supervisor:
         loop, exits = asyncio.get_running_loop(), 0
         while not self._stopping.is_set():
             began = loop.time()
-            process = await self._launch(node, console)
-            await self._watch(node, process)
-            status = await process.wait()
-            del self._processes[node]
+            status = await self._run_once(node, console)
             if self._stopping.is_set():
                 self._status |= status != 0
             elif status > 0 and node not in self._ready_lines:
@@ -106,6 +103,18 @@ class _Supervisor:
                         break
                 log.warning("Restarting a broker that has exited broker=%d status=%d", node, status)
                 self._reap_orphans()
+
+    async def _run_once(self, node: int, console: Sequence[socket.socket]) -> int:
+        """Run a broker's process, and return its exit status, or 1 if it cannot be created."""
+        try:
+            process = await self._launch(node, console)
+        except (OSError, RuntimeError) as error:  # no memory, descriptor or thread to spare
+            log.error("Failed to create a broker's process: %s broker=%d", error, node)
+            return 1
+        await self._watch(node, process)
+        status = await process.wait()
+        del self._processes[node]
+        return status
 
     async def _launch(
         self, node: int, console: Sequence[socket.socket]

@@ -94,3 +94,4 @@ def test_an_invalid_count_is_refused(count):
 
 def test_auto_leaves_a_quarter_of_the_cores():
     assert [*map(siblings.automatic_count, (0.5, 2, 4, 8, 128))] == [1, 1, 3, 6, 32]
+    assert [siblings.automatic_count(8, mib << 20) for mib in (256, 2048, 65536)] == [1, 4, 6]

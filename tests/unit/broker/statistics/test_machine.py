@@ -66,8 +66,19 @@ def test_host_values_are_used_without_cgroup_limits(tmp_path: Path) -> None:
                 "memory/memory.stat": "cache 5\ntotal_inactive_file 1000000\n",
             },
         ),
+        (
+            "0::/pod/broker\n",
+            {
+                "pod/broker/cpu.max": "max 100000\n",
+                "pod/broker/memory.max": "max\n",
+                "pod/cpu.max": "50000 100000\n",
+                "pod/memory.max": "4096000\n",
+                "pod/memory.current": "3000000\n",
+                "pod/memory.stat": "inactive_file 1000000\n",
+            },
+        ),
     ],
-    ids=["cgroup v2", "cgroup v1"],
+    ids=["cgroup v2", "cgroup v1", "parent"],
 )
 def test_cgroup_limits_take_precedence(tmp_path: Path, group: str, limits: dict[str, str]) -> None:
     machine(tmp_path, group, limits)
