@@ -94,3 +94,15 @@ def test_new_topics_are_spread_and_the_advised_command_spreads_old_ones(cluster)
     cluster[2].stop()
     cluster.wait_for_brokers({1, 3})
     assert "is down. Start it first" in kavka(broker, "cluster spread").stderr
+
+
+def test_doctor_and_unregister_know_that_a_machines_brokers_go_together(cluster) -> None:
+    cluster.create("lenient", 1, 3, min_insync_replicas="1")
+    cluster.create("strict", 1, 3, min_insync_replicas="2")
+    report = kavka(cluster[3], "doctor")
+    assert report.returncode == 0 and "machine would block writes to strict\n" in report.stdout
+    for number in (1, 2):
+        cluster[number].stop()
+    cluster.wait_for_brokers({3})
+    assert "unregister --id 2" in kavka(cluster[3], "cluster unregister --id 1").stderr
+    assert "unregister --id" not in kavka(cluster[3], "cluster unregister --id 2").stderr

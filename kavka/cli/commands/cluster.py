@@ -313,7 +313,7 @@ def unregister(connection: ConnectionOptions, broker_id: int) -> int:
     Like kafka-cluster.sh unregister. No new replicas are assigned to the broker, which must be
     stopped. Its existing replicas stay assigned to it until you move them with kavka reassign.
     """
-    from kavka.client.admin.brokers import unregister_broker
+    from kavka.client.admin.brokers import stopped_neighbours, unregister_broker
     from kavka.client.admin.topics import list_topics
     from kavka.client.diagnostics.checks import format_list
 
@@ -323,8 +323,16 @@ def unregister(connection: ConnectionOptions, broker_id: int) -> int:
         for each in topic.partitions
         if broker_id in each.replicas
     ]
+    neighbours = connection.run(lambda cluster: stopped_neighbours(cluster, broker_id))
     connection.run(lambda cluster: unregister_broker(cluster, broker_id))
     click.echo(f"Broker {broker_id} is no longer registered.")
+    if neighbours:
+        commands = "".join(f"\n  kavka cluster unregister --id {node}" for node in neighbours)
+        click.echo(
+            "Warning: other stopped brokers of the same host are still registered, and can get "
+            f"new replicas. If the machine is gone for good, also run:{commands}",
+            err=True,
+        )
     if held:
         click.echo(
             f"Warning: broker {broker_id} still holds replicas of {format_list(held)}. These "

@@ -16,6 +16,10 @@ from kavka.protocol.messages.k35_describe_log_dirs import (
     DescribeLogDirsResponse,
     DescribeLogDirsResult,
 )
+from kavka.protocol.messages.k60_describe_cluster import (
+    DescribeClusterRequest,
+    DescribeClusterResponse,
+)
 from kavka.protocol.messages.k64_unregister_broker import (
     UnregisterBrokerRequest,
     UnregisterBrokerResponse,
@@ -143,6 +147,21 @@ async def find_machines(cluster: ClusterClient, brokers: list[Broker]) -> dict[i
 
     machines = await asyncio.gather(*map(find, brokers))
     return {broker.id: machine for broker, machine in zip(brokers, machines, strict=True)}
+
+
+async def stopped_neighbours(cluster: ClusterClient, broker_id: int) -> list[int]:
+    """Return the other brokers with a stopped broker's host that are down but registered.
+
+    The list is empty if the cluster does not report such brokers.
+    """
+    request = DescribeClusterRequest(include_fenced_brokers=True)
+    try:
+        response = await cluster.send(request, DescribeClusterResponse, min_version=2)
+    except KafkaError:
+        return []
+    hosts = {each.broker_id: each.host.lower() for each in response.brokers if each.is_fenced}
+    own = hosts.pop(broker_id, None)
+    return sorted(node for node, host in hosts.items() if host == own)
 
 
 async def unregister_broker(cluster: ClusterClient, broker_id: int) -> None:

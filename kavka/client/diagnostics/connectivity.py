@@ -32,6 +32,7 @@ from kavka.client.diagnostics.health_checks import Reports
 from kavka.client.diagnostics.risks import (
     check_certificates,
     check_internal_topics,
+    check_machine_loss,
     check_oldest_segments,
 )
 from kavka.client.diagnostics.spread import check_spread
@@ -134,6 +135,7 @@ async def diagnose(settings: ClientSettings) -> AsyncIterator[Finding]:
             *check_certificates(reports, await _certificates(settings, reports, visited)),
             *check_differences(reports),
             *check_oldest_segments(reports),
+            *await check_machine_loss(cluster, metadata, reports),
             *check_spread(racks, reports, topics_of(metadata)),
             *await check_internal_topics(cluster, metadata, reports),
         ]

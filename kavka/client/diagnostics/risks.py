@@ -1,9 +1,10 @@
 """The checks of ``kavka doctor`` for what works now, but fails at an expiry or a restart."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from datetime import UTC, datetime
 
+from kavka.client.admin.configs import ConfigResource, describe_configs
 from kavka.client.admin.replication_factor import configured_values
 from kavka.client.connection import ClusterClient
 from kavka.client.diagnostics.checks import format_list
@@ -11,6 +12,7 @@ from kavka.client.diagnostics.damage import describe_range
 from kavka.client.diagnostics.findings import Finding
 from kavka.client.diagnostics.health_checks import Reports, current_reports
 from kavka.protocol.errors import KafkaError
+from kavka.protocol.machines import failure_units
 from kavka.protocol.messages.k03_metadata import MetadataResponse
 from kavka.protocol.topics import FACTOR_SETTINGS
 from kavka.security.tls.expiry import WARN_BEFORE_DAYS, validities
@@ -86,3 +88,40 @@ async def check_internal_topics(
         f"cluster replicate --internal --replication-factor {target}"
     )
     return [Finding("health", "Internal topics", not fails, detail, advice, conclusive=fails)]
+
+
+async def check_machine_loss(
+    cluster: ClusterClient, metadata: MetadataResponse, reports: Reports
+) -> list[Finding]:
+    """Report the topics that stop taking writes if a machine with several replicas fails."""
+    units = failure_units({n: each.machine or None for n, each in current_reports(reports).items()})
+    survivors: defaultdict[str, list[int]] = defaultdict(list)
+    for topic in metadata.topics:
+        for partition in topic.partitions:
+            machines = Counter(units.get(node, node) for node in partition.replica_nodes)
+            lost = max(machines.values(), default=0)
+            if lost > 1:
+                survivors[topic.name or ""].append(machines.total() - lost)
+    if not survivors:
+        return []
+    try:
+        described = await describe_configs(
+            cluster, ConfigResource.TOPIC, list(survivors), only=["min.insync.replicas"]
+        )
+    except (KafkaError, BrokerUnavailable):
+        described = {}
+    required = {
+        name: int(setting.value or 1)
+        for name, settings in described.items()
+        if not isinstance(settings, KafkaError)
+        for setting in settings
+    }
+    blocked = sorted(name for name in survivors if min(survivors[name]) < required.get(name, 1))
+    if not blocked:
+        return []
+    detail = f"The loss of one machine would block writes to {format_list(blocked, 5)}"
+    advice = (
+        "Fewer than min.insync.replicas would be left. Spread the replicas over more machines "
+        "with kavka cluster spread, after adding one if necessary, or raise the replication factor"
+    )
+    return [Finding("health", "Machine failure", True, detail, advice, conclusive=False)]
