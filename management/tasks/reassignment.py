@@ -65,7 +65,8 @@ class _ReassignmentTask:
     """The background task that runs a partition reassignment.
 
     The task saves a checkpoint whenever it has submitted a wave. The checkpoint holds the error of
-    each partition that the controller rejected, and the partitions that wait for a later wave.
+    each partition that the controller rejected, the partitions that wait for a later wave, and
+    ``Wave.unknown``.
     """
 
     async def run(self, job: "Job") -> dict[str, Any]:
@@ -101,7 +102,8 @@ class _ReassignmentTask:
         This is safe to repeat after an interruption: partitions that are moving are unaffected.
         """
         moves = _moves(job)
-        wave = await next_wave(job.cluster, waiting, force=moves.force)
+        unknown = job.checkpoint["unknown"] if job.checkpoint else None
+        wave, unknown = await next_wave(job.cluster, waiting, unknown, force=moves.force)
         await job.persist()  # raises if the task was cancelled through another console
         results = await begin_reassignment(job.cluster, wave, moves.throttle)
         rejected = {
@@ -113,7 +115,7 @@ class _ReassignmentTask:
         for tp in waiting:
             if tp not in wave:
                 left.setdefault(tp.topic, []).append(tp.partition)
-        await job.save({"refused": _rejected(job) | rejected, "waiting": left})
+        await job.save({"refused": _rejected(job) | rejected, "waiting": left, "unknown": unknown})
 
     async def _finish_waves(self, job: "Job") -> "list[Progress]":
         """Run the remaining waves, unless a partition is cancelled. Return the final progress."""

@@ -245,7 +245,12 @@ class CapacityGuard(Capacity):
                     self._allocated[directory.path] = _allocated(directory)
                 self._log_no_space(directory.path, space.free)
         self._evaluate()
-        if self._full or self._no_space:
+        # Before the threshold, or files that are deleted already would get producers rejected.
+        is_almost_full = any(
+            100 * each.headroom(self._rules) < RESUME_BELOW * each.total
+            for each in self._directories.values()
+        )
+        if is_almost_full or self._full or self._no_space:
             self._logs.remover.remove_pending_now()
 
     def _log_no_space(self, path: str, free: int) -> None:

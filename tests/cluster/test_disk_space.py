@@ -1,16 +1,20 @@
 """Reassignments between brokers whose ``capacity.budget.bytes`` is 70 % full."""
 
 import json
+import subprocess
+import sys
 
 import pytest
 from confluent_kafka import Producer
 
 from kavka.cli.script_mode import as_script
+from kavka.client.admin import disk_space
 from tests.cluster.kafka_cluster import LASTING_SESSIONS, Cluster
 from tests.console.conftest import ANYWHERE
 from tests.support.broker_process import wait_for
 from tests.support.browser import Browser
 from tests.support.cli import kavka
+from tests.support.console_pages import submit
 from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
@@ -80,6 +84,8 @@ def test_commands_refuse_what_does_not_fit_and_move_the_rest_in_waves(cluster, s
 
 def test_the_console_refuses_cancels_and_moves_in_waves(cluster):
     browser = Browser(cluster[1].console)
+    page = submit(browser, "/reassignments", do="plan", topics="t", replicas="2").text
+    assert "need more disk space" in page and 'name="force"' in page and "26.7 MiB" in page
     doubled = [{**each, "replicas": [1, 2]} for each in SWAP]
     assert "POLICY_VIOLATION" in browser.send("POST", API, {"partitions": doubled}).text
 
@@ -115,3 +121,32 @@ def test_only_disks_that_time_base_has_trimmed_may_lose_more(cluster):
     cluster.start().wait_for_topic("t", len(PLACED))
     done = kavka(cluster[1], REPLICATE)
     assert done.returncode == 0 and "time_base will delete about" in done.stderr, done.stderr
+
+
+@pytest.mark.long
+def test_a_later_wave_waits_for_brokers_that_stop_reporting(cluster, swap, monkeypatch):
+    read = disk_space.capacity_reports
+    failures = [{}] * 4
+
+    async def unreliable(*arguments, **options):
+        if failures and replicas(cluster) != PLACED:
+            return failures.pop()
+        return await read(*arguments, **options)
+
+    monkeypatch.setattr(disk_space, "capacity_reports", unreliable)
+    assert "Wave 4" in kavka(cluster[1], f"{swap} --wait").stderr
+    assert not failures and replicas(cluster) == SWAPPED and DELETION not in cluster.logs()
+
+
+@pytest.mark.long
+def test_an_interrupted_command_finishes_when_it_is_run_again(cluster, swap):
+    words = f"{swap} --wait --throttle 1000000 --bootstrap-server {cluster.bootstrap}".split()
+    with subprocess.Popen(
+        [sys.executable, "-m", "kavka", *words], stderr=subprocess.PIPE
+    ) as command:
+        assert any(b"Wave 2" in line for line in command.stderr)
+        command.terminate()
+        assert b"Run the command again" in command.stderr.read()
+    assert replicas(cluster) not in (PLACED, SWAPPED)
+    assert kavka(cluster[1], f"{swap} --wait").returncode == 0
+    assert replicas(cluster) == SWAPPED and DELETION not in cluster.logs()

@@ -28,16 +28,17 @@ def _run_or_skip(*command: str | Path) -> None:
 
 
 @contextmanager
-def mounted(kind: str, parent: Path) -> Iterator[Path]:
+def mounted(kind: str, parent: Path, megabytes: int | None = None) -> Iterator[Path]:
     """Mount a new file system of a kind in :data:`MEGABYTES` below ``parent``."""
     path, image = parent / kind, parent / f"{kind}.img"
+    size = megabytes or MEGABYTES[kind]
     path.mkdir()
     try:
         if kind == "tmpfs":
-            _run_or_skip("mount", "-t", kind, "-o", f"size={MEGABYTES[kind]}m", kind, path)
+            _run_or_skip("mount", "-t", kind, "-o", f"size={size}m", kind, path)
         else:
             with image.open("wb") as file:
-                file.truncate(MEGABYTES[kind] << 20)
+                file.truncate(size << 20)
             # Without this, a broker running as root could use the reserved blocks of a full disk.
             options = ("-m", "0", "-b", "4096") if kind == "ext4" else ()
             _run_or_skip(f"mkfs.{kind}", "-q", *options, image)

@@ -98,7 +98,7 @@ def describe_risks(forecast: Forecast) -> list[str]:
     if forecast.unknown:
         warnings.append(
             tr(
-                "The free space of these brokers is unknown, so the moves may fill their disks: "
+                "It is unknown whether these brokers have enough free space for the moves: "
                 "%(brokers)s",
                 brokers=_ids(forecast.unknown),
             )

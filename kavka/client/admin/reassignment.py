@@ -293,6 +293,7 @@ async def _forecast(
     sizes: defaultdict[TopicPartition, int] = defaultdict(int)
     for (_, tp), size in (await _sizes(cluster, {*plan, *active})).items():
         sizes[tp] = max(sizes[tp], size)
+    unmeasured = plan.keys() - sizes.keys()  # no broker has reported a replica
     paths: defaultdict[TopicPartition, dict[int, str]] = defaultdict(dict)
     for replica, path in directories.items():
         paths[replica.tp][replica.broker] = path
@@ -303,7 +304,9 @@ async def _forecast(
         running.append(ReplicaMove(tp, sizes[tp], (), continued))
     reports = await disk_space.capacity_reports(cluster, await cluster.brokers())
     # Thousands of partitions on nearly full disks take seconds.
-    return moves, await asyncio.to_thread(forecast, reports, moves, running, in_waves=in_waves)
+    found = await asyncio.to_thread(forecast, reports, moves, running, in_waves=in_waves)
+    unknown = {node for tp in unmeasured for node in plan[tp] if node not in current[tp]}
+    return moves, found._replace(unknown=sorted(unknown.union(found.unknown)))
 
 
 async def _validate_plan(cluster: ClusterClient, plan: Plan) -> dict[TopicPartition, list[int]]:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from typing import Final, NamedTuple
 
 from kavka.client.admin import reassignment
@@ -11,9 +11,11 @@ from kavka.client.admin.reassignment import Plan, Progress
 from kavka.client.connection import ClusterClient
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
+from kavka.runtime.texts import tr
 
 _POLL_SECONDS: Final = 0.5
 _SHORTAGE_RETRIES: Final = 10
+_OUTAGE_RETRIES: Final = 600  # five minutes, for a broker to restart
 
 
 class MoveOptions(NamedTuple):
@@ -24,19 +26,53 @@ class MoveOptions(NamedTuple):
     keep_factor: bool = False
 
 
-async def next_wave(cluster: ClusterClient, waiting: Plan, *, force: bool) -> Plan:
-    """Measure the disks, and return the part of a plan to start now. Raises KafkaError."""
+class Wave(NamedTuple):
+    """The part of a plan to start now."""
 
-    async def attempt() -> Plan:
-        found = await reassignment.make_room(cluster, waiting, force=force)
-        return {tp: waiting[tp] for tp in found.waves[0]}
+    plan: Plan
+    unknown: list[int]  # the brokers that could not be checked when the plan began
 
-    # Brokers delete the previous wave's replicas only after it is reported as complete.
-    for _ in range(_SHORTAGE_RETRIES):
-        with suppress(NoRoom):
-            return await attempt()
+
+async def next_wave(
+    cluster: ClusterClient, waiting: Plan, unknown: list[int] | None, *, force: bool
+) -> Wave:
+    """Measure the disks, and choose the next wave. Raises KafkaError.
+
+    ``unknown`` is that of the previous wave, or None for the first. Later waves wait for any other
+    broker that cannot be checked, because all remaining moves would seem to fit on it.
+    """
+    attempts = 0
+    while True:
+        try:
+            return await _choose_wave(cluster, waiting, unknown, force)
+        except NoRoom:
+            # Brokers delete the previous wave's replicas only after it is reported as complete.
+            if attempts >= _SHORTAGE_RETRIES:
+                raise
+        except KafkaError as error:
+            may_return = unknown is not None and error.code is ErrorCode.BROKER_NOT_AVAILABLE
+            if not may_return or attempts >= _OUTAGE_RETRIES:
+                raise
+        attempts += 1
         await asyncio.sleep(_POLL_SECONDS)
-    return await attempt()
+        cluster.invalidate_metadata()
+
+
+async def _choose_wave(
+    cluster: ClusterClient, waiting: Plan, unknown: list[int] | None, force: bool
+) -> Wave:
+    found = await reassignment.make_room(cluster, waiting, force=force)
+    if unknown is None:
+        unknown = found.unknown
+    if unchecked := set(found.unknown).difference(unknown):
+        raise KafkaError(
+            ErrorCode.BROKER_NOT_AVAILABLE,
+            tr(
+                "Cannot check whether the next moves fit on broker %(broker)s",
+                broker=min(unchecked),
+            ),
+        )
+    return Wave({tp: waiting[tp] for tp in found.waves[0]}, unknown)
 
 
 async def still_existing(cluster: ClusterClient, plan: Plan) -> Plan:
@@ -63,8 +99,9 @@ async def move_in_waves(
     or a cancellation, the unfinished partitions return to their previous replicas.
     """
     waiting = plan
+    unknown: list[int] | None = None
     while waiting:
-        wave = await next_wave(cluster, waiting, force=options.force)
+        wave, unknown = await next_wave(cluster, waiting, unknown, force=options.force)
         waiting = {tp: replicas for tp, replicas in waiting.items() if tp not in wave}
         async with AsyncExitStack() as cleanup:
             if options.throttle is not None:

@@ -356,3 +356,18 @@ def test_the_policy_can_change_while_the_disk_is_full(tmp_path: Path) -> None:
         assert world.rejection(log) is None
 
     run(tmp_path, test)
+
+
+@pytest.mark.parametrize("percent", [94, 96])
+def test_files_of_deleted_partitions_go_before_records_do(tmp_path: Path, percent: int) -> None:
+    async def test(world: World) -> None:
+        kept, moved = world.log("kept"), world.log("moved")
+        for log in (kept, moved) * 10:
+            world.append(log, MIB // 2)
+        world.logs.delete(moved.topic_partition)
+        world.fs.others["disk0"] = percent * MIB - world.in_files("disk0")
+        await world.guard.check()
+        await world.logs.directories.disk_of(world.paths[0]).ordered.run(lambda: None)
+        assert not any(tmp_path.glob("disk0/*-delete")) and not world.guard.deleted_segments
+
+    run(tmp_path, test, capacity_policy="time_base")
