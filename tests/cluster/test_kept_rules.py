@@ -103,12 +103,12 @@ def test_a_recovery_keeps_encryption_and_stops_the_capacity_policy(machine):
     client.close()
     done = run("cluster", "recover", "--brokers", "1", *one.arguments())
     one.start()
-    assert "capacity.policy=produce_reject" in one.command("configs describe --broker 1 --all")
+    assert " capacity.policy=produce_reject " in one.command("configs describe --broker 1 --all")
     for topic in ("cards", "news"):
         assert kavka(one, f"produce --topic {topic}", stdin="afterwards\n").returncode == 0
     [undo] = (line for line in done.stdout.splitlines() if "undo it with" in line)
     one.command(undo.partition("with: kavka ")[2])
-    assert "produce_reject sens" not in one.command("configs describe --broker 1 --all")
+    assert " capacity.policy=time_base " in one.command("configs describe --broker 1 --all")
     one.stop()
     readable = [each for each in one.data_dir.glob("*/*.log") if b"afterwards" in each.read_bytes()]
     assert [each.parent.name for each in readable] == ["news-0"]
