@@ -13,6 +13,7 @@ _OWN: Final = frozenset(
         "advertised.listeners",
         "advertised.port",
         "broker.id",
+        "broker.machine",
         "broker.rack",
         "host.name",
         "listeners",

@@ -30,6 +30,7 @@ def extended(folder, edits, brokers=2):
 def test_edits_are_inherited_except_ids_addresses_racks_and_directories(tmp_path, brokers):
     shared = {"log.encryption.enable": "true", "min.insync.replicas": "3"}
     own = {
+        "broker.machine": "x",
         "broker.rack": "x",
         "log.dirs": "/elsewhere",
         "advertised.listeners": "PLAINTEXT://x:1",
