@@ -74,6 +74,8 @@ NEVER_SYNCED = 2**63 - 1  # the default of flush.messages: no record waits for a
 
 DEFAULT_LAG_MAX = 10.0  # seconds; replica.lag.time.max.ms
 
+_NO_TRANSACTIONS: frozenset[int] = frozenset()
+
 
 class Partition:
     """A partition with a replica on this broker."""
@@ -99,13 +101,14 @@ class Partition:
         "leader_id",
         "led_since",
         "log",
+        "missing_markers",
         "node_id",
         "remotes",
         "repair_failure",
         "repair_read_at",
         "replace_from",
-        "replaced_to",
         "replicas",
+        "sought_markers",
         "topic",
         "topic_id",
         "traffic",
@@ -150,7 +153,10 @@ class Partition:
         self.elsewhere = False  # if deleted: whether the partition still exists on other brokers
         self.replace_from: int | None = None
         """If the log must be replaced with a peer's, the offset at which the copy starts."""
-        self.replaced_to = 0  # the last stable offset of the peer whose log last replaced this one
+        self.missing_markers = _NO_TRANSACTIONS
+        """The first offsets of the open transactions for which the log must be replaced."""
+        self.sought_markers = _NO_TRANSACTIONS
+        """Those for which it has been replaced. If one is still open, no replica has its marker."""
         self.repair_read_at = NEVER  # when another replica last read from this one for a repair
         self.repair_failure = ""  # why the log has not been repaired or replaced in good time
         self.is_beyond_repair = False  # every other replica lacks damaged batches too

@@ -15,7 +15,10 @@ from kavka.storage.log.compaction_bounds import Bounds
 from kavka.storage.log.log import Log
 from kavka.storage.log.txn_index import AbortedTxn
 
-_NO_PRODUCERS: Final = (-1, -2, -3)  # one id for each bound; 0.7.0 has the first two
+# The producer ids that carry the bounds. 0.7.0 knows only the first two.
+_COMPLETE_FROM: Final = -1
+_CLEAN_TO: Final = -2
+_PURGED_TO: Final = -3
 
 
 def may_be_compacted(log: Log) -> bool:
@@ -30,7 +33,12 @@ def encode_bounds(log: Log) -> list[AbortedTxn] | None:
     """
     if not may_be_compacted(log):
         return None
-    return [AbortedTxn(*each, 0, 0) for each in zip(_NO_PRODUCERS, log.bounds.value, strict=True)]
+    bounds = log.bounds.value
+    return [
+        AbortedTxn(_COMPLETE_FROM, bounds.complete_from, 0, 0),
+        AbortedTxn(_CLEAN_TO, bounds.clean_to, 0, 0),
+        AbortedTxn(_PURGED_TO, bounds.purged_to, 0, 0),
+    ]
 
 
 def source_bounds(log: Log, data: PartitionData) -> Bounds:
@@ -38,7 +46,10 @@ def source_bounds(log: Log, data: PartitionData) -> Bounds:
     sent = {each.producer_id: each.first_offset for each in data.aborted_transactions or ()}
     if not sent and may_be_compacted(log):
         return Bounds(unknown_to=data.high_watermark)
-    return Bounds(*(sent.get(each, 0) for each in _NO_PRODUCERS))
+    complete_from = sent.get(_COMPLETE_FROM, 0)
+    purged_to = sent.get(_PURGED_TO, complete_from)
+    unknown_to = complete_from if complete_from > purged_to else 0
+    return Bounds(purged_to, sent.get(_CLEAN_TO, 0), unknown_to)
 
 
 def hides_deletion(log: Log, records: memoryview, source: Bounds, *, was_absent: bool) -> bool:
@@ -85,27 +96,28 @@ def _has_gap(log: Log, records: memoryview, first: int, end: int) -> bool:
     return False
 
 
-def lacks_marker(log: Log, records: memoryview, data: PartitionData, copied_to: int) -> bool:
-    """Return whether a follower would catch up with a transaction open that its leader has ended.
+def missing_markers(log: Log, records: memoryview, data: PartitionData) -> frozenset[int]:
+    """Return the transactions that the leader has ended, but that would stay open in a follower.
+
+    Each is named by its first offset. The result is empty unless the follower catches up with
+    ``records``. Call this before appending them, because the follower then joins the ISR.
 
     The bounds cannot show this: a commit marker goes once later records supersede those before it.
-    Call this before appending ``records``, because a follower that has caught up joins the ISR.
-    Transactions below ``copied_to`` came with a replacement, so another would not end them.
     """
     compacted_to = max(log.bounds.value)
-    ended = range(copied_to, min(data.last_stable_offset, compacted_to))
-    if log.last_stable_offset >= ended.stop:
-        return False
+    ended_before = min(data.last_stable_offset, compacted_to)
+    # A transaction that began before the log start holds the last stable offset there.
+    if max(log.last_stable_offset, data.log_start_offset) >= ended_before:
+        return frozenset()
     unended = {
-        producer_id
+        producer_id: first_offset
         for first_offset, producer_id in log.producers.open_transactions()
-        if max(first_offset, log.log_start_offset) in ended
+        if first_offset < ended_before
     }
-    if not unended:
-        return False
     end = log.log_end_offset
     for _, header in iter_headers(records, end):
         end = header.next_offset
         if header.is_control and header.records_count:
-            unended.discard(header.producer_id)
-    return bool(unended) and end >= data.high_watermark
+            unended.pop(header.producer_id, None)
+    has_caught_up = end >= data.high_watermark
+    return frozenset(unended.values()) if has_caught_up else frozenset()

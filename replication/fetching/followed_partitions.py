@@ -22,7 +22,7 @@ from kavka.replication.fetching.context import FetcherContext
 from kavka.replication.fetching.deletions import (
     hides_deletion,
     inherit_bounds,
-    lacks_marker,
+    missing_markers,
     source_bounds,
 )
 from kavka.replication.fetching.fetch_state import FetchStage, PartitionFetchState
@@ -146,6 +146,8 @@ class FollowedPartitions:
         The fetcher calls this when the connection is lost, so that the requests are sent again.
         """
         for state in self._states.values():
+            if state.stage is FetchStage.FAILED and state.partition.replace_from is not None:
+                state.stage = FetchStage.LEAVE  # its last Fetch may have been lost too
             if state.stage is FetchStage.COMPARING:
                 state.stage = FetchStage.COMPARE
             elif state.stage is FetchStage.LOCATING:
@@ -396,7 +398,8 @@ class FollowedPartitions:
             inherit_bounds(ours, records, source)
         if ours.producers.first_unstable_offset is None:
             return True
-        return not lacks_marker(ours, records, data, partition.replaced_to)
+        partition.missing_markers = missing_markers(ours, records, data) - partition.sought_markers
+        return not partition.missing_markers
 
     def _start_saved(self, state: PartitionFetchState) -> None:
         state.unsaved_starts -= 1

@@ -1,7 +1,7 @@
 """Reads of committed batches from the other replicas of a partition, followers included.
 
-They are Fetch requests with Kafka's debugging replica id, which every release serves. They obey
-the replication throttles of both brokers, as a follower's fetches do.
+They are Fetch requests with Kafka's debugging replica id, which every release serves. They count
+towards the replication throttles of both brokers, as a follower's fetches do.
 """
 
 import asyncio
@@ -53,7 +53,7 @@ class PeerReader:
         self.lacks_batches = False  # it has answered that it is damaged too, or has deleted them
         # As of the last read:
         self.high_watermark = 0
-        self.last_stable_offset = 0
+        self.pause = 0.0  # the seconds that the throttles require before the next read
         self.bounds = Bounds()
         self._throttle = throttle
         self._partition = partition
@@ -76,20 +76,18 @@ class PeerReader:
             raise NoIntactCopy(f"broker {self.broker_id}: {error}") from None
 
     async def _fetch(self, offset: int, max_bytes: int) -> bytes:
-        """Return the records from ``offset``, after the pause that the throttles require."""
+        """Return the records from ``offset``, and count them towards the follower throttle."""
         response = await self._send(offset, max_bytes)
         # Kafka, and Kavka before 0.8.0, respond as to a consumer that is over its quota.
         while response.throttle_time_ms > 0 and not response.responses:
             await asyncio.sleep(response.throttle_time_ms / 1000)
             response = await self._send(offset, max_bytes)
         records = self._take(response)
-        pause = response.throttle_time_ms / 1000
+        self.pause = response.throttle_time_ms / 1000
         self._partition.traffic.replicated_in += len(records)
         if self._throttle.covers(self._partition):
             self._throttle.record(len(records))
-            pause = max(pause, self._throttle.wait)
-        if pause > 0:
-            await asyncio.sleep(pause)
+            self.pause = max(self.pause, self._throttle.wait)
         return records
 
     async def _send(self, offset: int, max_bytes: int) -> FetchResponse:
@@ -104,7 +102,8 @@ class PeerReader:
         )
         topics = [FetchTopic(topic=partition.topic, partitions=[wanted])]
         request = FetchRequest(replica_id=DEBUGGING_REPLICA_ID, topics=topics)
-        return await self._client.send(request, FetchResponse, FETCH_VERSION, _TIMEOUT_SECONDS)
+        timeout = _TIMEOUT_SECONDS + self.pause  # a client quota mutes the connection for so long
+        return await self._client.send(request, FetchResponse, FETCH_VERSION, timeout)
 
     def _take(self, response: FetchResponse) -> bytes:
         for data in (each for topic in response.responses for each in topic.partitions):
@@ -112,7 +111,6 @@ class PeerReader:
                 self.lacks_batches |= data.error_code in _LACKING
                 raise BrokerUnavailable(error_name(data.error_code))
             self.high_watermark = data.high_watermark
-            self.last_stable_offset = data.last_stable_offset
             self.bounds = source_bounds(self._partition.log, data)
             return bytes(data.records or b"")
         return b""

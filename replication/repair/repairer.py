@@ -96,6 +96,7 @@ class Repairer:
         self._repairs: dict[Partition, tuple[_Repair, asyncio.Task[None]]] = {}
         self._patching = asyncio.Semaphore(_PATCHES_AT_ONCE)
         self._rebuilding = asyncio.Lock()
+        self._rebuilding_slowly = asyncio.Lock()
         self.repaired = 0  # since the broker started
 
     def start(self, partition: Partition) -> None:
@@ -171,8 +172,8 @@ class Repairer:
             restore = Restore(partition, peers, self._logs, self._config)
             if partition.replace_from is not None:
                 if self._now() >= repair.next_rebuild:
-                    async with self._rebuilding:
-                        await self._replace(repair, restore)
+                    async with self._rebuild_lock(partition):
+                        await self._replace(repair, restore, peers)
                 return
             try:
                 async with self._patching:
@@ -183,19 +184,36 @@ class Repairer:
                 lacking = sum(each.lacks_batches for each in peers)
                 repair.is_lost = lacking == len(partition.replicas) - 1
             if repair.is_needed() and self._now() >= repair.next_rebuild:
-                async with self._rebuilding:
+                async with self._rebuild_lock(partition):
                     await self._rebuild(repair, restore)
 
-    async def _replace(self, repair: _Repair, restore: Restore) -> None:
+    def _rebuild_lock(self, partition: Partition) -> asyncio.Lock:
+        """Return the lock for a rebuild. Throttled ones can take hours, so they have their own."""
+        config = partition.log.config
+        is_throttled = bool(
+            config.leader_replication_throttled_replicas
+            or config.follower_replication_throttled_replicas
+        )
+        if is_throttled and not partition.is_leader:
+            return self._rebuilding_slowly
+        return self._rebuilding
+
+    async def _replace(self, repair: _Repair, restore: Restore, peers: list[PeerReader]) -> None:
         partition = repair.partition
         try:
             await self._rebuild(repair, restore)
             partition.replace_from = None
-            partition.replaced_to = restore.decided_to
+            partition.sought_markers |= partition.missing_markers
+            partition.missing_markers = frozenset()
             self._absences.begin_copy(partition.topic_partition)
             log.warning("Replaced an outdated log partition=%s", partition.topic_partition)
-        finally:  # after a failure, the leader's next response shows what is needed now
-            if partition.leader_id not in (NO_LEADER, partition.node_id) and not partition.deleted:
+        finally:
+            # After a failure, the leader's next response shows what is needed now. But a replica
+            # that lacks only a marker could join the ISR by fetching.
+            must_stay_out = bool(partition.missing_markers)
+            may_need_new_start = any(each.lacks_batches for each in peers)
+            has_leader = partition.leader_id not in (NO_LEADER, partition.node_id)
+            if has_leader and not partition.deleted and (may_need_new_start or not must_stay_out):
                 self._follow(partition)
 
     async def _rebuild(self, repair: _Repair, restore: Restore) -> None:

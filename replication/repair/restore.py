@@ -60,8 +60,7 @@ class Restore:
         self._disk = logs.directories.disk_of(log.directory)
         self._exact: dict[int, tuple[PeerReader, int, int]] = {}
         """By the base offset of a damaged range: the replica and the offsets that fill it."""
-        self.decided_to = 0
-        """The last stable offset of the peer from which the log is replaced."""
+        self._is_rebuilding = False
         self.has_source = False
         """Whether another replica can serve batches that this one still cannot."""
 
@@ -70,6 +69,10 @@ class Restore:
 
     async def _read(self, peer: PeerReader, offset: int, end: int) -> Batches:
         batches = await peer.read(offset, end)
+        # Like in-sync followers, patches and leaders only count towards the replication throttles,
+        # because clients wait for them.
+        if self._is_rebuilding and not self._partition.is_leader and peer.pause:
+            await asyncio.sleep(peer.pause)
         await self._throttle(sum(len(data) for _, data in batches))
         return batches
 
@@ -176,6 +179,7 @@ class Restore:
     async def rebuild(self) -> None:
         """Replace the log with a verified copy. For damage, call :meth:`patch` first."""
         log = self._log
+        self._is_rebuilding = True
         try:
             self._require_room(log.size)
             if log.segments.last.damage:
@@ -203,7 +207,6 @@ class Restore:
         if not self._peers or not (peer := self._peers[0]).in_sync:
             raise NoIntactCopy("no in-sync replica is online")
         await peer.read(start := max(start, self._log.log_start_offset), start)
-        self.decided_to = peer.last_stable_offset
         return peer
 
     def _require_room(self, size: int) -> None:

@@ -487,8 +487,9 @@ class LogDirectory:
 
 def _last_used_ms(fs: FileSystem, path: str) -> int | None:
     """Return the time of the last checkpoint or shutdown, from files that Kafka writes too."""
-    names = (meta.META_PROPERTIES, HIGH_WATERMARKS, meta.CLEAN_SHUTDOWN)
-    found = (fs.stat(os.path.join(path, name)) for name in names)
+    found = [fs.stat(os.path.join(path, name)) for name in (HIGH_WATERMARKS, meta.CLEAN_SHUTDOWN)]
+    if not any(found):  # a kill in the first seconds; offline commands rewrite this file too
+        found = [fs.stat(os.path.join(path, meta.META_PROPERTIES))]
     return max((each.mtime_ms for each in found if each is not None), default=None)
 
 

@@ -322,6 +322,8 @@ class Run:
             self._alter("cleanup.policy", self.policy)
 
     def toggle_throttle(self):
+        if "no bounds" in self.traits and self.retention == SHORT_RETENTION:
+            return  # as in Kafka, a first copy must then end within delete.retention.ms
         if self.throttle:
             self._alter(self.throttle, "")
             self.throttle = None

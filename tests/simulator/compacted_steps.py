@@ -128,6 +128,14 @@ def upgrade(cluster, number):
     cluster.wait(lambda: cluster.leads(number))
 
 
+def commit_long_transaction(cluster):
+    append(cluster, (b"txn", b"<superseded>"), base_sequence=0, **TRANSACTION)
+    for number in range(20):
+        append(cluster, (b"pad%d" % number, bytes(1000)))
+    append(cluster, (b"\0\0\0\1", bytes(6)), control=True, **TRANSACTION)
+    churn(cluster, 4)
+
+
 def miss_commit_marker(**settings):
     """Return a cluster whose stopped broker 3 has a transaction that the others have compacted."""
     cluster = compacted(
@@ -137,11 +145,7 @@ def miss_commit_marker(**settings):
         producer_id_expiration_check_interval_ms="500",
         **settings,
     )
-    append(cluster, (b"txn", b"<superseded>"), base_sequence=0, **TRANSACTION)
-    for number in range(20):
-        append(cluster, (b"pad%d" % number, bytes(1000)))
-    append(cluster, (b"\0\0\0\1", bytes(6)), control=True, **TRANSACTION)
-    churn(cluster, 4)
+    commit_long_transaction(cluster)
     kill(cluster, 3)
     cluster.nodes[3].replace_disk()
     cluster.nodes[3].start()

@@ -5,6 +5,7 @@ import pytest
 from kavka.protocol.messages.k44_incremental_alter_configs import IncrementalAlterConfigsResponse
 from kavka.protocol.records import legacy
 from kavka.protocol.records.batch import Record
+from kavka.replication.fetching.deletions import encode_bounds
 from kavka.replication.repair.peer_reader import NoIntactCopy
 from kavka.replication.repair.restore import Restore
 from tests.simulator.cleaning import cleaning_in_steps
@@ -12,10 +13,12 @@ from tests.simulator.cluster import TP
 from tests.simulator.compacted import ALL_BROKERS, TOPIC, config_change
 from tests.simulator.compacted_steps import (
     HOME,
+    KEYS,
     TRANSACTION,
     append,
     assert_converges,
     churn,
+    commit_long_transaction,
     compacted,
     copy_slowly,
     delete_key,
@@ -46,6 +49,13 @@ def cleaners():
 def no_bounds(monkeypatch):
     """Let leaders send no compaction bounds, like Kafka and releases before 0.7.0."""
     monkeypatch.setattr("kavka.broker.fetch.reader.encode_bounds", lambda _: None)
+
+
+def throttle(cluster, side, rate):
+    for name, value, resource in (("rate", str(rate), ALL_BROKERS), ("replicas", "*", TOPIC)):
+        request = config_change(f"{side}.replication.throttled.{name}", value, resource)
+        response = cluster.call(cluster.controller(), request, IncrementalAlterConfigsResponse, 0)
+        assert not response.responses[0].error_code
 
 
 async def fail_to_copy(_):
@@ -124,6 +134,13 @@ def test_a_first_copy_continues_when_its_upgraded_leader_compacts():
     assert not was_replaced(cluster, 3)
 
 
+def test_a_follower_of_0_7_0_is_told_that_unknown_offsets_may_be_purged():
+    cluster = compacted()
+    upgrade(cluster, 1)
+    sent = {each.producer_id: each.first_offset for each in encode_bounds(cluster.log(1))}
+    assert sent[-1] == cluster.log(1).log_end_offset
+
+
 # -- quotas and throttles -------------------------------------------------------------------------
 
 
@@ -145,15 +162,21 @@ def test_a_replacement_obeys_the_replication_throttle(side):
     rate = 1000
     cluster = compacted()
     miss_tombstone(cluster, 3)
-    for name, value, resource in (("rate", str(rate), ALL_BROKERS), ("replicas", "*", TOPIC)):
-        request = config_change(f"{side}.replication.throttled.{name}", value, resource)
-        response = cluster.call(cluster.controller(), request, IncrementalAlterConfigsResponse, 0)
-        assert not response.responses[0].error_code
+    throttle(cluster, side, rate)
     size = cluster.log(1).size
     cluster.nodes[3].start()
     virtual_seconds = cluster.wait(lambda: was_replaced(cluster, 3), 60)
     assert 0.8 < virtual_seconds / (size / rate) < 1.5
     assert_converges(cluster, 1, 2, 3)
+
+
+def test_a_throttle_does_not_delay_a_patch():
+    cluster = compacted()
+    for side in ("leader", "follower"):
+        throttle(cluster, side, 10)
+    spoil(cluster, 2, KEYS[1])
+    scrub(cluster, 2)
+    cluster.wait(lambda: cluster.nodes[2].process.broker.replicas.repairer.repaired, 5)
 
 
 # -- the ISR --------------------------------------------------------------------------------------
@@ -176,16 +199,36 @@ def test_a_follower_leaves_the_isr_before_it_stops_to_copy(monkeypatch):
     cluster = miss_commit_marker(replica_lag_time_max_ms="30000")
     with monkeypatch.context() as patch:  # 0.7.0 let such a replica join
         patch.setattr(
-            "kavka.replication.fetching.followed_partitions.lacks_marker", lambda *_: False
+            "kavka.replication.fetching.followed_partitions.missing_markers", lambda *_: frozenset()
         )
         start(cluster, 3)
         cluster.wait(lambda: cluster.isr() == {1, 2, 3})
     monkeypatch.setattr(Restore, "rebuild", fail_to_copy)
+    append(cluster, (b"key", b"value"))
+    cluster.wait(lambda: cluster.isr() == {1, 2}, 1)
     for _ in range(20):
         append(cluster, (b"key", b"value"))
         cluster.wait(lambda: cluster.log(1).high_watermark == cluster.log(1).log_end_offset, 1)
         pass_time(cluster, 0.3)
     assert cluster.isr() == {1, 2}
+
+
+def test_a_marker_that_is_compacted_during_a_replacement_is_noticed(monkeypatch):
+    monkeypatch.setattr("kavka.storage.compaction.cleaner._HOLD_MS", 0)  # like Kafka
+    cluster = compacted(
+        producer_id_expiration_ms="1000", producer_id_expiration_check_interval_ms="500"
+    )
+    miss_tombstone(cluster, 3)
+    commit_long_transaction(cluster)
+    throttle(cluster, "follower", 300)
+    start(cluster, 3)
+    moves = cluster.nodes[3].process.broker.logs.mover
+    cluster.wait(lambda: any(each.future.producers.open_transactions() for each in moves), 120)
+    append(cluster, (b"txn", b"new"))
+    churn(cluster, 20)
+    throttle(cluster, "follower", 1 << 30)
+    cluster.wait(lambda: cluster.isr() == {1, 2, 3}, 120)
+    assert cluster.log(3).producers.first_unstable_offset is None
 
 
 def test_a_transaction_that_is_open_in_the_leaders_log_too_causes_one_copy_at_most():
