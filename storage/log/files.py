@@ -6,6 +6,7 @@
 import os
 import random
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final
 
 from kavka.config.topic import TopicConfig
@@ -14,8 +15,8 @@ from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.storage.encryption.keys import Key, Keyring, id_of
 from kavka.storage.fs import FileSystem, is_transient
-from kavka.storage.log.first_segment import FirstSegmentNote
 from kavka.storage.log.health import LogHealth
+from kavka.storage.log.notes import FIRST_SEGMENT, Note
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments
 from kavka.storage.log.unsynced import UnsyncedState
@@ -128,7 +129,7 @@ class LogFiles:
         self._health = health
         self._keys = keys
         self.active: Segment = segments.last
-        self.first_segment_note = FirstSegmentNote(fs, directory)
+        self.first_segment_note = Note(fs, directory, FIRST_SEGMENT)
         self.roll_after = _ALWAYS
         """Timestamp (ms) above which an append must call :meth:`should_roll`."""
         self.rolls_early = False
@@ -143,8 +144,10 @@ class LogFiles:
 
     def note_first_segment(self) -> None:
         """Keep the note current, which a compacted log has while it has several segments."""
-        if self._health.offline is None:  # a deleted log's directory may belong to a new log
-            is_needed = self._config.compact and len(self._segments) > 1
+        if self._health.offline is not None:  # a deleted log's directory may belong to a new log
+            return
+        is_needed = self._config.compact and len(self._segments) > 1
+        with suppress(OSError):  # a note that remains is still true
             self.first_segment_note.update(self._segments.first.base_offset if is_needed else None)
 
     def _activate(self, segment: Segment) -> None:

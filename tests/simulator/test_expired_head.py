@@ -31,7 +31,7 @@ def expire(cluster, number, before, *, is_marked):
     """Remove segments as an earlier release did, without updating the leader epochs."""
     fs = cluster.nodes[number].fs
     for name in fs.listdir(HOME):
-        if name < f"{before:020}" or name.endswith(".tmp"):
+        if name < f"{before:020}" or name.endswith(".deleted"):
             fs.unlink(f"{HOME}/{name}")
     if is_marked:
         fs.atomic_write(f"{HOME}/{0:020}.log", b"")

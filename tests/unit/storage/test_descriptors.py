@@ -52,7 +52,7 @@ class ScarceFileSystem(FileSystem):
 
     def sync_dir(self, path):
         self._take_descriptor("sync_dir")
-        if any(Path(path).glob("*.deleted")):
+        if any(Path(path).glob("*.log.deleted")):
             self._take_descriptor("sync_dir after a swap")
 
     def shared_volume(self, paths):

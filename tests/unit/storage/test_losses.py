@@ -569,7 +569,7 @@ async def purge_with_stale_epochs(cell):
 async def test_stale_leader_epochs_prove_no_loss(cell, is_upgraded):
     first, *_ = await purge_with_stale_epochs(cell)
     if is_upgraded:  # 0.7.0 leaves only the compaction bounds
-        for path in (*files(cell, "*.tmp"), *files(cell, "*.absent")):
+        for path in (*files(cell, "*.deleted"), *files(cell, "*.absent")):
             path.unlink()
     for _ in range(2):
         await cell.start()

@@ -533,7 +533,7 @@ def test_a_truncation_aborts_the_pass(make: Make, at: int) -> None:
     assert found[13] == pair("new", "after the truncation")
     log.close()
     assert contents(cleaning.partition_dir.open(clean=False)) == found
-    assert cleaning.partition_dir.files(".deleted") == []
+    assert not [name for name in cleaning.partition_dir.files(".deleted") if name[0].isdigit()]
 
 
 def test_a_truncation_below_the_checkpoint_lowers_it(make: Make) -> None:

@@ -126,7 +126,7 @@ class World:
         assert bases == sorted(set(bases))
         for segment in log.segments[:-1]:
             assert segment.size == again.partition_dir.fs.file_size(segment.file())
-        names = again.partition_dir.files()
+        names = [n for n in again.partition_dir.files() if n[0].isdigit()]  # without the notes
         assert not [n for n in names if n.endswith((".cleaned", ".swap", ".deleted"))]
         # The log can still be cleaned normally.
         again.clean()
