@@ -179,6 +179,8 @@ class CleaningPass:
         swap = self._swap(group)
         directory = self.log.directory
         try:
+            on_loop(lambda: self._allow_gaps(swap))
+            self._sync(directory)
             on_loop(lambda: self._begin(swap))
             self._sync(directory)
             on_loop(lambda: self._commit(swap))
@@ -227,6 +229,14 @@ class CleaningPass:
                     raise CleaningFailed.of(error) from error
 
     # -- steps that run on the event loop -----------------------------------------------------
+
+    def _allow_gaps(self, swap: Swap) -> None:
+        if self.aborted.is_set() or self.log.offline is not None:
+            raise CleaningAborted
+        try:
+            self.log.files.allow_gaps_before(swap.end_offset)
+        except OSError as error:
+            raise self._failed(error, fatal=False) from error
 
     def _begin(self, swap: Swap) -> None:
         if self.aborted.is_set():

@@ -61,7 +61,7 @@ class Suspect(NamedTuple):
     place: Place
     is_known: bool = False  # it was marked as damage before the last shutdown or crash
     is_excused: bool = False  # a ``.gap`` file names it
-    is_witnessed: bool = False  # an index or the damage file shows that it had records
+    is_witnessed: bool = False  # an index, a note or the damage file shows that it had records
     has_other_gaps: bool = False  # intact batches show that the log was compacted
 
 

@@ -117,7 +117,7 @@ def load_log(
         or not any(each.endswith(LOG_SUFFIX) for each in files.names),
         keys=keys,
     )
-    result.files.first_segment_note.offset = files.noted_first
+    load.adopt_notes(result)
     cut_bytes = load.settle_losses(result, is_only_copy=is_only_copy)
     load.store_damage(result)
     if knows_config:
@@ -162,7 +162,7 @@ class _Load:
         head = lost_head.unexplained_head(witnesses, self.segments, deleted_before)
         if any(each < head.stop for each in self._swaps):  # the log cleaner was replacing them
             return
-        if damaged := lost_head.damaged_head(head, witnesses, files.noted_first, config):
+        if damaged := lost_head.damaged_head(head, witnesses, config):
             self.segments = lost_head.add_stand_in(files, witnesses, self.segments, damaged.start)
 
     def recover_segments(self) -> Savepoint | None:
@@ -229,6 +229,13 @@ class _Load:
         if assigned != ZERO_TOPIC_ID and self.segments.first.exists:
             write_topic_id(files.fs, files.directory, assigned)
         return assigned
+
+    def adopt_notes(self, log: Log) -> None:
+        """Tell the log which notes it has, and how far compaction may have reached."""
+        witnesses = self._witnesses
+        log.files.first_segment_note.offset = witnesses.first_segment
+        log.files.uncleaned_note.offset = witnesses.uncleaned_from
+        log.files.uncleaned_from = max(witnesses.uncleaned_from or 0, self.recovery.gaps_end)
 
     def settle_losses(self, log: Log, *, is_only_copy: bool) -> int:
         """Cut a torn tail, note what the log's end has lost, and return the bytes cut."""

@@ -40,12 +40,11 @@ def unexplained_head(witnesses: Witnesses, segments: Segments, deleted_before: i
     return range(deleted_before, first)
 
 
-def damaged_head(
-    head: range, witnesses: Witnesses, noted: int | None, config: TopicConfig
-) -> range:
-    """Return the part of a lost head that is damage. ``noted`` is from the first segment's note."""
+def damaged_head(head: range, witnesses: Witnesses, config: TopicConfig) -> range:
+    """Return the part of a lost head that is damage."""
     if not witnesses.evidence.is_compacted:
         return range(0)
+    noted = witnesses.first_segment
     remains = [each for each in (*witnesses.orphans, *witnesses.known) if each < head.stop]
     if noted is not None and (remains or "delete" not in config.cleanup_policy):
         start = noted
@@ -74,7 +73,7 @@ def add_stand_in(
 
 
 def settle_head(log: Log, witnesses: Witnesses, checkpointed_start: int) -> None:
-    """Accept the head that a loaded log still lacks, and note its first segment. Raises OSError."""
+    """Accept the head that a loaded log still lacks, and write its notes. Raises OSError."""
     first = log.segments.first.base_offset
     bound = witnesses.marker(first, ABSENT_SUFFIX)
     if bound is None and max(log.deleted_before, checkpointed_start) < first:
@@ -84,7 +83,7 @@ def settle_head(log: Log, witnesses: Witnesses, checkpointed_start: int) -> None
             _report(log)
     elif bound is not None and log.deleted_before == first:
         log.deleted_before = min(bound, first)
-    log.files.note_first_segment()
+    log.files.update_notes()
 
 
 # -- a running broker -------------------------------------------------------------------------

@@ -13,7 +13,7 @@ from kavka.storage.producers.entry import ProducerEntry
 Snapshots = Callable[[int], list[ProducerEntry] | None]
 
 
-def open_in(snapshot: list[ProducerEntry]) -> dict[int, int]:
+def _open_in(snapshot: list[ProducerEntry]) -> dict[int, int]:
     """Return the first offset of each open transaction in a snapshot, by producer id."""
     ongoing = (each for each in snapshot if each.txn_first_offset >= 0)
     return {each.producer_id: each.txn_first_offset for each in ongoing}
@@ -40,7 +40,7 @@ class OpenTransactions:
         unread = [each for each in segments if self._scanned < each.base_offset <= last.base_offset]
         for index in reversed(range(len(unread))):
             if snapshots and (snapshot := snapshots(unread[index].base_offset)) is not None:
-                self._open = open_in(snapshot)
+                self._open = _open_in(snapshot)
                 del unread[:index]
                 break
         for segment in unread:

@@ -8,7 +8,7 @@ from kavka.config.topic import TopicConfig
 from kavka.storage.encryption.keys import Keyring
 from kavka.storage.fs import TEMPORARY_SUFFIX, FileSystem
 from kavka.storage.loading.witnesses import is_half_deleted
-from kavka.storage.log.notes import FIRST_SEGMENT, note_name, noted_offset
+from kavka.storage.log.notes import current_notes
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments
 from kavka.storage.names import (
@@ -54,9 +54,6 @@ class PartitionFiles:
         except (FileNotFoundError, NotADirectoryError):
             fs.mkdir(directory)
             self.names = set()
-        self.noted_first = noted_offset(FIRST_SEGMENT, self.names)
-        if self.noted_first is not None:
-            self.names.discard(note_name(FIRST_SEGMENT, self.noted_first))  # it is no leftover
         self.snapshots: list[int] = []
         self.orphans: list[tuple[int, str]] = []  # the files that are left of vanished segments
 
@@ -72,7 +69,8 @@ class PartitionFiles:
 
     def clear_leftovers(self) -> list[int]:
         """Remove temporary files, and return the base offsets of the valid ``.log.swap`` files."""
-        leftovers = sorted([name for name in self.names if name.endswith(_LEFTOVER_SUFFIXES)])
+        temporary = {name for name in self.names if name.endswith(_LEFTOVER_SUFFIXES)}
+        leftovers = sorted(temporary - current_notes(temporary))
         if not leftovers:
             return []
         cleaned: list[int] = []

@@ -52,6 +52,7 @@ class LogRecovery:
         self.replayer = SegmentRecovery(producers, epochs)
         self.savepoints = Savepoints(files.fs, files.directory)
         self._loaded = self.savepoints.load(files.names)
+        self.gaps_end = 0  # the base offset of the last segment that follows a gap or a loss
 
     @property
     def recovery_point(self) -> int:
@@ -200,6 +201,8 @@ class LogRecovery:
         rest = Damage(segment.size, 0, end, following - 1, MISSING_END)
         if segment.damage and (last := segment.damage[-1]).position + last.size == segment.size:
             rest = last
+        if rest.base_offset < following:
+            self.gaps_end = following
         outcome = self.witnesses.judge(segments, segment, rest, was_longer=was_longer)
         is_loss = outcome.is_loss and rest.base_offset < following
         if rest.size and not is_loss:  # preallocated space, or what is left of a failed write

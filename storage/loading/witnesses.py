@@ -9,10 +9,11 @@ from kavka.protocol.errors import KafkaError
 from kavka.storage.fs import FileSystem
 from kavka.storage.integrity.survey import Damage
 from kavka.storage.integrity.verdict import Evidence, Place, Suspect, Verdict, verdict
-from kavka.storage.loading.open_transactions import OpenTransactions, open_in
+from kavka.storage.loading.open_transactions import OpenTransactions
 from kavka.storage.log.compaction_bounds import BOUNDS_FILE
 from kavka.storage.log.damage import DAMAGE_FILE, read_damage
 from kavka.storage.log.index import CorruptIndex
+from kavka.storage.log.notes import FIRST_SEGMENT, UNCLEANED_FROM, noted_offset
 from kavka.storage.log.savepoint import Savepoints
 from kavka.storage.log.segment import MAX_RELATIVE_OFFSET, Segment
 from kavka.storage.log.segment_file import MAPPED_APPEND_LIMIT
@@ -72,11 +73,8 @@ class Witnesses:
         }
         """The base offsets of the indexes whose ``.log`` file has vanished."""
         self._transactions = OpenTransactions()
-        self._replaced_snapshots: dict[int, bytes] = {}  # as they were before log recovery
-        if self._may_be_compacted and not evidence.is_clean:
-            for offset, suffix in files:
-                if suffix == SNAPSHOT_SUFFIX and offset >= evidence.recovery_point:
-                    self._replaced_snapshots[offset] = self._read_snapshot(offset)
+        self.first_segment = noted_offset(FIRST_SEGMENT, names)
+        self.uncleaned_from = noted_offset(UNCLEANED_FROM, names)
 
     @property
     def _may_be_compacted(self) -> bool:
@@ -135,8 +133,7 @@ class Witnesses:
         since = self.evidence.recovery_point if strict is Verdict.TORN_TAIL else 0
         if lenient is not strict and _has_gaps(segments, since, segment):
             return lenient
-        is_presumed_valid = strict is Verdict.VALID_GAP and not suspect.is_excused
-        if is_presumed_valid and self._has_lost_marker(segments, segment, found):
+        if strict is Verdict.VALID_GAP and self._is_beyond_compaction(segments, segment, end):
             return verdict(suspect._replace(is_witnessed=True), self.evidence)
         return strict
 
@@ -160,31 +157,21 @@ class Witnesses:
         snapshots = None if self._may_be_compacted else self._snapshot
         return self._transactions.after(segments, segment, snapshots)
 
-    def _has_lost_marker(self, segments: Segments, segment: Segment, gap: Damage) -> bool:
-        """Return whether a transaction with records before a gap has ended in it.
-
-        Compaction cannot cause that, because it keeps a marker longer than the records.
-        """
-        if gap.last_offset < self.evidence.cleaned_to:
+    def _is_beyond_compaction(self, segments: Segments, segment: Segment, end: int) -> bool:
+        """Return whether no cleaner can have left the gap between ``segment`` and ``end``."""
+        if self.uncleaned_from is None:
             return False
-        snapshot = self._snapshot(gap.last_offset + 1) or []
-        has_markers = any(each.coordinator_epoch >= 0 for each in snapshot)
-        # These save the scan: a segment that was compacted has no aborted records.
-        if not has_markers or _has_gaps(segments, segment.base_offset, segment):
+        if end <= max(self.uncleaned_from, self.evidence.cleaned_to):
             return False
-        continued = {each for each, first in open_in(snapshot).items() if first < gap.base_offset}
-        return not continued.issuperset(self.open_after(segments, segment))
+        is_copied_gap = segment_file(end, GAP_SUFFIX) in self._names
+        # Compaction proceeds from the log's start, so only later traces of it explain a gap.
+        return not is_copied_gap and not _has_gaps(segments, end, segment)
 
     def _snapshot(self, offset: int) -> list[ProducerEntry] | None:
-        data = self._replaced_snapshots.get(offset) or self._read_snapshot(offset)
-        with suppress(CorruptSnapshot):
-            return decode_snapshot(data)
+        path = f"{self._directory}/{segment_file(offset, SNAPSHOT_SUFFIX)}"
+        with suppress(FileNotFoundError, CorruptSnapshot):
+            return decode_snapshot(self._fs.read_bytes(path))
         return None
-
-    def _read_snapshot(self, offset: int) -> bytes:
-        with suppress(FileNotFoundError):
-            return self._fs.read_bytes(f"{self._directory}/{segment_file(offset, SNAPSHOT_SUFFIX)}")
-        return b""
 
     def _data_size(self, segment: Segment, found: Damage) -> int:
         """Return the number of bytes from a range's start to the segment's last non-zero byte."""

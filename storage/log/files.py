@@ -16,7 +16,7 @@ from kavka.runtime.loggers import get_logger
 from kavka.storage.encryption.keys import Key, Keyring, id_of
 from kavka.storage.fs import FileSystem, is_transient
 from kavka.storage.log.health import LogHealth
-from kavka.storage.log.notes import FIRST_SEGMENT, Note
+from kavka.storage.log.notes import FIRST_SEGMENT, UNCLEANED_FROM, Note
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments
 from kavka.storage.log.unsynced import UnsyncedState
@@ -101,6 +101,8 @@ class LogFiles:
         "first_segment_note",
         "roll_after",
         "rolls_early",
+        "uncleaned_from",
+        "uncleaned_note",
     )
 
     def __init__(
@@ -130,6 +132,8 @@ class LogFiles:
         self._keys = keys
         self.active: Segment = segments.last
         self.first_segment_note = Note(fs, directory, FIRST_SEGMENT)
+        self.uncleaned_note = Note(fs, directory, UNCLEANED_FROM)
+        self.uncleaned_from = segments.last.base_offset  # loading may know a lower offset
         self.roll_after = _ALWAYS
         """Timestamp (ms) above which an append must call :meth:`should_roll`."""
         self.rolls_early = False
@@ -140,15 +144,22 @@ class LogFiles:
         """Apply a changed topic configuration."""
         self._config = config
         self._apply_config(self.active)
-        self.note_first_segment()
+        self.update_notes()
 
-    def note_first_segment(self) -> None:
-        """Keep the note current, which a compacted log has while it has several segments."""
+    def update_notes(self) -> None:
+        """Keep the notes current, which a compacted log has while it has several segments."""
         if self._health.offline is not None:  # a deleted log's directory may belong to a new log
             return
         is_needed = self._config.compact and len(self._segments) > 1
         with suppress(OSError):  # a note that remains is still true
             self.first_segment_note.update(self._segments.first.base_offset if is_needed else None)
+            self.uncleaned_note.update(self.uncleaned_from if is_needed else None)
+
+    def allow_gaps_before(self, offset: int) -> None:
+        """Prepare for compaction up to ``offset``. The caller must then sync the directory."""
+        if offset > self.uncleaned_from:
+            self.uncleaned_note.update(offset)
+            self.uncleaned_from = offset
 
     def _activate(self, segment: Segment) -> None:
         segment.is_active = True
@@ -259,7 +270,7 @@ class LogFiles:
         self._unsynced.rolled(self.active)
         self._segments.add(segment)
         self._activate(segment)
-        self.note_first_segment()
+        self.update_notes()
 
     def _discard_new(self, segment: Segment) -> None:
         """Remove the file of a new segment whose creation has failed.
@@ -344,6 +355,7 @@ class LogFiles:
         active = self._segments.last
         offset = self._truncated_to = active.truncate_to(offset, now_ms)
         self._segments.recount()
+        self.uncleaned_from = min(self.uncleaned_from, active.base_offset)
         self._activate(active)
         self._unsynced.mark_changed(offset)
         return offset
@@ -371,6 +383,7 @@ class LogFiles:
             )
         self._segments.remove_from(0)  # also if the file could not be created
         self._segments.add(segment)
+        self.uncleaned_from = offset
         self._activate(segment)
         self._unsynced.mark_changed(offset)
 
@@ -384,7 +397,7 @@ class LogFiles:
         segment.rename(DELETED_SUFFIX)
         segment.release()
         self._segments.remove_first()
-        self.note_first_segment()
+        self.update_notes()
         next_offset = self._segments.first.base_offset
         return SegmentDeletion(segment, next_offset, reason, self._config.file_delete_delay_ms)
 

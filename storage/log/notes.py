@@ -5,7 +5,7 @@ it current, and this is the one suffix that makes all of them delete it when the
 """
 
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from typing import Final
 
@@ -14,6 +14,8 @@ from kavka.storage.names import DELETED_SUFFIX
 
 FIRST_SEGMENT: Final = "first-segment"
 """The base offset of the first segment. ``loading/lost_head.py`` decides what it proves."""
+UNCLEANED_FROM: Final = "uncleaned-from"
+"""The offset from which no cleaner has replaced a segment, so every gap has a ``.gap`` file."""
 
 
 def note_name(kind: str, offset: int) -> str:
@@ -26,6 +28,12 @@ def noted_offset(kind: str, names: Iterable[str]) -> int | None:
     pattern = re.compile(f"{kind}-([0-9]+){re.escape(DELETED_SUFFIX)}")
     matches = filter(None, map(pattern.fullmatch, names))
     return max((int(each[1]) for each in matches), default=None)
+
+
+def current_notes(names: Collection[str]) -> set[str]:
+    """Return the notes among ``names``, without older ones that a power loss has brought back."""
+    offsets = {kind: noted_offset(kind, names) for kind in (FIRST_SEGMENT, UNCLEANED_FROM)}
+    return {note_name(kind, offset) for kind, offset in offsets.items() if offset is not None}
 
 
 class Note:

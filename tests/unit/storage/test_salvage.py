@@ -450,7 +450,7 @@ def vanish(path):
 
 
 @pytest.mark.parametrize("policy", ["delete", "compact"])
-@pytest.mark.parametrize("also", ["nothing", "flipped", "zeroed", "old snapshots", "crash"])
+@pytest.mark.parametrize("also", ["nothing", "flipped", "zeroed", "snapshots", "crash"])
 def test_records_stay_aborted_if_the_marker_vanishes_with_its_indexes(tmp_path, policy, also):
     def work(log):
         write(log, 2)
@@ -478,8 +478,9 @@ def test_records_stay_aborted_if_the_marker_vanishes_with_its_indexes(tmp_path, 
         flip(before, -3)
     elif also == "zeroed":
         before.write_bytes(bytes(before.stat().st_size))
-    elif also == "old snapshots":
-        before.with_suffix(".snapshot").unlink()
+    elif also == "snapshots":
+        for path in sorted(before.parent.glob("*.snapshot"))[:-1]:
+            path.unlink()
     elif also == "crash":
         for pattern in (".kafka_clean*", "recovery-point*", "*/segment-checkpoint*"):
             for path in tmp_path.glob(pattern):
@@ -500,6 +501,7 @@ def test_a_transaction_may_span_a_gap_from_compaction(tmp_path):
             write(log, producer)
             log.roll()
         end_transaction(log, 1, commit=True)
+        log.files.allow_gaps_before(log.segments.last.base_offset)
 
     with_log(tmp_path, work, "compact")
     vanish(segment_files(tmp_path)[1])  # as by a cleaning pass that was then interrupted

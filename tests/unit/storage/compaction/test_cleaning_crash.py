@@ -115,6 +115,7 @@ class World:
         found = contents(log)
         assert found.items() <= self.before.items()
         assert log.log_end_offset == self.end
+        assert not log.is_damaged
         assert state_of(found, log) == self.state
         bounds = [
             (batch.base_offset, batch.last_offset)
