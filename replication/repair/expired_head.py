@@ -33,14 +33,14 @@ async def skip_expired_head(
 ) -> None:
     """Give up the part of a damaged head that lies before the other replicas' logs.
 
-    Every replica must answer, because any may have the records. ``peers`` must be unused.
-    Raises KafkaError.
+    Every replica must answer, because any may have the records. Raises KafkaError.
     """
     damaged = partition.log
     head = stand_in_offsets(damaged)
     if not head or len(peers) < len(partition.replicas) - 1:
         return
     later_starts = []
+    overlapping = {}  # the log end offsets of the other peers
     for peer in peers:
         try:
             with closing(await connect(peer.broker_id)) as client:
@@ -50,10 +50,18 @@ async def skip_expired_head(
             return
         if start > head.start:
             later_starts.append(start)
-        elif end > head.start and not await _is_damaged_too(peer, head):
-            return
-    if later_starts and damaged.offline is None and stand_in_offsets(damaged) == head:
-        logs.remove_segments(give_up_head(damaged, min(later_starts)))
+        elif end > head.start:
+            overlapping[peer] = end
+    if not later_starts:
+        return
+    expired_to = min(head.stop, *later_starts)
+    for peer, end in overlapping.items():
+        # Its own damage may end sooner.
+        for offset in (head.start, min(end, expired_to) - 1):
+            if not await _lacks(peer, offset):
+                return
+    if damaged.offline is None and stand_in_offsets(damaged) == head:
+        logs.remove_segments(give_up_head(damaged, expired_to))
         log.warning(
             "Gave up missing offsets, because the other replicas start later too partition=%s "
             "first_offset=%d last_offset=%d",
@@ -63,9 +71,10 @@ async def skip_expired_head(
         )
 
 
-async def _is_damaged_too(peer: PeerReader, head: range) -> bool:
+async def _lacks(peer: PeerReader, offset: int) -> bool:
+    peer.lacks_batches = False  # forget its answer for another offset
     with suppress(NoIntactCopy):
-        await peer.read(head.start, head.stop)
+        await peer.read(offset, offset + 1)
     return peer.lacks_batches
 
 

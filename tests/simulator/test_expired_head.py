@@ -79,3 +79,13 @@ def test_replicas_that_are_all_marked_prove_nothing():
     start(cluster, 1, 2, 3)
     pass_time(cluster, 20)
     assert all(cluster.log(each).is_damaged for each in (1, 2, 3))
+
+
+@pytest.mark.parametrize("longest", [1, 2])
+def test_what_a_marked_peer_still_has_is_not_given_up(longest):
+    cluster, bases = stopped_cluster()
+    for number in (1, 2, 3):
+        expire(cluster, number, bases[1 if number == longest else 2], is_marked=number != 3)
+    start(cluster, 1, 2, 3)
+    assert_heals(cluster, bases[1])
+    assert cluster.log(2).log_start_offset == bases[1]
