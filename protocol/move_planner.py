@@ -15,6 +15,7 @@ from kavka.protocol.topics import TopicPartition
 
 _FETCH_BYTES: Final = 1 << 20  # the default of replica.fetch.max.bytes
 _LARGEST_PREALLOCATION: Final = 1 << 24
+_SIZE_TOLERANCE: Final = 0.02  # between measurements of one volume, whose size varies on ZFS
 _OVERFLOW_PERCENT: Final = 2  # of a disk, which one wave adds once no move fits
 
 
@@ -187,13 +188,13 @@ class _Layout:
 
     def __init__(self, reports: Mapping[int, CapacityReport]) -> None:
         self.unknown: set[int] = set()
-        self._disks: dict[str | int, Disk] = {}  # volumes by their id, and budgets by broker
+        self._disks: dict[str | int, list[Disk]] = {}  # volumes by their id, and budgets by broker
         self._volumes: dict[tuple[int, str], Disk] = {}  # by broker and log directory
         self._counts: dict[int, Counter[str]] = {}  # partitions by broker and log directory
         self._replicas: dict[tuple[int, TopicPartition], _Replica] = {}
         for broker, report in sorted(reports.items()):
             self._add_broker(broker, report)
-        self.disks = list(self._disks.values())
+        self.disks = [disk for each in self._disks.values() for disk in each]
         for disk in self.disks:
             disk.now = disk.peak = disk.after = max(disk.now - disk.removable, 0)
 
@@ -213,7 +214,14 @@ class _Layout:
                 volume.data += each.size
 
     def _add_disk(self, key: str | int, name: str, broker: int, usage: DiskUsage) -> Disk:
-        disk = self._disks.setdefault(key, Disk(name, usage.total, usage.limit, usage.used))
+        # A directory with a quota of its own reports that as the size of its volume.
+        known = self._disks.setdefault(key, [])
+        for disk in known:
+            if math.isclose(disk.total, usage.total, rel_tol=_SIZE_TOLERANCE):
+                break
+        else:
+            disk = Disk(name, usage.total, usage.limit, usage.used)
+            known.append(disk)
         disk.limit = min(disk.limit, usage.limit)
         disk.now = max(disk.now, usage.used)
         disk.lives_at_threshold |= usage.lives_at_threshold
@@ -265,6 +273,6 @@ class _Layout:
 
     def _space(self, broker: int, replica: _Replica) -> Counter[Disk]:
         space = Counter({self._volumes[broker, replica.directory]: replica.allocated})
-        if budget := self._disks.get(broker):
+        for budget in self._disks.get(broker, ()):
             space[budget] = replica.size
         return space

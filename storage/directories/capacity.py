@@ -93,6 +93,10 @@ class CapacityGauge:
             return UNLIMITED
         return percent * self.total // 100 - self.used
 
+    def is_almost_full(self, rules: CapacityRules) -> bool:
+        """Return whether less than :data:`RESUME_BELOW` percent is left below the threshold."""
+        return 100 * self.headroom(rules) < RESUME_BELOW * self.total
+
     @property
     def granularity(self) -> int:
         """The minimum number of bytes appended between two checks."""

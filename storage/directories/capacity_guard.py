@@ -246,10 +246,7 @@ class CapacityGuard(Capacity):
                 self._log_no_space(directory.path, space.free)
         self._evaluate()
         # Before the threshold, or files that are deleted already would get producers rejected.
-        is_almost_full = any(
-            100 * each.headroom(self._rules) < RESUME_BELOW * each.total
-            for each in self._directories.values()
-        )
+        is_almost_full = any(e.is_almost_full(self._rules) for e in self._directories.values())
         if is_almost_full or self._full or self._no_space:
             self._logs.remover.remove_pending_now()
 
@@ -350,7 +347,12 @@ class CapacityGuard(Capacity):
             from kavka.storage.directories.capacity_trim import Trimmer
 
             self._trimmer = Trimmer(
-                self._logs, self._fs, self._neighbours, self._measure, self._count_deleted
+                self._logs,
+                self._fs,
+                self._neighbours,
+                self._directories,
+                self._measure,
+                self._count_deleted,
             )
         return self._trimmer
 

@@ -54,8 +54,8 @@ async def report_capacity(
 
 def volume_id(fs: FileSystem, path: str) -> str:
     """Return a name that all directories of one volume have. *Blocks.* Raises OSError."""
-    # The size tells apart directories that have quotas of their own.
-    return f"{meta.boot_id(fs).hex()}:{fs.device(path)}:{fs.disk_space(path).total}"
+    # The size is no part of it, because that of a ZFS dataset changes with its pool's usage.
+    return f"{meta.boot_id(fs).hex()}:{fs.device(path)}"
 
 
 def note_trim(fs: FileSystem, path: str, now_ms: int) -> None:

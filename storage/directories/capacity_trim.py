@@ -71,13 +71,15 @@ class Trimmer:
         logs: DirectoryLogManager,
         fs: FileSystem,
         neighbours: Neighbours | None,
+        gauges: Mapping[str, CapacityGauge],
         measure: Callable[[], Awaitable[None]],
         on_deleted: Callable[[TopicPartition, Sequence[SegmentDeletion]], None],
     ) -> None:
-        """Create the trimmer. ``measure`` updates all gauges."""
+        """Create the trimmer. ``gauges`` is by log directory, and ``measure`` updates them."""
         self._logs = logs
         self._fs = fs
         self._neighbours = neighbours
+        self._gauges = gauges
         self._measure = measure
         self._on_deleted = on_deleted
         self._deleting = asyncio.Lock()
@@ -87,10 +89,11 @@ class Trimmer:
 
         Return whether this broker deleted any.
         """
-        volume = None if path is None else await self._volume_of(path)
+        volumes = await self._full_volumes(rules)
+        volume = None if path is None else volumes.get(path)
         if path is not None and volume is None:
             return False
-        own = list(self._logs) if volume is None else await self._logs_on(volume)
+        own = list(self._logs) if volume is None else self._logs_on(volume, volumes)
         neighbours = None if volume is None else self._neighbours
         request = partial(
             TrimVolumeRequest, volume=volume or "", threshold_percent=rules.threshold_percent
@@ -130,11 +133,12 @@ class Trimmer:
         is_due = rules.threshold_percent <= request.threshold_percent < 100
         if rules.policy is not Policy.TIME_BASE or not is_due:
             return TrimVolumeResponse()
-        own = await self._logs_on(request.volume)
         if not request.delete:
+            await self._measure()
+            own = self._logs_on(request.volume, await self._full_volumes(rules))
             return await self._list(own, request.list_bytes)
         # The files must go even if the neighbour stops waiting.
-        await asyncio.shield(self._delete(own, request.delete, "a shared volume"))
+        await asyncio.shield(self._delete(list(self._logs), request.delete, "a shared volume"))
         return TrimVolumeResponse()
 
     async def remove_deleted(self) -> None:
@@ -148,21 +152,28 @@ class Trimmer:
                     if not disk.is_stalled:
                         await disk.ordered.run(lambda: None)
 
-    async def _volume_of(self, path: str) -> str | None:
-        disk = self._logs.directories.disk_of(path)
-        if disk.is_stalled:
-            return None
-        try:
-            return await disk.reads.run(partial(volume_id, self._fs, path))
-        except OSError:  # the guard logs that it cannot measure the volume
-            return None
+    async def _full_volumes(self, rules: CapacityRules) -> dict[str, str]:
+        """Return the volume of each log directory that is full or nearly so.
 
-    async def _logs_on(self, volume: str) -> list[Log]:
-        found: list[Log] = []
-        for directory in list(self._logs.directories.online()):
-            if await self._volume_of(directory.path) == volume:
-                found += directory.logs
-        return found
+        With file system quotas, one directory can have room while another on its volume has none.
+        """
+        volumes = {}
+        for path, gauge in self._gauges.items():
+            if not gauge.is_almost_full(rules):
+                continue
+            disk = self._logs.directories.disk_of(path)
+            if not disk.is_stalled:
+                with contextlib.suppress(OSError):  # the guard logs that it cannot measure it
+                    volumes[path] = await disk.reads.run(partial(volume_id, self._fs, path))
+        return volumes
+
+    def _logs_on(self, volume: str, volumes: Mapping[str, str]) -> list[Log]:
+        return [
+            each
+            for directory in self._logs.directories.online()
+            if volumes.get(directory.path) == volume
+            for each in directory.logs
+        ]
 
     async def _list(self, logs: list[Log], size: int) -> TrimVolumeResponse:
         """Free the space that holds no records, and list the oldest ``size`` bytes of ``logs``."""

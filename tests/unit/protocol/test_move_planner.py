@@ -126,3 +126,10 @@ def test_no_wave_of_an_accepted_plan_passes_a_threshold():
             for each in started:
                 used[each.before[0]] -= each.size
     assert 50 < accepted < 100
+
+
+def test_directories_of_one_device_share_it_unless_their_quotas_differ():
+    reports = {node: broker("a", 30) for node in (1, 2, 3)}
+    reports[2].directories[0].usage.total -= 512  # measured a moment later, on ZFS
+    reports[3].directories[0].usage.total *= 2
+    assert [each.brokers for each in forecast(reports, []).disks] == [[1, 2], [3]]

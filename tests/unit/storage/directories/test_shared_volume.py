@@ -27,6 +27,27 @@ class Volume(FileSystem):
         return DiskSpace(100 * UNIT, (100 - used) * UNIT)
 
 
+class PooledVolume(Volume):
+    """A ZFS dataset, whose size changes with every write to its pool."""
+
+    shrunk = 0
+
+    def disk_space(self, path):
+        self.shrunk += 512
+        total, free = super().disk_space(path)
+        return DiskSpace(total - self.shrunk, free - self.shrunk)
+
+
+class VolumeWithQuotas(Volume):
+    """One device with equal project quotas, of which the older broker uses little."""
+
+    def disk_space(self, path):
+        if path.endswith("old"):
+            return DiskSpace(100 * UNIT, 80 * UNIT)
+        used = self.other_files + SEGMENTS + len(list(self.root.glob("new/*/*.log*")))
+        return DiskSpace(100 * UNIT, (100 - used) * UNIT)
+
+
 class Sibling:
     """The other broker, as the only neighbour."""
 
@@ -68,11 +89,13 @@ async def start_broker(stack, volume, name, timestamp, settings):
     return guard, sibling
 
 
-def deleted(root, percent=95, *, newer_by=1000, both_check=False, is_down=False, settings=None):
+def deleted(
+    root, percent=95, *, newer_by=1000, both_check=False, is_down=False, settings=None, kind=Volume
+):
     """Fill the volume, and return the segments that the older and the newer broker lose."""
 
     async def run():
-        volume = Volume(root)
+        volume = kind(root)
         async with AsyncExitStack() as stack:
             old, of_old = await start_broker(stack, volume, "old", 1000, settings or {})
             new, of_new = await start_broker(stack, volume, "new", 1000 + newer_by, {})
@@ -102,3 +125,11 @@ def test_a_missing_sibling_is_awaited_while_there_is_space(tmp_path, percent, ex
 )
 def test_a_broker_loses_records_only_by_its_own_rules(tmp_path, settings):
     assert deleted(tmp_path, settings=settings) == (0, 2)
+
+
+def test_a_volume_whose_size_varies_is_trimmed(tmp_path):
+    assert deleted(tmp_path, kind=PooledVolume) == (4, 0)
+
+
+def test_a_full_quota_costs_another_directory_no_records(tmp_path):
+    assert deleted(tmp_path, kind=VolumeWithQuotas) == (0, 2)
