@@ -9,6 +9,7 @@ from kavka.client.admin import dry_runs
 from kavka.client.admin.disk_space import NoRoom
 from kavka.client.admin.elections import Election, elect_leaders
 from kavka.client.admin.reassignment import (
+    Plan,
     Progress,
     Reassignment,
     Review,
@@ -22,8 +23,9 @@ from kavka.client.admin.reassignment import (
 from kavka.management.api.models import Failure, Result, Results, results_of
 from kavka.management.http.routes import Call, get, post
 from kavka.management.problems import Problem
+from kavka.management.tasks.job import Task
 from kavka.management.tasks.kinds import REASSIGNMENT
-from kavka.management.tasks.reassignment import moves_of, waiting_moves
+from kavka.management.tasks.reassignment import moves_of, planned_moves, waiting_moves
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr
@@ -175,14 +177,19 @@ def _plan(partitions: list[PartitionAssignment]) -> dict[TopicPartition, list[in
     return {TopicPartition(each.topic, each.partition): each.replicas for each in partitions}
 
 
-async def _waiting(call: Call) -> dict[TopicPartition, str]:
-    """Return the partitions that wait for a later wave, each with the name of its task."""
+async def _tasks_with_later_waves(call: Call) -> dict[str, Task]:
     return {
-        partition: name
+        name: task
         for name, task in (await call.app.tasks.all()).items()
         if task.kind == REASSIGNMENT and task.executing and not task.cancelled_by
-        for partition in waiting_moves(task)
+        if waiting_moves(task)
     }
+
+
+async def _waiting(call: Call) -> Plan:
+    """Return the moves that wait for a later wave."""
+    tasks = await _tasks_with_later_waves(call)
+    return {tp: target for task in tasks.values() for tp, target in waiting_moves(task).items()}
 
 
 class ActiveReassignments(msgspec.Struct):
@@ -193,8 +200,20 @@ class ActiveReassignments(msgspec.Struct):
 
 @get("/reassignments")
 async def list_(call: Call) -> ActiveReassignments:
-    """List the reassignments in progress."""
-    return ActiveReassignments(await list_reassignments(call.cluster))
+    """List the reassignments in progress, including those that wait for a later wave."""
+    waiting = await _waiting(call)  # first, so that a wave that starts now is not missed
+    found = {(each.topic, each.partition): each for each in await list_reassignments(call.cluster)}
+    if waiting:
+        for each in await progress(call.cluster, waiting):
+            if each.replicas:
+                found.setdefault((each.topic, each.partition), _as_reassignment(each))
+    return ActiveReassignments([found[key] for key in sorted(found)])
+
+
+def _as_reassignment(move: Progress) -> Reassignment:
+    adding = [node for node in move.target if node not in move.replicas]
+    removing = [node for node in move.replicas if node not in move.target]
+    return Reassignment(move.topic, move.partition, move.target + removing, adding, removing)
 
 
 class ProgressRequest(msgspec.Struct, forbid_unknown_fields=True):
@@ -234,10 +253,7 @@ class CancelRequest(msgspec.Struct, forbid_unknown_fields=True):
 
 @post("/reassignments:cancel")
 async def cancel(call: Call, body: CancelRequest, *, dry_run: bool = False) -> Results:
-    """Cancel reassignments and keep the original replicas.
-
-    If a partition waits for a later wave, its whole task is cancelled.
-    """
+    """Cancel reassignments and keep the original replicas."""
     waiting = await _waiting(call)
     if body.partitions is None:
         moving = await list_reassignments(call.cluster)
@@ -249,10 +265,21 @@ async def cancel(call: Call, body: CancelRequest, *, dry_run: bool = False) -> R
         raise KafkaError(
             ErrorCode.NO_REASSIGNMENT_IN_PROGRESS, tr("No reassignments are in progress")
         )
+    if waiting and not dry_run:
+        await dry_runs.cancel_reassignment(call.cluster, partitions)  # checks the permission
+        await _withdraw(call, partitions)
     run = dry_runs.cancel_reassignment if dry_run else cancel_reassignment
-    errors = await run(call.cluster, partitions)  # also checks the permission
-    withdrawn = [each for each in partitions if each in waiting]
-    for name in {waiting[each] for each in withdrawn}:
-        with suppress(Problem):  # the task has just ended
-            await call.app.tasks.cancel(name, call.user, dry_run=dry_run)
-    return results_of(_by_name(errors | dict.fromkeys(withdrawn)))
+    errors = await run(call.cluster, partitions)
+    for partition, error in errors.items():
+        has_not_started = error is not None and error.code is ErrorCode.NO_REASSIGNMENT_IN_PROGRESS
+        if has_not_started and partition in waiting:
+            errors[partition] = None
+    return results_of(_by_name(errors))
+
+
+async def _withdraw(call: Call, partitions: list[TopicPartition]) -> None:
+    """Take partitions out of the tasks that have waves left."""
+    for name, task in (await _tasks_with_later_waves(call)).items():
+        if own := planned_moves(task).keys() & partitions:
+            with suppress(Problem):  # the task has just ended
+                await call.app.tasks.withdraw(name, own)

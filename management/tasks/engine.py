@@ -9,7 +9,7 @@ conditional on the entry's version, so the previous console can no longer write 
 import asyncio
 import secrets
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -26,6 +26,7 @@ from kavka.management.tasks.job import Job, Task, TaskCancelled, TaskFailure, Ta
 from kavka.management.tasks.kinds import BROKER_SETTINGS, KINDS, SETTING, kind_of
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30011_read_export import FILE_PREFIX
+from kavka.protocol.topics import TopicPartition
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_logged, start_restarting
 from kavka.runtime.texts import plain, stored, tr
@@ -150,7 +151,28 @@ class TaskEngine:
         if name in self._jobs and not dry_run:
             await self._heartbeat(self._jobs[name])
 
+    async def withdraw(self, name: str, partitions: Collection[TopicPartition]) -> None:
+        """Make a task leave out some partitions. Raises Problem if it has already finished."""
+
+        def change(task: Task) -> Task:
+            topics = {topic: set(indexes) for topic, indexes in task.withdrawn.items()}
+            for topic, index in partitions:
+                topics.setdefault(topic, set()).add(index)
+            withdrawn = {topic: sorted(indexes) for topic, indexes in topics.items()}
+            return msgspec.structs.replace(task, withdrawn=withdrawn)
+
+        await self._update(name, change)
+        if name in self._jobs:
+            await self._heartbeat(self._jobs[name])
+
     async def _mark_cancelled(self, name: str, by: str, *, dry_run: bool = False) -> None:
+        await self._update(
+            name, lambda task: msgspec.structs.replace(task, cancelled_by=by), dry_run=dry_run
+        )
+
+    async def _update(
+        self, name: str, change: Callable[[Task], Task], *, dry_run: bool = False
+    ) -> None:
         while True:
             task, version = await self._get(name)
             if not task.executing:
@@ -158,8 +180,7 @@ class TaskEngine:
             if dry_run:
                 return
             try:
-                cancelled = msgspec.structs.replace(task, cancelled_by=by)
-                await self._store.put(name, cancelled, version)
+                await self._store.put(name, change(task), version)
             except KafkaError as error:
                 if error.code == ErrorCode.INVALID_UPDATE_VERSION:
                     continue

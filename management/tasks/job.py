@@ -38,6 +38,7 @@ class Task(msgspec.Struct, frozen=True, kw_only=True):
     error: str | None = None
     code: str | None = None  # Kafka error name
     cancelled_by: str | None = None
+    withdrawn: dict[str, list[int]] = {}  # partitions that users have cancelled singly, by topic
     texts: list[StoredText] = []  # message ids and arguments for translating the purpose and error
 
     @property
@@ -145,4 +146,5 @@ class Job:
         if entry[0].cancelled_by and not self.task.cancelled_by:
             self.task = msgspec.structs.replace(self.task, cancelled_by=entry[0].cancelled_by)
             raise TaskCancelled
-        return task
+        self.task = msgspec.structs.replace(self.task, withdrawn=entry[0].withdrawn)
+        return msgspec.structs.replace(task, withdrawn=entry[0].withdrawn)

@@ -116,19 +116,27 @@ class _ReassignmentTask:
             if tp not in wave:
                 left.setdefault(tp.topic, []).append(tp.partition)
         await job.save({"refused": _rejected(job) | rejected, "waiting": left, "unknown": unknown})
+        if withdrawn_meanwhile := _partitions(job.task.withdrawn).intersection(wave):
+            await cancel_reassignment(job.cluster, withdrawn_meanwhile)
 
     async def _finish_waves(self, job: "Job") -> "list[Progress]":
-        """Run the remaining waves, unless a partition is cancelled. Return the final progress."""
+        """Run the remaining waves, and return the final progress.
+
+        A cancellation through Kafka's API ends them, as its sender cannot reach the later waves.
+        """
         while True:
             rejected = _rejected(job)
             plan = {tp: each for tp, each in _moves(job).plan.items() if str(tp) not in rejected}
             found = await self._follow(job, plan)
+            if waiting_moves(job.task):
+                await job.persist()  # reads what was withdrawn through another console
             waiting = await still_existing(job.cluster, waiting_moves(job.task))
             unfinished = {
                 TopicPartition(each.topic, each.partition)
                 for each in found
                 if each.replicas and not each.completed
             }
+            unfinished -= _partitions(job.task.withdrawn)
             was_cancelled = not unfinished.issubset(waiting)
             if was_cancelled or not waiting:
                 return found
@@ -160,14 +168,24 @@ class _ReassignmentTask:
             await asyncio.sleep(_POLL_SECONDS)
 
 
+def planned_moves(task: "Task") -> "Plan":
+    """Return a task's plan, without the partitions that were withdrawn from it."""
+    plan = msgspec.convert(task.parameters, Moves, strict=False).plan
+    withdrawn = _partitions(task.withdrawn)
+    return {tp: replicas for tp, replicas in plan.items() if tp not in withdrawn}
+
+
 def waiting_moves(task: "Task") -> "Plan":
     """Return the part of a task's plan that waits for a later wave."""
-    plan = msgspec.convert(task.parameters, Moves, strict=False).plan
+    plan = planned_moves(task)
     if task.checkpoint is None:
         return plan
-    waiting = task.checkpoint.get("waiting", {})
-    tps = [TopicPartition(topic, index) for topic in waiting for index in waiting[topic]]
-    return {tp: plan[tp] for tp in tps}
+    waiting = _partitions(task.checkpoint.get("waiting", {}))
+    return {tp: replicas for tp, replicas in plan.items() if tp in waiting}
+
+
+def _partitions(topics: "Mapping[str, Sequence[int]]") -> set[TopicPartition]:
+    return {TopicPartition(topic, index) for topic in topics for index in topics[topic]}
 
 
 def _rejected(job: "Job") -> dict[str, list[str]]:

@@ -103,6 +103,27 @@ def test_the_console_refuses_cancels_and_moves_in_waves(cluster):
     assert replicas(cluster) == SWAPPED and DELETION not in cluster.logs()
 
 
+def test_the_console_lists_waiting_partitions_and_cancels_only_the_named_ones(cluster):
+    browser = Browser(cluster[1].console)
+
+    def listed():
+        return {each["partition"]: each for each in browser.get(API).json["partitions"]}
+
+    task = browser.send("POST", API, {"partitions": SWAP, "throttle": 1000}).json["task"]
+    assert [each["adding"] for each in listed().values()] == SWAPPED
+    assert [each["removing"] for each in listed().values()] == PLACED
+    # The first wave has started, and the third and fourth wait.
+    named = [{"topic": "t", "partition": index} for index in (0, 1, 4, 5, 6, 7)]
+    results = browser.send("POST", f"{API}:cancel", {"partitions": named}).json["results"]
+    assert all(each["done"] for each in results)
+    wait_for("the second wave", lambda: replicas(cluster)[2:4] != PLACED[2:4])
+    assert [*listed()] == [2, 3]
+    faster = {"partitions": SWAP[2:4], "throttle": 10**9}
+    assert browser.send("POST", API, faster).json["task"]
+    wait_for("its end", lambda: browser.get(f"/api/v1/tasks/{task}").json["state"] == "failed")
+    assert replicas(cluster) == PLACED[:2] + SWAPPED[2:4] + PLACED[4:]
+
+
 @pytest.mark.long
 def test_kafkas_script_is_not_refused(cluster, swap):
     with as_script():
