@@ -198,7 +198,7 @@ class InternalSpread:
         return placed
 
     def _unchanged(self, topics: Mapping[str, znodes.TopicNode], placed: _Placed) -> Assignment:
-        """Return the partitions that began on this machine and still crowd it."""
+        """Return the partitions that began on this machine and are not spread yet."""
         found = {}
         for name, topic in topics.items():
             as_created: dict[str, list[int]] = {str(index): [] for index in topic.partitions}
@@ -206,7 +206,8 @@ class InternalSpread:
             for index, replicas in topic.partitions.items():
                 elsewhere = self._elsewhere(replicas)
                 is_crowded = len(replicas) - len(elsewhere) > 1
-                if is_crowded and elsewhere == expected.get(str(index)):
+                may_become_crowded = not elsewhere  # if its replication factor is raised
+                if (is_crowded or may_become_crowded) and elsewhere == expected.get(str(index)):
                     found[TopicPartition(name, index)] = list(replicas)
         return found
 

@@ -307,6 +307,17 @@ def test_internal_topics_leave_the_first_machine_as_others_join(machine, tmp_pat
     assert replicas_of(one, "orders") == [crowded] * 2
 
 
+@pytest.mark.long
+def test_an_internal_topic_that_gained_its_replicas_later_is_spread_too(machine):
+    one, two = (on_own_machine(machine, number) for number in (1, 2))
+    one.run(1).create(OFFSETS, [1])
+    assert one.stop() == 0
+    one.run(2)
+    assert kavka(one, "cluster replicate --internal --replication-factor 2").returncode == 0
+    two.start()
+    wait_for("two machines", lambda: replicas_of(one, OFFSETS) == [[1, 2]])
+
+
 def test_an_empty_broker_takes_no_share_of_a_flavour(machine):
     def bandwidth(port):
         with WireClient(port) as client:
