@@ -101,9 +101,13 @@ class Trimmer:
         most = to_free(max(gauge.used, sum(each.size for each in own)))
         lists: dict[int, TrimVolumeResponse] = {}
         if neighbours is not None:
-            lists = await neighbours.send(dict.fromkeys(neighbours.ids(), request(list_bytes=most)))
+            alive = neighbours.ids()
+            # The oldest records may be those of a broker that is down, or that does not respond.
+            if neighbours.lacks_sibling(alive) and _can_wait(gauge, rules):
+                return False
+            lists = await neighbours.send(dict.fromkeys(alive, request(list_bytes=most)))
             if neighbours.lacks_sibling(lists) and _can_wait(gauge, rules):
-                return False  # the oldest records may be the missing broker's
+                return False
         lists[_SELF] = await self._list(own, most)
         await self._measure()
         if not gauge.full:

@@ -133,3 +133,9 @@ def test_a_volume_whose_size_varies_is_trimmed(tmp_path):
 
 def test_a_full_quota_costs_another_directory_no_records(tmp_path):
     assert deleted(tmp_path, kind=VolumeWithQuotas) == (0, 2)
+
+
+def test_no_broker_is_asked_for_its_segments_while_a_sibling_is_awaited(tmp_path, monkeypatch):
+    monkeypatch.setattr(Sibling, "lacks_sibling", lambda self, present: True)
+    monkeypatch.setattr(Sibling, "send", lambda self, requests: pytest.fail(str(requests)))
+    assert deleted(tmp_path) == (0, 0)
