@@ -14,10 +14,9 @@ from typing import Final
 
 from kavka.broker.statistics.counters import collections
 from kavka.protocol.messages.k30005_describe_machine import DescribeMachineResponse, Disk
-from kavka.runtime import platform
+from kavka.runtime import cgroups, platform
 from kavka.storage.fs import FileSystem
 
-_GROUPS: Final = Path("/sys/fs/cgroup")
 _MICROSECONDS: Final = 1_000_000
 _PER_MILLISECOND: Final = 1_000
 _IDLE: Final = slice(3, 5)  # idle and iowait in /proc/stat
@@ -81,7 +80,7 @@ def _from_psutil(response: DescribeMachineResponse) -> None:
 
 def _load(response: DescribeMachineResponse, root: Path) -> None:
     cores = float(platform.usable_cores())
-    response.cores = min([cores, *_cpu_limits(root)])
+    response.cores = min([cores, *cgroups.cpu_limits(root)])
     response.load = float((root / "proc/loadavg").read_text().split()[0])
 
 
@@ -100,7 +99,7 @@ def _memory(response: DescribeMachineResponse, root: Path) -> None:
     }
     response.memory_total = sizes["MemTotal"]
     response.memory_used = sizes["MemTotal"] - sizes["MemAvailable"]
-    for used, limit in _memory_limits(root):
+    for used, limit in cgroups.memory_limits(root):
         if limit < response.memory_total:
             response.memory_used, response.memory_total = used, limit
 
@@ -128,59 +127,6 @@ def _files(response: DescribeMachineResponse, root: Path) -> None:
         int(counted["read_bytes"]),
         int(counted["write_bytes"]),
     )
-
-
-# -- cgroups --------------------------------------------------------------------------------
-
-
-def _cpu_limits(root: Path) -> Iterable[float]:
-    """Yield the cores that each cgroup with a CPU limit allows."""
-    for group in _own_groups(root, "cpu"):
-        try:
-            if (group / "cpu.max").exists():
-                quota, period = (group / "cpu.max").read_text().split()
-            else:
-                quota = (group / "cpu.cfs_quota_us").read_text()
-                period = (group / "cpu.cfs_period_us").read_text()
-            if quota != "max" and int(quota) > 0:
-                yield int(quota) / int(period)
-        except (OSError, ValueError):
-            continue
-
-
-def _memory_limits(root: Path) -> Iterable[tuple[int, int]]:
-    """Yield the used and allowed bytes of each cgroup with a memory limit."""
-    for group in _own_groups(root, "memory"):
-        for used, limit, cached in (
-            ("memory.current", "memory.max", "inactive_file"),
-            ("memory.usage_in_bytes", "memory.limit_in_bytes", "total_inactive_file"),
-        ):
-            try:
-                text = (group / limit).read_text().strip()
-                if text == "max":
-                    continue
-                statistics = dict(
-                    line.split() for line in (group / "memory.stat").read_text().splitlines()
-                )
-                yield int((group / used).read_text()) - int(statistics[cached]), int(text)
-            except (OSError, ValueError, KeyError):
-                continue
-
-
-def _own_groups(root: Path, controller: str) -> Iterable[Path]:
-    """Yield the directories in which the files of this process's cgroup and its parents may be.
-
-    Inside a container, the files are in the root of the cgroup hierarchy.
-    """
-    groups = root / _GROUPS.relative_to("/")
-    for line in (root / "proc/self/cgroup").read_text().splitlines():
-        _, controllers, path = line.split(":", 2)
-        if controllers and controller not in controllers.split(","):
-            continue
-        base = groups / controller if controllers else groups
-        own = Path(path.lstrip("/"))
-        for each in (own, *own.parents):
-            yield base / each
 
 
 # -- disks ----------------------------------------------------------------------------------

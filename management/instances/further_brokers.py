@@ -1,13 +1,14 @@
 """``brokers.per.machine`` in an instance, where each node stands for a machine."""
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Final
 
 from kavka.config import siblings
 from kavka.config.broker import BrokerConfig
 from kavka.config.option import ConfigError
 from kavka.management.instances.errors import InstanceError
-from kavka.runtime import platform
+from kavka.runtime import cgroups, platform
 
 _STEP: Final = 1000  # a node's own ports are 100, 200 and 300 apart
 
@@ -17,9 +18,21 @@ def resolve(settings: Mapping[str, str], nodes: int) -> dict[str, str]:
     if siblings.COUNT not in settings:
         return dict(settings)
     resolved = {siblings.STEP: str(_STEP), **settings}
-    if settings[siblings.COUNT].strip() == "auto":  # the nodes share this host
-        resolved[siblings.COUNT] = str(siblings.automatic_count(platform.usable_cores() / nodes))
+    if settings[siblings.COUNT].strip() == "auto":
+        resolved[siblings.COUNT] = str(_automatic_count(nodes))
     return resolved
+
+
+def _automatic_count(nodes: int) -> int:
+    """Return the brokers of each node, which share this host's cores and memory."""
+    import psutil
+
+    cores = [float(platform.usable_cores())]
+    memory = [psutil.virtual_memory().total]
+    with suppress(OSError):
+        cores += cgroups.cpu_limits()
+        memory += [limit for _, limit in cgroups.memory_limits()]
+    return siblings.automatic_count(min(cores) / nodes, min(memory) // nodes)
 
 
 def offsets(settings: Mapping[str, str]) -> tuple[int, ...]:

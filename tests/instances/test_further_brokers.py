@@ -5,6 +5,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from kavka.management.instances import further_brokers, operations, ports
 from kavka.management.instances.states import Operation
+from kavka.runtime import cgroups, platform
 from tests.instances.conftest import finish
 from tests.support.broker_process import free_port, wait_for
 from tests.support.zookeeper import needs_zookeeper
@@ -21,6 +22,15 @@ def test_every_broker_gets_ports_of_its_own(monkeypatch, step, port):
     nodes = ports.nodes([1, 2], set(), port, further)
     nodes += ports.more_nodes([3], ports.of(nodes), nodes[-1])
     assert len(ports.of(nodes)) == 3 * 5
+
+
+@pytest.mark.parametrize(("cores", "gibibytes", "count"), [(2, 64, "1"), (64, 2, "2")])
+def test_auto_respects_a_containers_limits(monkeypatch, cores, gibibytes, count):
+    monkeypatch.setattr(platform, "usable_cores", lambda: 64)
+    monkeypatch.setattr(cgroups, "cpu_limits", lambda: [cores])
+    monkeypatch.setattr(cgroups, "memory_limits", lambda: [(0, gibibytes << 30)])
+    resolved = further_brokers.resolve({"brokers.per.machine": "auto"}, 2)
+    assert resolved["brokers.per.machine"] == count
 
 
 @pytest.mark.long
