@@ -1,34 +1,25 @@
 """The rules that 0.7.0 stored hold through an upgrade, growth, shrinking and a rollback."""
 
 import json
-import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.support.broker_process import wait_for
 from tests.support.cli import kavka
+from tests.support.releases import COMMITS, unpack
 from tests.support.ruled_machines import COUNT, LIST, Certificates, Machine, machines
 from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, needs_zookeeper]
 
-RELEASE = "021d9703"  # 0.7.0
-PACKAGES = ("broker", "config", "management", "protocol", "replication", "storage")
 LISTENERS = ("PLAINTEXT", "PARTNERS", "SSL", "OLD")
 DEFAULTS = "configs alter --entity-type brokers --entity-default --add-config"
 
 
 @pytest.fixture
 def release(tmp_path: Path) -> Path:
-    """Return a directory with the release's package, laid out as when it is installed."""
-    directory = tmp_path / "release"
-    directory.mkdir()
-    for prefix, paths in (("", ("kavka",)), ("kavka/", PACKAGES)):
-        command = ["git", "archive", f"--prefix={prefix}", RELEASE, *paths]
-        archive = subprocess.check_output(command, cwd=Path(__file__).parents[2])
-        subprocess.run(["tar", "-x"], input=archive, cwd=directory, check=True)
-    return directory
+    return unpack(COMMITS["0.7.0"], tmp_path)
 
 
 @pytest.fixture
