@@ -139,6 +139,7 @@ class Startup:
         self, broker: Broker, inbox: DeletionSyncChannel, membership: "Membership"
     ) -> None:
         """Register the broker, wait for the controller's metadata, and accept clients."""
+        from kavka.broker.cluster.recovery.saved_rules import RuleSaver
         from kavka.replication.disk_history import DiskHistory
         from kavka.replication.lost_heads import LostHeads
         from kavka.replication.stray_logs import reconcile_logs
@@ -158,6 +159,15 @@ class Startup:
         if broker.rollback is not None and not self._failed.is_set():
             await broker.rollback.start()
         await self._save_overrides()
+        saver = RuleSaver(
+            self._config,
+            broker.node_id,
+            broker.override_store,
+            directories,
+            broker.disk,
+            broker.clock,
+        )
+        self._teardown.push_async_callback(saver.close)
         # if elected controller, this broker would drop others from the ISR
         if self._failed.is_set():
             raise LogDirectoryError(directories.offline_reasons())

@@ -53,6 +53,8 @@ ALIASES: Final = {
 """Kafka's newer names, mapped to the older names that the registry uses."""
 
 LISTENER_PREFIX: Final = "listener.name."
+SECURITY_PREFIXES: Final = (LISTENER_PREFIX, "ssl.", "sasl.", "source.", "log.encryption.")
+"""The prefixes of the dynamic settings that admit clients or encrypt records."""
 
 # In a per-listener name, a SASL mechanism can precede these settings.
 _PER_MECHANISM = (

@@ -13,7 +13,7 @@ from typing import Final
 from kavka.config import allowed_users
 from kavka.config.broker import BrokerConfig
 from kavka.config.listeners import LISTENER_SETTINGS, entries_by_name
-from kavka.config.options import LISTENER_PREFIX
+from kavka.config.options import SECURITY_PREFIXES
 from kavka.config.volumes import SIBLINGS_DIRECTORY, is_uploaded
 from kavka.replication.rollback import stored_cluster_id
 from kavka.replication.store.base import MetadataStore
@@ -23,7 +23,6 @@ from kavka.storage.fs import FileSystem
 
 log = get_logger("kavka.configs")
 
-_SHARED_PREFIXES: Final = (LISTENER_PREFIX, "ssl.", "sasl.", "source.", "log.encryption.")
 _ADDRESSES: Final = ("listeners", "advertised.listeners")
 _PORT_MAX: Final = 65_535
 _POLL_SECONDS: Final = 0.05
@@ -70,7 +69,7 @@ def security_settings(first: Mapping[str, str], directory: str) -> dict[str, str
     """
     settings = {}
     for name, value in first.items():
-        if not name.startswith(_SHARED_PREFIXES) or allowed_users.listener_of(name):
+        if not name.startswith(SECURITY_PREFIXES) or allowed_users.listener_of(name):
             continue
         settings[name] = value
         if is_uploaded(value):

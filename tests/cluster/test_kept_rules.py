@@ -1,5 +1,6 @@
 """A cluster keeps its rules when brokers join, and when it is expanded or recovered."""
 
+import shutil
 import signal
 from pathlib import Path
 
@@ -86,6 +87,38 @@ def test_a_standalone_broker_is_expanded_and_grown_at_once(machine, tmp_path, mo
     assert "differ" not in one.command("doctor")
 
 
+def wipe_zookeeper(one):
+    server, _, chroot = one.settings["zookeeper.connect"].partition("/")
+    client = KazooClient(server)
+    client.start()
+    client.delete(f"/{chroot}", recursive=True)
+    client.stop()
+    client.close()
+
+
+@pytest.mark.long
+def test_a_recovery_keeps_the_access_rules(machine, tmp_path, monkeypatch):
+    certificates = Certificates(tmp_path, monkeypatch)
+    one, lost = machine(), machine()
+    for each in (one, lost):
+        each.settings |= certificates.settings | KEY
+        each.listen("PLAINTEXT", "PARTNERS", "SSL", "OLD").start()
+    one.command("listeners users PARTNERS alice")
+    one.command("listeners sources OLD --allow 0.0.0.0/0 --deny 127.0.0.0/8")
+    certificates.replace(one)
+    one.command("topics create --topic t --replica-assignment 1:2 --config encryption.enable=true")
+    lost.stop()
+    one.stop()
+    shutil.rmtree(lost.data_dir)
+    wipe_zookeeper(one)
+    done = run("cluster", "recover", "--brokers", "1", *one.arguments())
+    assert done.returncode == 0, done.stderr
+    for each in (lost, one):
+        assert each.start().admitted() == ["alice"] and not each.serves("OLD")
+    certificates.require_new(one.ports["SSL"])
+    assert "encryption.enable=true" in one.command("configs describe --topic t")
+
+
 def test_a_recovery_keeps_encryption_and_stops_the_capacity_policy(machine):
     one = machine()
     one.settings |= {**KEY, "capacity.policy": "time_base", "default.replication.factor": "1"}
@@ -95,12 +128,7 @@ def test_a_recovery_keeps_encryption_and_stops_the_capacity_policy(machine):
     for topic in ("cards", "news"):
         assert kavka(one, f"produce --topic {topic}", stdin="before\n").returncode == 0
     one.stop()
-    server, _, chroot = one.settings["zookeeper.connect"].partition("/")
-    client = KazooClient(server)
-    client.start()
-    client.delete(f"/{chroot}", recursive=True)
-    client.stop()
-    client.close()
+    wipe_zookeeper(one)
     done = run("cluster", "recover", "--brokers", "1", *one.arguments())
     one.start()
     assert " capacity.policy=produce_reject " in one.command("configs describe --broker 1 --all")

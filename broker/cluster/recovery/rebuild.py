@@ -25,7 +25,12 @@ from kavka.broker.cluster.recovery.plan import (
     partition_of,
     plan_recovery,
 )
-from kavka.broker.cluster.recovery.safeguards import Overrides, Safeguards, plan_safeguards
+from kavka.broker.cluster.recovery.safeguards import (
+    Overrides,
+    Safeguards,
+    plan_safeguards,
+    restore_rules,
+)
 from kavka.broker.cluster.recovery.survey import Machine, Survey, survey_disks
 from kavka.broker.cluster.standalone_migration import write_nodes
 from kavka.broker.coordination import internal_topics
@@ -204,7 +209,9 @@ class _Recovery:
             await self._delete_tree(znodes.config_path("topics", name))
             await self._delete_tree(znodes.topic_path(name))
         controller_epoch = int(await self._data(znodes.CONTROLLER_EPOCH) or 0)
-        broker_configs = await self._all_overrides("brokers")
+        broker_configs = await self._restore_rules(
+            [each for each in surveys if each.broker_id in ahead], plan
+        )
         topic_configs = await self._all_overrides("topics")
         kept = {name: topic_configs.get(name, {}) for name, t in plan.topics.items() if t.is_stored}
         safeguards = plan_safeguards(surveys, broker_configs, kept)
@@ -273,6 +280,22 @@ class _Recovery:
         policies += [each.get("log.cleanup.policy", "") for each in broker_configs.values()]
         return any("compact" in policy for policy in policies)
 
+    async def _restore_rules(self, ahead: Sequence[Survey], plan: Plan) -> Overrides:
+        """Store the rules that the disks have saved, and return all dynamic broker settings."""
+        before = await self._all_overrides("brokers")
+        partitions = (each for topic in plan.topics.values() for each in topic.partitions)
+        ids = self._brokers.union(*(each.replicas for each in partitions))
+        restored = restore_rules(ahead, before, ids)
+        # The sources go last, so that a rerun after an interruption still sees what has changed.
+        sources = {str(each.broker_id) for each in ahead if each.saved is not None}
+        for name in sorted(restored, key=lambda name: (name in sources, name)):
+            changed = {key for key, _ in restored[name].items() ^ before.get(name, {}).items()}
+            if changed:
+                body = znodes.encode_config(restored[name])
+                await write_nodes(self._store, [(znodes.config_path("brokers", name), body)])
+                self._say(f"Restored for brokers/{name}: {', '.join(sorted(changed))}.")
+        return restored
+
     async def _write_brokers(self, before: Overrides, safeguards: Safeguards) -> None:
         for name, changes in sorted(safeguards.brokers.items()):
             body = znodes.encode_config({**before.get(name, {}), **changes})
@@ -325,7 +348,7 @@ class _Recovery:
         if replaced := [f"{key}={value}" for key, value in before.items() if configs[key] != value]:
             yield f"  The backup had {', '.join(replaced)}."
         if configs.get("encryption.enable") != before.get("encryption.enable"):
-            yield "  Its latest records are encrypted, so it has encryption.enable=true."
+            yield "  It was encrypted, so it has encryption.enable=true."
         for index, each in enumerate(topic.partitions):
             if each.end is None and self._brokers.isdisjoint(each.isr):
                 yield f"  Partition {index} stays offline without broker {_listed(each.isr)}."
@@ -408,9 +431,9 @@ def _summary(topics: int, was_wiped: bool) -> Iterator[str]:
         f"console's settings. They are {'gone' if was_wiped else 'as in the backup'}."
     )
     yield (
-        "That includes the listeners' allowed users and addresses, public access, uploaded "
-        "certificates, and encryption of topics that are empty or new. Keep clients away until "
-        "you have set those again, or put them into the brokers' files before the start."
+        "The exceptions are named above: since 0.8.0, brokers save their access and encryption "
+        "settings on their disks. Keep clients away until you have checked those, the users and "
+        "the ACLs."
     )
     yield (
         "So that no records are deleted, topics now have "

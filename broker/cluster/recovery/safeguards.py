@@ -1,10 +1,12 @@
-"""The settings that keep a recovered cluster from deleting or decrypting records. No I/O."""
+"""The settings that protect the records and the listeners of a recovered cluster. No I/O."""
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from kavka.broker.cluster.recovery.survey import Survey
+from kavka.config import allowed_users
+from kavka.config.options import SECURITY_PREFIXES
 from kavka.replication.znodes import DEFAULT_ENTITY
 from kavka.storage.directories.key_manager import ENABLE
 
@@ -19,6 +21,35 @@ class Safeguards(NamedTuple):
 
     brokers: Overrides
     encrypted_topics: frozenset[str]
+
+
+def restore_rules(ahead: Sequence[Survey], brokers: Overrides, ids: Collection[int]) -> Overrides:
+    """Return the settings of ``brokers`` with the rules from the disks that are ``ahead`` of them.
+
+    A broker among ``ids`` that has no such disk also obeys the lists of users that were restored.
+    """
+    saved = {str(each.broker_id): each.saved for each in ahead if each.saved is not None}
+    if not saved:
+        return brokers
+    rules = {name: each.rules.broker for name, each in saved.items()}
+    rules[DEFAULT_ENTITY] = max(saved.values(), key=lambda each: each.saved_ms).rules.default
+    restored = {name: dict(values) for name, values in brokers.items()}
+    for name, values in rules.items():
+        before = brokers.get(name, {})
+        kept = {key: before[key] for key in before if not key.startswith(SECURITY_PREFIXES)}
+        restored[name] = kept | values
+        changed = dict(values.items() - before.items())
+        for other in set(map(str, ids)) - rules.keys():
+            _narrow_lists(restored.setdefault(other, {}), changed)
+    return restored
+
+
+def _narrow_lists(own: dict[str, str], others: Mapping[str, str]) -> None:
+    for name, value in others.items():
+        if listener := allowed_users.listener_of(name):
+            lists = (allowed_users.parse(listener, each) for each in (value, own.get(name)))
+            if (users := allowed_users.on_all(lists)) is not None:
+                own[name] = allowed_users.render(users)
 
 
 def plan_safeguards(surveys: Sequence[Survey], brokers: Overrides, topics: Overrides) -> Safeguards:

@@ -7,6 +7,9 @@ from collections.abc import Callable
 from random import Random
 from typing import Final, NamedTuple, Protocol
 
+import msgspec
+
+from kavka.broker.cluster.recovery.saved_rules import SavedRules, read_rules
 from kavka.config import topic as topic_settings
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.records.batch import read_header
@@ -61,7 +64,8 @@ class Survey(NamedTuple):
     deletes_when_full: bool = True  # capacity.policy=time_base; surveys before 0.8.0 do not say
     has_key: bool = False
     encrypts_by_default: bool = False
-    encrypted_topics: tuple[str, ...] = ()  # those whose latest records are encrypted
+    encrypted_topics: tuple[str, ...] = ()  # by their latest records, or by their saved config
+    saved: SavedRules | None = None
 
     def encode(self) -> bytes:
         return zlib.compress(json.dumps(self).encode())
@@ -75,9 +79,12 @@ class Survey(NamedTuple):
                 copy._replace(epochs=tuple(map(Epoch._make, copy.epochs)))
                 for copy in map(Copy._make, survey.copies)
             )
-        except (zlib.error, TypeError) as error:
+            saved = msgspec.convert(survey.saved, SavedRules | None)
+        except (zlib.error, TypeError, msgspec.ValidationError) as error:
             raise ValueError(str(error)) from None
-        return survey._replace(copies=copies, encrypted_topics=tuple(survey.encrypted_topics))
+        return survey._replace(
+            copies=copies, encrypted_topics=tuple(survey.encrypted_topics), saved=saved
+        )
 
 
 class Machine(Protocol):
@@ -128,6 +135,11 @@ async def _survey(logs: LogManager, config: BrokerConfig, fs: FileSystem) -> Sur
         raise LogDirectoryError(f"{reasons}; repair it, or remove it from log.dirs")
     producer_ids = (entry.producer_id for each in logs for entry in each.producers.entries())
     encrypted = {each.topic_partition.topic for each in logs if _ends_encrypted(each)}
+    saved = read_rules(directories, fs)
+    has_key = len(logs.key_manager.keys) > 0
+    if saved is not None and has_key:
+        hosted = {each.topic_partition.topic for each in logs}
+        encrypted |= hosted.intersection(saved.rules.encrypted_topics)
     return Survey(
         owner.broker_id,
         owner.cluster_id,
@@ -135,9 +147,10 @@ async def _survey(logs: LogManager, config: BrokerConfig, fs: FileSystem) -> Sur
         max((each for each in producer_ids if each < MAX_TRUSTED_ID), default=-1),
         tuple(_describe(each, owner.broker_id, fs) for each in logs),
         deletes_when_full=config.get_str("capacity.policy") == "time_base",
-        has_key=len(logs.key_manager.keys) > 0,
+        has_key=has_key,
         encrypts_by_default=config.get_bool("log.encryption.enable"),
         encrypted_topics=tuple(sorted(encrypted)),
+        saved=saved,
     )
 
 

@@ -47,8 +47,8 @@ def recover(brokers: set[int], path: str | None, assignments: tuple[str, ...]) -
     The last run rebuilds the topics, replicas and leader epochs; until then no broker starts.
 
     No record is deleted: retention and capacity.policy=time_base are switched off. Encrypted
-    topics stay encrypted. Configs, users, ACLs and quotas are not on the brokers' disks, so they
-    cannot be recovered.
+    topics stay encrypted, and listeners keep their access rules. Other configs, users, ACLs and
+    quotas are not on the brokers' disks, so they cannot be recovered.
     """
     from kavka.broker.cluster.recovery.rebuild import RecoveryError, recover_broker
     from kavka.broker.cluster.zookeeper import open_store

@@ -1,7 +1,13 @@
 """The settings that a recovery adds."""
 
-from kavka.broker.cluster.recovery.safeguards import plan_safeguards
+from types import SimpleNamespace
+
+import pytest
+
+from kavka.broker.cluster.recovery.safeguards import plan_safeguards, restore_rules
+from kavka.broker.cluster.recovery.saved_rules import FILE_NAME, Rules, SavedRules, read_rules
 from kavka.broker.cluster.recovery.survey import Copy, Survey
+from kavka.storage.fs import FileSystem
 
 ENCRYPTING = {"log.encryption.enable": "true"}
 CLEAR = Survey(2, "c", 0, 0, (Copy(2, "t", 0, "", 0, 0, 1, 1, 0, ()),), deletes_when_full=False)
@@ -21,3 +27,34 @@ def test_the_disks_outweigh_the_backup():
 
 def test_a_replica_without_a_key_keeps_working():
     assert plan_safeguards([ENCRYPTED, CLEAR], {}, {}) == ({"1": ENCRYPTING}, set())
+
+
+def test_saved_rules_replace_the_backups_and_bind_an_omitted_broker():
+    users = "listener.name.a.allowed.principals"
+    latest = SavedRules(1, 9, Rules({"source.deny": "10.0.0.9"}, {users: "User:a"}, []))
+    earlier = SavedRules(1, 5, Rules({"source.deny": "10.0.0.5"}, {}, []))
+    surveys = [ENCRYPTED._replace(saved=latest), CLEAR._replace(saved=earlier)]
+    backup = {name: {users: "User:a;User:b", "log.roll.ms": "1"} for name in "123"}
+    assert restore_rules([Survey.decode(each.encode()) for each in surveys], backup, [1, 2, 3]) == {
+        "<default>": {"source.deny": "10.0.0.9"},
+        "1": {users: "User:a", "log.roll.ms": "1"},
+        "2": {"log.roll.ms": "1"},
+        "3": {users: "User:a", "log.roll.ms": "1"},
+    }
+    assert restore_rules([CLEAR], backup, [1, 2, 3]) == backup
+
+
+@pytest.mark.parametrize(
+    ("data", "is_used"),
+    [
+        (b"[7,1,[{},{},[]]]", True),
+        (b"[6,1,[{},{},[]]]", False),
+        (b'[7,1,[{},{},["\xff"]]]', False),
+        (b"[7]", False),
+        (b"", False),
+    ],
+)
+def test_outdated_and_damaged_rules_are_not_restored(tmp_path, data, is_used):
+    (tmp_path / FILE_NAME).write_bytes(data)
+    directories = [SimpleNamespace(path=str(tmp_path), generation=7)]
+    assert (read_rules(directories, FileSystem()) is not None) == is_used
