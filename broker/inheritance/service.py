@@ -50,6 +50,8 @@ class InheritedSettings:
             await self._unsaved.save()
             self._unsaved = None
         if not self._config.embedded:
+            if self._lists_changed.is_set():  # loading the logs can take minutes
+                await self._take_lists()
             self._following = start_restarting(self._follow_lists)
 
     def close(self) -> None:
@@ -64,14 +66,17 @@ class InheritedSettings:
     async def _follow_lists(self) -> None:
         """Take the lists of allowed users that were set while this broker was not registered."""
         while await self._lists_changed.wait():
-            self._lists_changed.clear()
-            revision = self._new_revision()
-            try:
-                await revision.plan_users()
-                await revision.save()
-            except Exception:
-                self._lists_changed.set()  # for the restarted task
-                raise
+            await self._take_lists()
+
+    async def _take_lists(self) -> None:
+        self._lists_changed.clear()
+        revision = self._new_revision()
+        try:
+            await revision.plan_users()
+            await revision.save()
+        except Exception:
+            self._lists_changed.set()  # for the restarted task
+            raise
 
     def _new_revision(self) -> "Inheritance":
         from kavka.broker.inheritance.planner import Inheritance  # most brokers inherit nothing

@@ -109,6 +109,19 @@ def test_a_list_that_is_set_during_the_start_is_taken(run, cluster):
     assert run(cluster.own()) == {LIST: A}
 
 
+def test_a_list_that_is_set_while_the_logs_load_is_taken_before_the_broker_listens(run, cluster):
+    async def start():
+        await cluster.inherited.plan(None, has_new_disk=True)
+        await cluster.set_lists({1: A, 2: A}, [A])
+        await cluster.inherited.save()
+        return cluster.overrides.cached("brokers").get(str(NODE))
+
+    cluster.inherited = InheritedSettings(
+        BrokerConfig(FILE), NODE, cluster.store, cluster.overrides
+    )
+    assert run(start()) == {LIST: A}
+
+
 def test_the_brokers_own_user_is_never_barred():
     module = "org.apache.kafka.common.security.scram.ScramLoginModule"
     login = f'{module} required username="broker" password="x";'
