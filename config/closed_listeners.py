@@ -3,7 +3,7 @@
 The value from the file would apply otherwise, and could admit those whom the rule bars.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from kavka.config import allowed_users
@@ -14,13 +14,16 @@ from kavka.config.options import LISTENER_PREFIX, base_name
 from kavka.config.source_rules import ALLOW, DENY, SETS, entries_of
 
 _ALL_ADDRESSES: Final = "0.0.0.0/0,::/0"
+_PROTOCOLS: Final = "listener.security.protocol.map"
+_SASL_SETTINGS: Final = ("sasl.jaas.config", "sasl.enabled.mechanisms")
+_USER_SETTINGS: Final = ("listeners", allowed_users.SETTING, *_SASL_SETTINGS)
 _CONSOLE: Final = Endpoint(MANAGEMENT, "", "", 0)
 
 
 def closed_by(config: BrokerValues, rejected: Rejected) -> list[str]:
     """Return the names of the listeners whose access depends on the ``rejected`` settings."""
     if "listeners" in rejected.values:
-        return _removed_listeners(config, rejected.values["listeners"])
+        return _replaced_listeners(config, rejected.values)
     names = set(rejected.values)
     if not rejected.per_broker:
         names -= config.dynamic_broker.keys()
@@ -35,21 +38,27 @@ def closing_settings(config: BrokerValues, rejected: Iterable[Rejected]) -> dict
     """Return the settings that make the affected listeners reject all clients."""
     settings = {}
     for each in rejected:
+        decides_users = any((base_name(name) or name) in _USER_SETTINGS for name in each.values)
         for listener in closed_by(config, each):
             settings[f"{LISTENER_PREFIX}{listener.lower()}.{DENY}"] = _ALL_ADDRESSES
-            users = allowed_users.setting_of(listener)
-            if users in each.values:  # the console admits whomever a listener's list does
-                settings[users] = allowed_users.NOBODY
+            if decides_users:  # the console admits the users of all listeners
+                settings[allowed_users.setting_of(listener)] = allowed_users.NOBODY
     return settings
 
 
-def _removed_listeners(config: BrokerValues, stored: str) -> list[str]:
-    """Return the file's client listeners that the ``stored`` value of ``listeners`` leaves out."""
+def _replaced_listeners(config: BrokerValues, stored: Mapping[str, str]) -> list[str]:
+    """Return the file's client listeners that the ``stored`` settings leave out or secure."""
     if "listeners" in config.dynamic_broker:
         return []  # the previous value is still in use
-    kept = entries_by_name(stored)
-    names = (each.name for each in config.listeners)
-    return [name for name in names if name not in kept and not config.is_for_brokers(name)]
+    kept = entries_by_name(stored["listeners"])
+    protocols = entries_by_name(stored.get(_PROTOCOLS, "").upper())
+    replaced = []
+    for each in config.listeners:
+        protocol = protocols.get(each.name, "").partition(":")[2].strip()
+        is_secured = protocol not in ("", "PLAINTEXT", each.protocol)
+        if is_secured or each.name not in kept:
+            replaced.append(each.name)
+    return [name for name in replaced if not config.is_for_brokers(name)]
 
 
 def _guards(config: BrokerValues, listener: Endpoint, name: str) -> bool:
@@ -67,7 +76,7 @@ def _guards(config: BrokerValues, listener: Endpoint, name: str) -> bool:
     if setting in (ALLOW, DENY):
         needs_prefix = of_brokers and len(config.listeners) > 1
         return is_prefixed or not needs_prefix
-    if setting in ("sasl.jaas.config", "sasl.enabled.mechanisms"):
+    if setting in _SASL_SETTINGS:
         return listener.protocol.startswith("SASL_")
     if setting == "ssl.client.auth":
         return listener.protocol.endswith("SSL")

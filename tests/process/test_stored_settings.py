@@ -2,11 +2,15 @@
 
 import re
 import shlex
+from functools import partial
 
 import pytest
 
+from tests.support.broker_process import wait_for
+from tests.support.browser import Browser
 from tests.support.cli import kavka, run
-from tests.support.ruled_machines import LIST, Machine, machines
+from tests.support.console_api import log_in
+from tests.support.ruled_machines import LIST, USERS, Machine, machines
 from tests.support.secured import jaas
 
 
@@ -21,6 +25,16 @@ def follow_advice(broker: Machine, text: str) -> None:
     broker.stop()
     assert run(*words, *broker.arguments()).returncode == 0
     broker.start()
+
+
+def console_users(broker: Machine) -> list[str]:
+    def status(user: str) -> int | None:
+        try:
+            return log_in(Browser(broker.console), user)
+        except ConnectionError:  # a change of access rules restarts the console
+            return None
+
+    return [user for user in USERS if wait_for("the console", partial(status, user)) < 400]
 
 
 def test_public_access_leaves_the_other_listeners_to_the_file(broker):
@@ -64,14 +78,17 @@ def test_a_conflicting_rule_closes_its_listener_and_spares_the_other_settings(br
 
 def test_users_in_the_file_do_not_replace_an_undecryptable_list(broker):
     broker.settings["password.encoder.secret"] = "one"
+    broker.settings["listener.name.management.allowed.principals"] = "User:alice;User:bob"
     broker.start()
     setting = f"listener.name.partners.plain.sasl.jaas.config=[{jaas(['alice'])}]"
     assert kavka(broker, "configs alter --broker 1", "--add-config", setting).returncode == 0
     broker.restart({"password.encoder.secret": "two"})
     broker.command("configs alter --broker 1 --add-config log.roll.ms=60000")
     assert broker.admitted() == []
+    assert console_users(broker) == []
     assert kavka(broker, "configs alter --broker 1", "--add-config", setting).returncode == 0
     assert broker.serves("PARTNERS", user="alice")
+    assert console_users(broker) == ["alice"]
 
 
 def test_public_access_keeps_a_listener_that_is_set_by_its_port(broker):

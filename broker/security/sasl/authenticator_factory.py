@@ -17,6 +17,7 @@ from kavka.broker.security.sasl.exchange import Mechanism
 from kavka.broker.security.sasl.plain import PlainMechanism
 from kavka.broker.security.sasl.scram_server import ScramServer
 from kavka.broker.security.users import base_36
+from kavka.config import allowed_users
 from kavka.config.option import ConfigError
 from kavka.protocol.sasl.scram import MECHANISMS, ScramCredential, verify_password
 from kavka.runtime.loggers import get_logger
@@ -86,6 +87,7 @@ class AuthenticatorFactory:
         )
 
         config.on_change(_DYNAMIC, self._changed)
+        config.on_replaced(self._forget_console_users)
 
     def __call__(self, connection: "Connection") -> "Service":
         """Return the authenticator to put in front of a new connection's service."""
@@ -182,7 +184,8 @@ class AuthenticatorFactory:
     def _read_jaas_users(self) -> dict[str, str]:
         jaas_users: dict[str, str] = {}
         for endpoint in self._config.listeners:
-            if not endpoint.protocol.startswith("SASL_"):
+            is_closed = allowed_users.setting_of(endpoint.name) in self._config.closing
+            if is_closed or not endpoint.protocol.startswith("SASL_"):
                 continue
             try:
                 if settings.PLAIN in settings.enabled_mechanisms(self._config, endpoint.name):
@@ -247,8 +250,10 @@ class AuthenticatorFactory:
         signed = oauthbearer.SignedTokenValidator(keys, oauth.rules, self._clock)
         return partial(oauthbearer.OAuthBearerMechanism, signed)
 
-    def _changed(self, names: frozenset[str]) -> None:
+    def _forget_console_users(self) -> None:
         self._console_users = None
+
+    def _changed(self, names: frozenset[str]) -> None:
         for listener in self._policies:
             try:
                 self._policies[listener] = self._build_policy(listener)

@@ -6,6 +6,7 @@ from kavka.config import source_rules
 from kavka.config.broker import BrokerConfig
 from kavka.config.conflicts import Layers
 
+PROTOCOLS = "listener.security.protocol.map"
 FILE = {
     "zookeeper.connect": "zk",
     "listeners": "INNER://h:1,A://h:2,B://h:3",
@@ -29,6 +30,8 @@ def closed(config):
         ({"log.roll.ms": "0"}, []),
         ({"listeners": "A://h:2,B://h:3", "advertised.listeners": "A://h:2"}, []),
         ({"listeners": "A://h:2"}, ["B"]),
+        ({"listeners": "A://h:2,B://h:3", PROTOCOLS: "A:SSL,B:SASL_SSL"}, ["B"]),
+        ({"listeners": "A://h:2,B://h:3", PROTOCOLS: "A:PLAINTEXT,B:plaintext"}, []),
         ({"listener.name.a.allowed.principals": "alice"}, ["A"]),
         ({"listener.name.a.source.deny": "@gone"}, ["A"]),
         ({"ssl.client.auth": "always"}, ["A"]),
@@ -57,3 +60,9 @@ def test_a_running_broker_keeps_the_previous_value():
     config.set_dynamic_broker({"log.retention.ms": "-1"})
     config.set_dynamic_broker({"log.retention.ms": "0", "log.roll.ms": "5"})
     assert (config.retention_ms, config.roll_ms) == (-1, 5)
+
+
+def test_a_removed_listener_does_not_open_the_console_to_everyone():
+    config = BrokerConfig(FILE | {PROTOCOLS: "INNER:SSL,A:SSL,B:PLAINTEXT"})
+    config.set_dynamic_broker({"listeners": "A://h:2"})
+    assert not config.gives_anonymous_full_access
