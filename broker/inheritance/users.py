@@ -8,7 +8,7 @@ still has it. Without one, a new broker admits the users whom all other brokers 
 import json
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from kavka.config import allowed_users
 from kavka.config.allowed_users import Users
@@ -16,9 +16,7 @@ from kavka.config.broker import BrokerConfig
 from kavka.config.listeners import MANAGEMENT
 from kavka.replication import znodes
 from kavka.replication.store.base import BadVersion, MetadataStore, NoNode
-from kavka.security.credentials import inter_broker_login
-
-_ANONYMOUS: Final = "User:ANONYMOUS"
+from kavka.security.broker_principal import ANONYMOUS, broker_principal
 
 
 class ClusterList(NamedTuple):
@@ -89,26 +87,17 @@ def combine(config: BrokerConfig, listener: str, values: Collection[str | None])
 
 def _broker_principals(config: BrokerConfig, lists: Collection[Users]) -> set[str]:
     """Return the principals with which brokers connect to each other."""
-    if login := inter_broker_login(config):
-        return {f"User:{login[1].username}"}
-
-    def is_listed(principal: str) -> bool:
-        return any(each is None or principal in each for each in lists)
-
-    listener = config.inter_broker_listener
-    is_tls = config.security_protocols[listener] == "SSL"
-    if not is_tls or config.listener_value(listener, "ssl.client.auth") == "none":
+    own = broker_principal(config)
+    if own == ANONYMOUS:
         # Clients share this principal, so a list that bars it everywhere is meant for them.
-        return set(filter(is_listed, [_ANONYMOUS]))
-    from kavka.security.tls.context import chains_of, options_of
-    from kavka.security.tls.renewal import principal_of
-
-    # Each broker may have its own certificate, and leave itself out of its list.
-    super_users = allowed_users.parse(listener, config.get_optional_str("super.users")) or ()
-    found = {name for name in super_users if any(name in (each or ()) for each in lists)}
-    for certificate in chains_of(options_of(config, listener))[:1]:
-        with suppress(ValueError):  # no mapping rule matches, so it cannot log in anyway
-            found.add(principal_of(config, listener, certificate))
+        is_listed = any(each is None or own in each for each in lists)
+        return {own} if is_listed else set()
+    found = set() if own is None else {own}
+    listener = config.inter_broker_listener
+    if config.security_protocols[listener] == "SSL":
+        # Each broker may have its own certificate, and leave itself out of its list.
+        super_users = allowed_users.parse(listener, config.get_optional_str("super.users")) or ()
+        found |= {name for name in super_users if any(name in (each or ()) for each in lists)}
     return found
 
 

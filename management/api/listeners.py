@@ -26,6 +26,7 @@ from kavka.management.tasks.broker_settings import Changes, NewSettings, change
 from kavka.management.tasks.kinds import BROKER_SETTINGS
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.texts import tr
+from kavka.security.broker_principal import ANONYMOUS, broker_principal
 
 _POLLS_MAX = 100
 _POLL_SECONDS = 0.1
@@ -162,7 +163,10 @@ async def save_users(
     """
     await _listener(call, listener)
     configs = await _configs(call)
-    value = ";".join(f"User:{name}" for name in body.users or ()) or None
+    principals = [f"User:{name}" for name in body.users or ()]
+    if principals and len(configs) > 1 and call.app.config.is_for_brokers(listener):
+        principals = await _with_brokers(call, listener, principals)
+    value = ";".join(principals) or None
     changes: Changes = {broker: {allowed_users.setting_of(listener): value} for broker in configs}
     await _dry_run(call, changes)
     if dry_run:
@@ -172,6 +176,21 @@ async def save_users(
     await lists.put(listener.lower(), _ClusterList(value, sorted(configs)))
     purpose = tr("Change the allowed users of listener %(listener)s", listener=listener)
     return await start_task(call, BROKER_SETTINGS, NewSettings(purpose, [changes]))
+
+
+async def _with_brokers(call: Call, listener: str, principals: list[str]) -> list[str]:
+    """Add the brokers' own principal, without which replication and elections would stop."""
+    own = await asyncio.to_thread(broker_principal, call.app.config)
+    if own is None or own in principals:
+        return principals
+    if own == ANONYMOUS:  # adding it would admit every client
+        message = tr(
+            "The brokers connect to listener %(listener)s without authentication, so this list "
+            "would bar them. Restrict its addresses instead",
+            listener=listener,
+        )
+        raise Problem(409, ErrorCode.INVALID_REQUEST.name, message, "users")
+    return [*principals, own]
 
 
 # -- addresses ------------------------------------------------------------------------------

@@ -12,6 +12,7 @@ from tests.support.broker_process import wait_for
 from tests.support.browser import Browser
 from tests.support.cli import kavka, run
 from tests.support.ruled_machines import COUNT, LIST, STEP, USERS, Certificates, machines
+from tests.support.secured import jaas, secret
 
 pytestmark = pytest.mark.cluster
 
@@ -183,3 +184,26 @@ def test_a_broker_does_not_start_without_its_inter_broker_listeners_rule(machine
     one.launch()
     assert one.process.wait(60) == 1
     assert "kavka overrides delete brokers/1 listener.name." in one.log().splitlines()[-1]
+
+
+@pytest.mark.long
+def test_a_list_for_the_inter_broker_listener_includes_the_brokers(machine):
+    one, two = machine(), machine()
+    login = f'{jaas(USERS).rstrip(";")} username="carol" password="{secret("carol")}";'
+    for each in (one, two):
+        each.settings["inter.broker.listener.name"] = "PARTNERS"
+        each.settings["sasl.mechanism.inter.broker.protocol"] = "PLAIN"
+        each.settings["listener.name.partners.plain.sasl.jaas.config"] = login
+        each.start()
+    one.command("listeners users PARTNERS alice")
+    assert one.admitted() == two.admitted() == ["alice", "carol"]
+    one.command("topics create --topic t --replica-assignment 2:1")
+    wait_for("a healthy cluster", lambda: kavka(one, "doctor").returncode == 0)
+
+
+@pytest.mark.long
+def test_a_list_that_would_bar_anonymous_brokers_is_refused(machine):
+    one, two = machine().start(), machine().start()
+    done = run("listeners", "users", "PLAINTEXT", "alice", "--console", one.console)
+    assert one.serves("PLAINTEXT") and two.serves("PLAINTEXT")
+    assert done.returncode == 1 and "without authentication" in done.stderr
