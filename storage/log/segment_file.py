@@ -61,6 +61,8 @@ APPENDS_BEFORE_WINDOW: Final = 16  # small appends that use pwrite before a wind
 FIRST_RESERVE: Final = 1 << 16
 LARGEST_RESERVE: Final = 1 << 24  # bytes; the largest step
 WRITES_AHEAD: Final = 4  # a step also covers this many writes of the current size
+# A new replica is filled by large writes. In a quiet partition, it never uses what they reserve.
+BYTES_AHEAD_MAX: Final = 1 << 18
 KEPT_FREE: Final = 1 << 20  # bytes of each volume that records may never use
 
 _ZEROS: Final = memoryview(bytes(LARGE_FILL_STEP))  # never written: no memory
@@ -277,7 +279,7 @@ class SegmentFile:
         if self._torn:
             self._cut(file, position)
         if end > self._reserved:
-            self._reserve(file, end, WRITES_AHEAD * (end - position))
+            self._reserve(file, end, min(WRITES_AHEAD * (end - position), BYTES_AHEAD_MAX))
         wants_window = self.mapped and end - position <= MAPPED_APPEND_LIMIT
         if wants_window:
             self._appends += 1

@@ -42,6 +42,13 @@ def test_an_eighth_of_the_file_or_a_few_writes_are_preallocated(tmp_path: Path) 
     assert fs.calls < 40
 
 
+def test_one_large_write_preallocates_no_multiple_of_its_size(tmp_path: Path) -> None:
+    """A new replica gets its records in such writes, and a quiet one would keep the space."""
+    log = PartitionDir(str(tmp_path), Volume()).open()
+    append(log, b"x" * 1_000_000)
+    assert log.allocated < 1.2 * log.size
+
+
 def test_records_cannot_use_the_last_mebibyte(tmp_path: Path) -> None:
     fs = Volume(KEPT_FREE + 10_000)
     log = PartitionDir(str(tmp_path), fs).open()
