@@ -30,6 +30,7 @@ from kavka.broker.cluster.recovery.safeguards import (
     Safeguards,
     plan_safeguards,
     restore_rules,
+    undo_command,
 )
 from kavka.broker.cluster.recovery.survey import Machine, Survey, survey_disks
 from kavka.broker.cluster.standalone_migration import write_nodes
@@ -300,14 +301,12 @@ class _Recovery:
         for name, changes in sorted(safeguards.brokers.items()):
             body = znodes.encode_config({**before.get(name, {}), **changes})
             await write_nodes(self._store, [(znodes.config_path("brokers", name), body)])
-            is_default = name == znodes.DEFAULT_ENTITY
-            subject = "all brokers" if is_default else f"broker {name}"
-            option = "--entity-type brokers --entity-default" if is_default else f"--broker {name}"
+            subject = "all brokers" if name == znodes.DEFAULT_ENTITY else f"broker {name}"
             for key, value in changes.items():
                 self._say(
                     f"Set {key}={value} for {subject}, to protect the records. Once all configs "
-                    f"are set again, undo it with: kavka configs alter {option} "
-                    f"--delete-config {key}"
+                    f"are set again, and unless you have set this one yourself, undo it with: "
+                    f"{undo_command(name, key, before)}"
                 )
 
     async def _write_topic(

@@ -1,5 +1,6 @@
 """The settings that protect the records and the listeners of a recovered cluster. No I/O."""
 
+import shlex
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
@@ -76,6 +77,17 @@ def plan_safeguards(surveys: Sequence[Survey], brokers: Overrides, topics: Overr
             else:
                 encrypted.add(topic)
     return Safeguards(dict(changes), frozenset(encrypted))
+
+
+def undo_command(entity: str, key: str, before: Overrides) -> str:
+    """Return the command that puts back what a broker safeguard has replaced."""
+    is_default = entity == DEFAULT_ENTITY
+    target = "--entity-type brokers --entity-default" if is_default else f"--broker {entity}"
+    previous = before.get(entity, {}).get(key)
+    if previous is None:
+        return f"kavka configs alter {target} --delete-config {key}"
+    setting = shlex.quote(f"{key}={previous}")
+    return f"kavka configs alter {target} --add-config {setting}"
 
 
 def _stays_encrypted(survey: Survey, brokers: Overrides, topic: Mapping[str, str]) -> bool:

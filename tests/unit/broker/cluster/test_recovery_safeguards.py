@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kavka.broker.cluster.recovery.safeguards import plan_safeguards, restore_rules
+from kavka.broker.cluster.recovery.safeguards import plan_safeguards, restore_rules, undo_command
 from kavka.broker.cluster.recovery.saved_rules import FILE_NAME, Rules, SavedRules, read_rules
 from kavka.broker.cluster.recovery.survey import Copy, Survey
 from kavka.storage.fs import FileSystem
@@ -58,3 +58,11 @@ def test_outdated_and_damaged_rules_are_not_restored(tmp_path, data, is_used):
     (tmp_path / FILE_NAME).write_bytes(data)
     directories = [SimpleNamespace(path=str(tmp_path), generation=7)]
     assert (read_rules(directories, FileSystem()) is not None) == is_used
+
+
+def test_undoing_a_safeguard_puts_back_the_setting_that_it_replaced():
+    before = {"1": {"capacity.policy": "time_base"}}
+    replaced = undo_command("1", "capacity.policy", before)
+    assert replaced == "kavka configs alter --broker 1 --add-config capacity.policy=time_base"
+    added = undo_command("<default>", "capacity.policy", before)
+    assert added.endswith("--entity-default --delete-config capacity.policy")
