@@ -1,5 +1,6 @@
 """Moving a topic and a group back with MirrorMaker, as the manual describes, loses no records."""
 
+import re
 import subprocess
 import time
 from collections.abc import Iterator
@@ -9,6 +10,7 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from kavka.config.topic import TOPIC_OPTIONS
 from tests.java import command
 from tests.support.broker_process import BrokerProcess, running_broker, wait_for
 from tests.support.cli import kavka
@@ -48,6 +50,12 @@ def new(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Broker]:
         yield node.start()
     finally:
         node.stop()
+
+
+def test_the_file_excludes_the_topic_configs_that_only_kavka_has() -> None:
+    lines = re.findall(r"^config\.properties\.exclude=(.*)", MANUAL.read_text(), re.MULTILINE)
+    own = {name for name, option in TOPIC_OPTIONS.items() if option.since == "kavka"}
+    assert own and own <= set(",".join(lines).split(","))
 
 
 @pytest.mark.long
