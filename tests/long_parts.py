@@ -7,6 +7,8 @@ PARTS = {
     "drills-1": r"drills/.*\[[a-c]",
     "drills-2": r"drills/.*\[[d-p]",
     "drills-3": "drills/",
+    "rehearsal-seeds": "rehearsal/.*seed",
+    "rehearsal": "rehearsal/",
     "upstream": "upstream/",
     "containers": "containers/",
     "platforms": "platforms/|simulated_os/",

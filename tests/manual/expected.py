@@ -299,6 +299,8 @@ EXPECTED = {
             ".venv/bin/python -m pytest tests/soak --long -k full": LONG,
             ".venv/bin/python -m tests.simulator 7": LONG,
             ".venv/bin/python -m tests.drills --list": LONG,
+            ".venv/bin/python -m tests.rehearsal --help": LONG,
+            'class SmallRecords(Feature, name="small-records"):': "an excerpt",
             "KAVKA_FUZZ_FRAMES=1000000 .venv/bin/python -m pytest tests/fuzz": LONG,
             ".venv/bin/pip install -e '.[bench]'": BENCHMARK,
         }

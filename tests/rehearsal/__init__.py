@@ -1,0 +1,1 @@
+"""Rehearsals: the manual's procedures, on a cluster that uses every feature."""

@@ -1,0 +1,54 @@
+"""All that a step may lose, interrupt or change. Each entry names where the manual says so."""
+
+import re
+from typing import NamedTuple
+
+from tests.rehearsal.site import Violation
+
+
+class Allowed(NamedTuple):
+    """Regular expressions for the steps, and for the kind and the text of their violations."""
+
+    steps: str
+    kind: str
+    text: str
+    manual: str
+
+
+ALLOWED = [
+    Allowed(
+        "expand|expand-instance",
+        "settings",
+        r"zookeeper\.connect|inter\.broker|replication\.factor|min\.isr|insync\.replicas of __",
+        "cluster.md#expand-a-standalone-broker",
+    ),
+    Allowed(
+        "more-brokers|fewer-brokers",
+        "settings",
+        r"brokers\.per\.machine",
+        "cores.md#grow-a-running-cluster",
+    ),
+    Allowed(
+        "rotate-broker-password",
+        "settings",
+        r"super\.users",
+        "cluster.md#change-the-inter-broker-password",
+    ),
+    # Users and ACLs are gone until the operator has set them again.
+    Allowed(
+        "recover-lost-zookeeper",
+        "writes|groups",
+        "AUTHORIZATION|AUTHENTICATION",
+        "cluster.md#recover-zookeepers-data",
+    ),
+    Allowed("repair-damage", "logs", "partition=archive-0", "operations.md#damaged-files"),
+]
+
+
+def is_allowed(step: str, violation: Violation) -> bool:
+    return any(
+        re.fullmatch(each.steps, step)
+        and re.fullmatch(each.kind, violation.kind)
+        and re.search(each.text, violation.text)
+        for each in ALLOWED
+    )

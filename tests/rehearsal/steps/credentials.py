@@ -1,0 +1,90 @@
+"""Procedures that rotate keys, passwords and certificates."""
+
+import shutil
+import subprocess
+import time
+
+from tests.rehearsal.features import other_certificates
+from tests.rehearsal.site import eventually
+from tests.rehearsal.step import by_hand, has, step
+
+_RELOAD_SECONDS = 10  # "Brokers load replaced files within about six seconds"
+
+
+@step("encryption.md#rotate-the-key", has("encryption"))
+def rotate_key(site, load):
+    encryption = site.features["encryption"]
+    encryption.add_key()
+    location = {"log.encryption.key.location": encryption.key_file(site)}
+    for broker in site.brokers:
+        site.alter(f"--broker {broker.id}", location)
+
+
+@step("encryption.md#re-encrypt-existing-records", by_hand, has("encryption"))
+def retire_key(site, load):
+    rotate_key(site, load)
+    encryption = site.features["encryption"]
+    for machine in site.rolling():
+        for disk in machine.disks:
+            site.local(f"encrypt --encryption-keys {encryption.key_file(site)} {disk}")
+    del encryption.keys[:-1]
+    site.restart()
+
+
+@step("security.md#more-users", has("security"))
+def rotate_user_password(site, load):
+    with load.stopped():
+        site.features["security"].revoked.append(("app", site.passwords["app"]))
+        site.passwords["app"] = site.new_password()
+        site.kavka(f"users set app {site.password_option('app')}")
+
+
+@step("cluster.md#change-the-inter-broker-password", by_hand, has("security"))
+def rotate_broker_password(site, load):
+    old = site.broker_user
+    new = f"broker{len(site.super_users)}"
+    config = f"--config {site.machines[0].config}"
+    site.passwords[new] = site.new_password()
+    site.local(f"users set {new} {config} {site.password_option(new)}")
+    site.super_users.append(new)
+    site.restart()
+    site.broker_user = new
+    site.restart()
+    site.local(f"users delete {old} {config}")
+    site.features["security"].revoked.append((old, site.passwords.pop(old)))
+
+
+@step("listeners.md#replace-certificates-without-a-restart", by_hand, has("security"))
+def rotate_ca(site, load):
+    """Trust both CAs, replace the key stores, and remove the old CA: in files and in uploads."""
+    new = site.directory / f"certs-{site.random.randrange(10**6)}"
+    site.generate_certificates(new)
+    uploaded = site.features.get("replaced-certificate")
+    trust_store = site.certs / "server.truststore.jks"
+
+    with load.stopped():
+        site.trusted.write_text(site.trusted.read_text() + (new / "ca.crt").read_text())
+    line = f"keytool -importcert -noprompt -alias {new.name} -file {new}/ca.crt"
+    line += f" -keystore {trust_store} -storepass:file {site.store_password}"
+    subprocess.run(line.split(), check=True, capture_output=True)
+    if uploaded:
+        uploaded.upload(site, trust_store=trust_store)
+    else:
+        time.sleep(_RELOAD_SECONDS)  # a trust store in use cannot be seen from the outside
+
+    shutil.copy(new / "server.keystore.jks", site.certs)
+    if uploaded:
+        uploaded.upload(site, new)
+
+    def assert_replaced():
+        wrong = other_certificates(site, new)
+        assert not wrong, wrong
+
+    eventually(assert_replaced)
+
+    with_paths = shutil.ignore_patterns("*.properties")
+    shutil.copytree(new, site.certs, ignore=with_paths, dirs_exist_ok=True)
+    if uploaded:
+        uploaded.upload(site, trust_store=trust_store)
+    with load.stopped():
+        shutil.copy(new / "ca.crt", site.trusted)

@@ -1,0 +1,168 @@
+"""Procedures that back up, restore and repair."""
+
+import re
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+from tests.rehearsal.cluster import Cluster, wipe
+from tests.rehearsal.site import Site, eventually
+from tests.rehearsal.step import by_hand, replicated, step
+
+# A recovery switches these off.
+_DELETING_CONFIGS = (
+    "retention.ms",
+    "retention.bytes",
+    "min.compaction.lag.ms",
+    "max.compaction.lag.ms",
+    "unclean.leader.election.enable",
+)
+
+
+def _back_up(site: Site) -> None:
+    source = f"--from {site.bootstrap} --from-config {site.admin_file()}"
+    site.lengthy(f"copy {source} --to {site.directory}/backup --allow-unencrypted --fail-on-loss")
+
+
+def _restore(site: Site, options: str = "") -> None:
+    target = f"--to {site.bootstrap} --to-config {site.admin_file()}"
+    site.lengthy(f"copy --from {site.directory}/backup {target} --exact {options}")
+
+
+@step("operations.md#backup-and-restore")
+def restore_topics(site, load):
+    """Run the nightly job, delete all topics, and restore them."""
+    _back_up(site)
+    with load.stopped():
+        _back_up(site)
+        site.local(f"backup prune {site.directory}/backup --keep-last 1")
+        site.local(f"backup check {site.directory}/backup --max-age 26h")
+        for name in site.topics:
+            site.kavka(f"topics delete {name}")
+
+        def assert_deleted():
+            left = {topic for broker in site.brokers for topic, _ in site.sizes(broker)}
+            assert left.isdisjoint(site.topics), f"the brokers still have {left}"
+
+        eventually(assert_deleted)
+        _restore(site, " ".join(f"--topic {name}" for name in site.topics))
+
+
+def _replace_zookeeper_data(site: Cluster, saved: Path | None) -> None:
+    data = site.zookeeper.directory / "data"
+    site.zookeeper.stop()
+    shutil.rmtree(data)
+    if saved:
+        saved.rename(data)
+    site.zookeeper.start()
+
+
+def _save_zookeeper_data(site: Cluster) -> Path:
+    site.zookeeper.stop()
+    saved = shutil.copytree(site.zookeeper.directory / "data", site.directory / "saved-zookeeper")
+    site.zookeeper.start()
+    return saved
+
+
+@step("operations.md#backup-and-restore", by_hand)
+def restore_cluster(site, load):
+    """Restore a backup into a new, empty cluster."""
+    _back_up(site)
+    with load.stopped():
+        _back_up(site)
+        site.stop(*site.machines)
+        for disk in site.log_dirs:
+            wipe(disk)
+        if site.zookeeper.process:
+            _replace_zookeeper_data(site, None)
+        site.create_first_users()
+        site.start(*site.machines)
+        site.configure()
+        _restore(site)
+        if schemas := site.features.get("schemas"):
+            take_over = ("PUT /mode?force=true", {"mode": "READWRITE"})
+            eventually(lambda: schemas.call(site, site.registries[0], *take_over))
+    shutil.rmtree(site.directory / "backup")  # it belongs to the old cluster
+
+
+@step("operations.md#file-backups", by_hand)
+def restore_files(site, load):
+    site.stop(*site.machines)
+    if site.zookeeper.process:
+        _replace_zookeeper_data(site, _save_zookeeper_data(site))
+    keys = ""
+    if encryption := site.features.get("encryption"):
+        keys = f"--encryption-keys {encryption.key_file(site)}"
+    for disk in site.log_dirs:
+        with tempfile.NamedTemporaryFile(dir=site.directory) as archive:
+            subprocess.run(["tar", "--sparse", "-cf", archive.name, "."], cwd=disk, check=True)
+            wipe(disk)
+            subprocess.run(["tar", "-xf", archive.name], cwd=disk, check=True)
+        site.local(f"check {keys} {disk}")
+    site.start(*site.machines)
+
+
+def _recover(site: Cluster) -> list[str]:
+    """Stop all brokers and rebuild ZooKeeper. Return the commands that undo its broker settings."""
+    brokers = ",".join(str(each.id) for each in site.brokers)
+    site.stop(*site.machines)
+    printed = [
+        site.local(f"cluster recover --brokers {brokers} {machine.options_of(broker_id)}")
+        for machine in site.machines
+        for broker_id in machine.broker_ids
+    ]
+    return re.findall(r"kavka (configs alter --(?:broker|entity-type brokers) .*)", printed[-1])
+
+
+def _lift_safeguards(site: Cluster, undo_commands: list[str]) -> None:
+    configs = {each.name: site.config_of(each) for each in site.topics.values()}
+    if "schemas" in site.features:
+        configs["_schemas"] = {}
+    for name, config in configs.items():
+        site.alter(f"--topic {name}", config)
+        inherited = ",".join(each for each in _DELETING_CONFIGS if each not in config)
+        site.kavka(f"configs alter --topic {name} --delete-config {inherited}")
+    for line in undo_commands:
+        site.kavka(line)
+
+
+@step("cluster.md#recover-zookeepers-data", by_hand, replicated)
+def recover_lost_zookeeper(site, load):
+    _replace_zookeeper_data(site, None)
+    undo_commands = _recover(site)
+    site.create_first_users()
+    site.start(*site.machines)
+    site.configure()
+    site.grant()
+    _lift_safeguards(site, undo_commands)
+
+
+@step("cluster.md#recover-zookeepers-data", by_hand, replicated)
+def recover_outdated_zookeeper(site, load):
+    """Restore a ZooKeeper that has missed elections, a schema, and a new and a deleted topic."""
+    saved = _save_zookeeper_data(site)
+    old_topics = set(site.topics)
+    machine = site.random.choice(site.machines)
+    site.stop(machine)
+    site.start(machine)
+    for feature in site.features.values():
+        feature.use(site)
+    _replace_zookeeper_data(site, saved)
+    undo_commands = _recover(site)
+    site.start(*site.machines)
+    _lift_safeguards(site, undo_commands)
+    for name in old_topics - set(site.topics):
+        site.kavka(f"topics delete {name} --if-exists")
+
+
+@step("operations.md#if-another-replica-has-the-records", replicated)
+def repair_damage(site, load):
+    first_segments = [
+        path for disk in site.log_dirs for path in disk.rglob(f"archive-0/{0:020}.log")
+    ]
+    with site.random.choice(sorted(first_segments)).open("r+b") as segment:
+        segment.seek(10_000)
+        segment.write(b"damage")
+    # The command fails if it ends before the repair.
+    eventually(lambda: site.kavka("scrub --start --wait"))

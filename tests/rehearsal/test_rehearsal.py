@@ -1,0 +1,44 @@
+"""The manual's procedures keep their promises on a cluster that uses every feature."""
+
+import os
+import random
+from pathlib import Path
+
+import pytest
+
+from tests.rehearsal.rehearsal import Plan, rehearse
+from tests.rehearsal.steps import STEPS
+from tests.rehearsal.steps.kafka import NOT_IN_KAFKA_2_3
+from tests.support.zookeeper import needs_zookeeper
+
+pytestmark = [pytest.mark.cluster, needs_zookeeper]
+
+EVERY_STEP = {
+    "cluster": Plan(1, ["all", "previous-release"], length=2 * len(STEPS)),
+    "instance": Plan(2, ["all", "instance", "standalone"], length=len(STEPS)),
+    "standalone": Plan(3, ["all", "standalone"], ["restore-files", "restore-cluster", "expand"]),
+    "kafka": Plan(
+        4, ["all", *(f"no-{each}" for each in NOT_IN_KAFKA_2_3)], ["hand-to-kafka-and-take-over"]
+    ),
+}
+
+
+def test_a_machine_joins_a_cluster_in_use(tmp_path: Path) -> None:
+    features = "only security barred-user=command encryption=cluster old-records=topic transactions"
+    features += " quotas=users emptied classic-groups"
+    assert not rehearse(Plan(1, features.split(), ["add-machine"]), tmp_path)
+
+
+@pytest.mark.long
+@pytest.mark.java
+@pytest.mark.parametrize("site", EVERY_STEP)
+def test_every_procedure_works_with_every_feature(site: str, tmp_path: Path) -> None:
+    assert not rehearse(EVERY_STEP[site], tmp_path)
+
+
+@pytest.mark.long
+@pytest.mark.java
+@pytest.mark.parametrize("number", range(10))
+def test_the_features_and_procedures_of_a_seed_work(number: int, tmp_path: Path) -> None:
+    seed = number if os.environ.get("CI") else random.randrange(10**6)
+    assert not rehearse(Plan(seed), tmp_path)
