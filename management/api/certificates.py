@@ -54,7 +54,6 @@ async def certificates(call: Call) -> Certificates:
 
 async def _describe(call: Call) -> CertificateResponses:
     await require_role(call, "viewer")
-    call.cluster.invalidate_metadata()
     ids = sorted(set(await call.cluster.with_retries(call.cluster.brokers)) - call.unresponsive)
     return await certificate_rotation.fetch_certificates(call.app.brokers, ids)
 

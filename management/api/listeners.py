@@ -50,7 +50,6 @@ async def listeners(call: Call) -> Listeners:
 async def _describe(
     call: Call, source: str = ""
 ) -> tuple[listening.ListenersByBroker, dict[int, str]]:
-    call.cluster.invalidate_metadata()
     ids = sorted(await call.cluster.with_retries(call.cluster.brokers))
     return await listening.describe_listeners(call.app.brokers, ids, source)
 

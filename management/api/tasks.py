@@ -258,7 +258,6 @@ async def download(call: Call, task: str) -> Response:
             )
         return response.data, response.size
 
-    call.cluster.invalidate_metadata()  # refresh the metadata, since the broker may have restarted
     try:
         await _require_read(call, parameters.topic, export_task.broker)
         response = await stream_download(

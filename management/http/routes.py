@@ -48,7 +48,7 @@ class Call:
     """Context of one HTTP request: the request, its user and the application state."""
 
     __slots__ = (
-        "_fail_fast_client",
+        "_cluster",
         "_request",
         "app",
         "is_page",
@@ -68,7 +68,7 @@ class Call:
         self.is_page = False  # true for a console page, false for the API
         self.unresponsive: set[int] = set()  # brokers that the response omits
         self.lacks_zookeeper = False  # true if the response shows cached data
-        self._fail_fast_client: ClusterClient | None = None
+        self._cluster: ClusterClient | None = None
 
     async def skip_unresponsive_brokers(self) -> None:
         """Find out which brokers are unresponsive, and skip them for the rest of this HTTP request.
@@ -83,9 +83,7 @@ class Call:
             return broker not in unresponsive
 
         # Use a new client: cached metadata may name an unresponsive broker as a leader.
-        self._fail_fast_client = cluster_for(
-            brokers, self.user, is_responsive, accepts_partial=True
-        )
+        self._cluster = cluster_for(brokers, self.user, is_responsive, accepts_partial=True)
         self.lacks_zookeeper, _ = await asyncio.gather(
             brokers.lacks_zookeeper(), asyncio.gather(*map(is_responsive, await brokers.alive()))
         )
@@ -102,10 +100,11 @@ class Call:
 
         For a GET request, the client fails instead of waiting for a frozen broker.
         """
-        if self._fail_fast_client is None and self._request.method == "GET":
+        if self._cluster is None:
             brokers = self.app.brokers
-            self._fail_fast_client = cluster_for(brokers, self.user, brokers.is_worth_trying)
-        return self._fail_fast_client or self.app.cluster_for(self.user)
+            is_responsive = brokers.is_worth_trying if self._request.method == "GET" else None
+            self._cluster = cluster_for(brokers, self.user, is_responsive)
+        return self._cluster
 
     async def sample(self) -> "Sample":
         """Return the current metrics.

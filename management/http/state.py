@@ -30,7 +30,6 @@ body. It returns the response's status and body. The user's ACLs apply, and chan
 """
 
 _TOKEN_CHARACTERS: Final = 43
-_CLUSTERS_MAX: Final = 200
 
 
 class AppState:
@@ -67,20 +66,14 @@ class AppState:
         """A function that calls the built-in schema registry, or None if that is disabled."""
         self.has_external_registry = bool(params.config.get_str("management.schema.registry.url"))
         self._registry_access: RegistryAccess | None = None
-        self._clusters: dict[ConsoleUser, ClusterClient] = {}
         self._secret = params.secret
 
     def cluster_for(self, user: "ConsoleUser") -> "ClusterClient":
         """Return a cluster client that acts with the permissions of ``user``.
 
-        The client is cached, so that the user's later requests can reuse the cluster metadata that
-        it has fetched.
+        The client is meant for one request or task: it does not notice brokers that join later.
         """
-        cluster = self._clusters.pop(user, None) or cluster_for(self.brokers, user)
-        self._clusters[user] = cluster  # LRU order: most recently used last
-        if len(self._clusters) > _CLUSTERS_MAX:
-            del self._clusters[next(iter(self._clusters))]
-        return cluster
+        return cluster_for(self.brokers, user)
 
     @property
     def has_registry(self) -> bool:

@@ -42,6 +42,15 @@ def test_a_new_broker_takes_the_clusters_list_and_differences_are_advice(machine
     assert three.admitted() == list(USERS)
 
 
+def test_a_console_in_use_can_change_a_broker_that_has_just_joined(machine):
+    browser = Browser(machine().start().console)
+    change = {"configs": {"log.retention.ms": "86400000"}}
+    assert browser.send("PATCH", "/api/v1/brokers/1/configs", change).status == 204
+    machine().start()
+    wait_for("broker 2", lambda: browser.get("/api/v1/brokers/2/configs").status == 200)
+    assert browser.send("PATCH", "/api/v1/brokers/2/configs", change).status == 204
+
+
 @pytest.mark.long
 def test_a_broker_with_partitions_must_have_the_public_listener(machine):
     one = machine().start()
