@@ -5,6 +5,8 @@ They apply to requests only. Records that are already in the topic are always lo
 
 from typing import Final
 
+from kavka.protocol.messages import k30012_append_schemas
+
 _MIB: Final = 1024 * 1024
 
 MAX_ENTRIES: Final = 200_000
@@ -28,7 +30,7 @@ MAX_BODY_BYTES: Final = 4 * _MIB
 MAX_REQUESTS: Final = 128
 """Maximum number of requests in progress, including those whose client has disconnected."""
 
-MAX_WRITE_BYTES: Final = 8 * _MIB
+MAX_WRITE_BYTES: Final = k30012_append_schemas.MAX_WRITE_BYTES
 """Maximum total size of the Kafka records that one request writes."""
 
 MAX_LISTED_SCHEMAS: Final = 1_000

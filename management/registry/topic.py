@@ -25,7 +25,6 @@ from kavka.client.admin.topics import NewTopic, Topic, create_topics, describe_t
 from kavka.client.connection import RETRIABLE_ERRORS, ClusterClient
 from kavka.client.consumer.fetcher import fetch
 from kavka.client.errors import error_for_code, unwrap
-from kavka.management.registry import limits
 from kavka.management.registry.errors import Code, RegistryError
 from kavka.management.registry.highest_ids import HighestIds
 from kavka.management.registry.records import Record
@@ -34,6 +33,7 @@ from kavka.management.registry.store import OutcomeUnknown, TemporaryFailure
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30012_append_schemas import (
     TOPIC,
+    TOPIC_CONFIGS,
     WRITER_HEADER,
     AppendSchemasRequest,
     AppendSchemasResponse,
@@ -48,12 +48,6 @@ from kavka.wire_client import BrokerUnavailable
 log = get_logger("kavka.management")
 
 _PARTITION: Final = TopicPartition(TOPIC, 0)
-_TOPIC_CONFIGS: Final = {
-    "cleanup.policy": "compact",
-    "max.message.bytes": str(limits.MAX_WRITE_BYTES),
-    # An out-of-sync leader could lack recent schemas, whose ids would then be assigned again.
-    "unclean.leader.election.enable": "false",
-}
 _APPEND_TIMEOUT_MS: Final = 10_000
 _REGISTRY_GROUP_PROTOCOL: Final = "sr"  # protocol type of other registries' election group
 _TEMPORARY: Final = RETRIABLE_ERRORS | {
@@ -158,7 +152,7 @@ class TopicStore:
         topic = await describe()
         if isinstance(topic, Topic) and topic.partitions:
             return topic
-        new = NewTopic(TOPIC, 1, self._replication_factor, _TOPIC_CONFIGS)
+        new = NewTopic(TOPIC, 1, self._replication_factor, TOPIC_CONFIGS)
         error = (await create_topics(self._reader, [new]))[TOPIC]
         if error is not None and error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
             raise error

@@ -6,6 +6,14 @@ from kavka.protocol.schema import Message, Struct, array, binary, int16, int32, 
 from kavka.protocol.topics import SCHEMAS_TOPIC
 
 TOPIC: Final = SCHEMAS_TOPIC
+MAX_WRITE_BYTES: Final = 8 * 1024 * 1024
+"""Maximum total size of the records in one request."""
+TOPIC_CONFIGS: Final = {
+    "cleanup.policy": "compact",
+    "max.message.bytes": str(MAX_WRITE_BYTES),
+    # An out-of-sync leader could lack recent schemas, whose ids would then be assigned again.
+    "unclean.leader.election.enable": "false",
+}
 WRITER_HEADER: Final = "kavka.cluster.id"
 """The name of a record header that the leader adds to each record. Its value is the cluster id."""
 

@@ -502,6 +502,7 @@ def test_topics_that_are_rebuilt_without_their_configs_keep_their_records() -> N
     assert (config.retention_ms, config.min_compaction_lag_ms) == (-1, LONG_MAX)
     overrides = cluster.zookeeper.tree.get(znodes.config_path("topics", "_schemas"))[0]
     assert znodes.decode_config("", overrides)["cleanup.policy"] == "compact"
+    assert znodes.decode_config("", overrides)["max.message.bytes"] == "8388608"
 
 
 def after_a_start_on_the_old_zookeeper() -> Cluster:

@@ -39,6 +39,7 @@ from kavka.config.broker import BrokerConfig
 from kavka.config.option import LONG_MAX
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k30012_append_schemas import TOPIC as SCHEMAS_TOPIC
+from kavka.protocol.messages.k30012_append_schemas import TOPIC_CONFIGS as SCHEMAS_CONFIGS
 from kavka.protocol.topics import INTERNAL_TOPICS
 from kavka.replication import registration, rollback, znodes
 from kavka.replication.controller.elections import NO_LEADER
@@ -331,8 +332,8 @@ class _Recovery:
         """Return the topic's configs, changed so that the brokers delete none of its records."""
         if name in INTERNAL_TOPICS:
             return {**internal_topics.layout(name, self._config).configs, **before}
-        if name == SCHEMAS_TOPIC:  # the schema registry accepts no other policy
-            return {"cleanup.policy": "compact", **before, **_KEEP_RECORDS}
+        if name == SCHEMAS_TOPIC:
+            return {**SCHEMAS_CONFIGS, **before, **_KEEP_RECORDS}
         if "cleanup.policy" in before:
             compacts = "compact" in before["cleanup.policy"]
         return {**before, **_KEEP_RECORDS, **(_KEEP_VERSIONS if compacts else {})}
