@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from kavka.protocol.messages.k30007_describe_health import CapacityReport, DiskUsage
 from kavka.protocol.topics import TopicPartition
 
-_FETCH_BYTES: Final = 1 << 20  # the default of replica.fetch.max.bytes
+_BYTES_AHEAD_MAX: Final = 1 << 18
 _LARGEST_PREALLOCATION: Final = 1 << 24
 _SIZE_TOLERANCE: Final = 0.02  # between measurements of one volume, whose size varies on ZFS
 _OVERFLOW_PERCENT: Final = 2  # of a disk, which one wave adds once no move fits
@@ -173,7 +173,7 @@ def _apply(wave: list[_Effect]) -> None:
 
 def _footprint(size: int) -> int:
     """Estimate the space of a new replica, with what ``SegmentFile`` preallocates for it."""
-    step = min(max(size // 8, 4 * min(size, _FETCH_BYTES)), _LARGEST_PREALLOCATION)
+    step = min(max(size // 8, min(4 * size, _BYTES_AHEAD_MAX)), _LARGEST_PREALLOCATION)
     return max(step, size + step // 2)
 
 
