@@ -1,6 +1,7 @@
 """The programs that a machine can run: this checkout, an earlier release, or Apache Kafka."""
 
 import os
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -69,7 +70,10 @@ class Checkout(Kavka):
         return subprocess.CompletedProcess(line, status, out.decode(), err.decode())
 
     def run_inline(self, line: list[str]) -> subprocess.CompletedProcess[str]:
-        return cli.run(*line)
+        done = cli.run(*line)
+        if done.returncode == 128 + signal.SIGINT:  # the command has caught this process's Ctrl-C
+            raise KeyboardInterrupt
+        return done
 
 
 class Kafka:

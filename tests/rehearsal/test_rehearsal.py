@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.manual.blocks import ROOT, anchors
+from tests.rehearsal.allowed import ALLOWED
 from tests.rehearsal.rehearsal import Plan, rehearse
 from tests.rehearsal.steps import STEPS
 from tests.rehearsal.steps.kafka import NOT_IN_KAFKA_2_3
@@ -21,6 +23,12 @@ EVERY_STEP = {
         4, ["all", *(f"no-{each}" for each in NOT_IN_KAFKA_2_3)], ["hand-to-kafka-and-take-over"]
     ),
 }
+
+
+def test_steps_and_exceptions_name_existing_sections_of_the_manual() -> None:
+    for each in (*STEPS.values(), *ALLOWED):
+        page, _, section = each.manual.partition("#")
+        assert section in anchors(ROOT / "docs" / page), each.manual
 
 
 def test_a_machine_joins_a_cluster_in_use(tmp_path: Path) -> None:
