@@ -8,6 +8,7 @@ from kavka.client.copy.model import TopicState
 from kavka.config.option import ConfigError
 from kavka.config.topic import validate
 from kavka.protocol.messages.k30012_append_schemas import TOPIC as SCHEMAS_TOPIC
+from kavka.protocol.messages.k30012_append_schemas import TOPIC_CONFIGS as SCHEMAS_CONFIGS
 
 ENCRYPTION: Final = "encryption.enable"
 
@@ -70,7 +71,8 @@ def for_cluster(
     With ``lifts``, retention is turned off if it would delete restored records.
     """
     if name == SCHEMAS_TOPIC:  # the registry's guards reject most other configs
-        return {"cleanup.policy": "compact"}, []
+        limits = (each.get("max.message.bytes", "0") for each in (SCHEMAS_CONFIGS, topic.configs))
+        return SCHEMAS_CONFIGS | {"max.message.bytes": max(limits, key=int)}, []
     configs, notes = {}, []
     for key, value in topic.configs.items():
         try:
