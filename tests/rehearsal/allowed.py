@@ -23,6 +23,9 @@ ALLOWED = [
         "cluster.md#expand-a-standalone-broker",
     ),
     Allowed(
+        "expand-instance", "settings", r"min\.insync\.replicas.* is '2'", "instances.md#scale-up"
+    ),
+    Allowed(
         "more-brokers|fewer-brokers",
         "settings",
         r"brokers\.per\.machine",

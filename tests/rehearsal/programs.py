@@ -22,6 +22,7 @@ class Kavka:
     """The ``kavka`` command, with a new interpreter for each run."""
 
     def __init__(self, source: Path) -> None:
+        self._source = source
         self._environment = {**os.environ, "PYTHONPATH": str(source)}
 
     @classmethod
@@ -37,6 +38,7 @@ class Kavka:
     def launch(self, line: list[str], out=subprocess.PIPE) -> subprocess.Popen[str]:
         return subprocess.Popen(
             [sys.executable, "-P", "-m", "kavka", *line],
+            cwd=self._source,  # its child processes may import from their directory
             env=self._environment,
             stdin=subprocess.DEVNULL,
             stdout=out,
