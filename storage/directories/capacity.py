@@ -50,7 +50,7 @@ class CapacityGauge:
     percentage points below the threshold. This hysteresis prevents flapping.
     """
 
-    __slots__ = ("enforced_at_100", "full", "name", "stuck", "total", "used")
+    __slots__ = ("awaits_commit", "enforced_at_100", "full", "name", "stuck", "total", "used")
 
     def __init__(self, name: str, *, enforced_at_100: bool) -> None:
         self.name = name  # for messages, such as "log directory /data"
@@ -59,6 +59,7 @@ class CapacityGauge:
         self.total = 0  # bytes; 0 if not measured or not limited
         self.full = False
         self.stuck = False  # full, and deleting records cannot help
+        self.awaits_commit = False  # deleting will help once the followers have the records
 
     def update(self, usage: Usage, rules: CapacityRules, *, reset: bool = False) -> bool:
         """Store a new measurement of the usage; return whether ``full`` changed.

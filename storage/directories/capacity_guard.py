@@ -357,7 +357,9 @@ class CapacityGuard(Capacity):
         return self._trimmer
 
     async def _trim(self, gauge: CapacityGauge, path: str | None) -> None:
-        while self._rules.policy is Policy.TIME_BASE and gauge.full and not gauge.stuck:
+        while self._rules.policy is Policy.TIME_BASE and gauge.full:
+            if gauge.stuck and not gauge.awaits_commit:
+                return
             if not await self.trimmer.trim(gauge, path, self._rules):
                 return
 

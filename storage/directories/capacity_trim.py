@@ -113,14 +113,22 @@ class Trimmer:
         if not gauge.full:
             return False
         deletable = sum(each.deletable_bytes for each in lists.values())
-        chosen = _oldest_tenth(lists) if can_help(gauge, deletable, rules) else {}
+        would_help = can_help(gauge, deletable, rules)
+        chosen = _oldest_tenth(lists) if would_help else {}
+        gauge.awaits_commit = would_help and not chosen
+        if gauge.awaits_commit:
+            await _roll_only_segments(own)
+            if _can_wait(gauge, rules):
+                return False
+        if chosen:
+            gauge.stuck = False
         has_deleted = await self._delete(own, chosen.get(_SELF, []), gauge.name)
         if neighbours is not None:
             await neighbours.send(
                 {node: request(delete=chosen[node]) for node in chosen if node != _SELF}
             )
         await self._measure()
-        if gauge.full and not chosen:
+        if gauge.full and not chosen and not gauge.stuck:
             gauge.stuck = True
             log.error(
                 "Deleting records cannot free enough space, so the broker is rejecting "
@@ -269,6 +277,15 @@ class Trimmer:
 def _can_wait(gauge: CapacityGauge, rules: CapacityRules) -> bool:
     """Return whether at least half of the space above the threshold is still free."""
     return 2 * gauge.percent < 100 + rules.threshold_percent
+
+
+async def _roll_only_segments(logs: list[Log]) -> None:
+    """Roll the logs that have one segment, which under load is never entirely committed."""
+    for each in logs:
+        if _is_deletable(each) and len(each.segments) == 1:
+            with contextlib.suppress(KafkaError):  # the next round tries again
+                each.roll()
+            await asyncio.sleep(0)
 
 
 def _oldest_tenth(lists: Mapping[int, TrimVolumeResponse]) -> dict[int, list[OldSegment]]:

@@ -334,6 +334,23 @@ def test_time_base_keeps_records_past_the_high_watermark(tmp_path: Path) -> None
     run(tmp_path, test)
 
 
+@pytest.mark.parametrize(("budget", "is_rejecting"), [(104_000, False), (100_000, True)])
+def test_time_base_deletes_a_busy_segment_once_it_is_committed(
+    tmp_path: Path, budget: int, is_rejecting: bool
+) -> None:
+    async def test(world: World) -> None:
+        log = world.log("orders")
+        append(log, bytes(100_000))
+        await world.guard.check()
+        assert bool(world.guard.rejection_reasons()) == is_rejecting
+        append(log, b"x")  # under load, the followers always lack the newest record
+        log.advance_high_watermark(1)
+        await world.guard.check()
+        assert log.log_start_offset == 1 and world.rejection(log) is None
+
+    run(tmp_path, test, capacity_policy="time_base", capacity_budget_bytes=str(budget))
+
+
 # -- settings ---------------------------------------------------------------------------------
 
 
