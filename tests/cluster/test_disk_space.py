@@ -86,6 +86,7 @@ def test_the_console_refuses_cancels_and_moves_in_waves(cluster):
     browser = Browser(cluster[1].console)
     page = submit(browser, "/reassignments", do="plan", topics="t", replicas="2").text
     assert "need more disk space" in page and 'name="force"' in page and "26.7 MiB" in page
+    assert "To fit on the disks" not in page
     doubled = [{**each, "replicas": [1, 2]} for each in SWAP]
     assert "POLICY_VIOLATION" in browser.send("POST", API, {"partitions": doubled}).text
 
