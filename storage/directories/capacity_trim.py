@@ -215,6 +215,7 @@ class Trimmer:
         async with self._deleting:
             for each in logs:
                 if each.topic_partition in listed and _is_deletable(each):
+                    _roll_if_listed(each, listed[each.topic_partition])
                     count = _count_listed(each, listed[each.topic_partition])
                     deletions += await self._delete_from(each, count)
                     await asyncio.sleep(0)
@@ -318,9 +319,19 @@ def _age_and_size(segment: OldSegment) -> DeletableSegment:
 
 
 def _count_listed(each: Log, listed: list[OldSegment]) -> int:
-    """Return how many of a log's oldest segments are in ``listed``."""
-    offsets = {segment.base_offset for segment in listed}
-    return len(list(takewhile(lambda old: old.base_offset in offsets, _old_segments(each))))
+    """Return how many of a log's oldest segments are in ``listed``, and have not grown."""
+    sizes = {segment.base_offset: segment.size for segment in listed}
+    unchanged = takewhile(
+        lambda old: old.size <= sizes.get(old.base_offset, 0), _old_segments(each)
+    )
+    return len(list(unchanged))
+
+
+def _roll_if_listed(each: Log, listed: list[OldSegment]) -> None:
+    """Roll an active segment that was chosen. If it has grown, the next round judges it again."""
+    if any(segment.base_offset == each.segments.last.base_offset for segment in listed):
+        with contextlib.suppress(KafkaError):  # the deletion reports it
+            each.roll()
 
 
 def _is_deletable(each: Log) -> bool:

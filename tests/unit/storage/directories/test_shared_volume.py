@@ -7,6 +7,7 @@ import pytest
 
 from kavka.config.broker import BrokerConfig
 from kavka.config.topic import resolve
+from kavka.protocol.messages.k30017_trim_volume import OldSegment, TrimVolumeRequest
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import ManualClock
 from kavka.storage.directories.capacity_guard import CapacityGuard
@@ -139,3 +140,21 @@ def test_no_broker_is_asked_for_its_segments_while_a_sibling_is_awaited(tmp_path
     monkeypatch.setattr(Sibling, "lacks_sibling", lambda self, present: True)
     monkeypatch.setattr(Sibling, "send", lambda self, requests: pytest.fail(str(requests)))
     assert deleted(tmp_path) == (0, 0)
+
+
+def test_records_that_arrive_after_their_segment_was_chosen_stay(tmp_path):
+    async def run():
+        async with AsyncExitStack() as stack:
+            guard, _ = await start_broker(stack, Volume(tmp_path), "old", 1000, {})
+            (log,) = guard._logs
+            chosen = [
+                OldSegment(topic="old", partition=0, base_offset=each.base_offset, size=each.size)
+                for each in log.segments
+            ]
+            append(log, "new", timestamp=5000)
+            log.advance_high_watermark(log.log_end_offset)
+            request = TrimVolumeRequest(threshold_percent=95, delete=chosen)
+            await guard.trimmer.serve(request, guard.rules)
+            return [each.base_offset for each in log.segments]
+
+    assert asyncio.run(run()) == [SEGMENTS - 1, SEGMENTS + 1]
