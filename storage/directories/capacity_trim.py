@@ -215,9 +215,7 @@ class Trimmer:
         async with self._deleting:
             for each in logs:
                 if each.topic_partition in listed and _is_deletable(each):
-                    _roll_if_listed(each, listed[each.topic_partition])
-                    count = _count_listed(each, listed[each.topic_partition])
-                    deletions += await self._delete_from(each, count)
+                    deletions += await self._delete_from(each, listed[each.topic_partition])
                     await asyncio.sleep(0)
             if not deletions:
                 return False
@@ -234,18 +232,20 @@ class Trimmer:
         )
         return True
 
-    async def _delete_from(self, each: Log, count: int) -> list[SegmentDeletion]:
+    async def _delete_from(self, each: Log, listed: list[OldSegment]) -> list[SegmentDeletion]:
+        _roll_if_listed(each, listed)
+        count = _count_listed(each, listed)
         if not count:
             return []
         gone: list[SegmentDeletion] = []
         try:
             if prepare_deletion(each, count):
                 await self._logs.flush(each)
-            for left in range(count, 0, -SEGMENTS_AT_ONCE):
+            for _ in range(0, count, SEGMENTS_AT_ONCE):
                 if gone:
                     await asyncio.sleep(0)
                 self._logs.abort_cleaning(each)
-                step = min(left, SEGMENTS_AT_ONCE)
+                step = _count_listed(each, listed, SEGMENTS_AT_ONCE)  # retention runs meanwhile
                 gone += delete_oldest(each, step, "capacity.policy=time_base")
         except KafkaError as error:
             log.warning("Failed to delete segments for capacity.policy=time_base: %s", error)
@@ -318,13 +318,13 @@ def _age_and_size(segment: OldSegment) -> DeletableSegment:
     return DeletableSegment(segment.timestamp, segment.size)
 
 
-def _count_listed(each: Log, listed: list[OldSegment]) -> int:
+def _count_listed(each: Log, listed: list[OldSegment], at_most: int | None = None) -> int:
     """Return how many of a log's oldest segments are in ``listed``, and have not grown."""
     sizes = {segment.base_offset: segment.size for segment in listed}
     unchanged = takewhile(
         lambda old: old.size <= sizes.get(old.base_offset, 0), _old_segments(each)
     )
-    return len(list(unchanged))
+    return len(list(islice(unchanged, at_most)))
 
 
 def _roll_if_listed(each: Log, listed: list[OldSegment]) -> None:
