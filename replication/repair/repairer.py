@@ -203,7 +203,8 @@ class Repairer:
         try:
             await self._rebuild(repair, restore)
             partition.replace_from = None
-            partition.sought_markers |= partition.missing_markers
+            if peers[0].broker_id == partition.leader_id:
+                partition.sought_markers |= partition.missing_markers
             partition.missing_markers = frozenset()
             self._absences.begin_copy(partition.topic_partition)
             log.warning("Replaced an outdated log partition=%s", partition.topic_partition)
@@ -234,9 +235,12 @@ class Repairer:
         isr = state.isr if state and state.leader_epoch == partition.leader_epoch else ()
         others = [each for each in partition.replicas if each != partition.node_id]
         turn = repair.rebuilds % max(len(others), 1)
+        others = others[turn:] + others[:turn]
+        if partition.missing_markers:  # another follower may lack them too
+            others.sort(key=lambda each: each != partition.leader_id)
         return [
             PeerReader(partition, each, self._connect, self._throttle, in_sync=each in isr)
-            for each in sorted(others[turn:] + others[:turn], key=lambda each: each not in isr)
+            for each in sorted(others, key=lambda each: each not in isr)
             if self._metadata.is_alive(each)
         ]
 

@@ -181,14 +181,25 @@ class Restore:
         log = self._log
         self._is_rebuilding = True
         try:
-            self._require_room(log.size)
+            self._require_room(log.size + sum(self._other_copies()))
             if log.segments.last.damage:
                 log.roll()
             await self._logs.mover.rebuild(log, self._fill, self._approve)
         except OSError as error:
             if error.errno != errno.ENOSPC or self._replace_from is None:
                 raise
+            if self._other_copies():  # there may be room once they have ended
+                raise
             await self._drop()
+
+    def _other_copies(self) -> list[int]:
+        """Return the bytes that each other copy has yet to write to this log's directory."""
+        home = self._logs.directory_of(self._log.topic_partition)
+        return [
+            max(move.current.size - move.future.size, 0)
+            for move in self._logs.mover
+            if move.target is home and move.current is not self._log
+        ]
 
     async def _drop(self) -> None:
         """Empty a log that has no room for its replacement, once a peer has served all of that."""
