@@ -40,7 +40,7 @@ class Instance(Site):
         options += "".join(f" --set '{name}={value}'" for name, value in SETTINGS.items())
         if self.is_secure:
             options += f" --user admin {self.password_option('admin')}"
-        self.cleanup.callback(self._freeze)
+        self.cleanup.callback(self._delete)
         self.instance("create", options)
         if self.is_secure:
             shutil.copy(self.certs / "ca.crt", self.trusted)
@@ -49,13 +49,12 @@ class Instance(Site):
                 path.write_text(path.read_text() + properties(edits))
             self.instance("restart", "")
 
-    def _freeze(self) -> None:
-        """Stop the processes but keep the logs, unless the instance can only be deleted."""
+    def _delete(self) -> None:
+        """End all processes, including the supervisor, and keep the brokers' logs."""
+        for path in self.log_files:
+            shutil.copy(path, self.directory)
         if self._files.exists():
-            try:
-                self.instance("freeze", "")
-            except AssertionError:
-                self.instance("delete", f"--confirm {_NAME}")
+            self.instance("delete", f"--confirm {_NAME}")
 
     def extend(self, count: int) -> None:
         new = [self._broker(index) for index in range(self._count, count)]
