@@ -200,10 +200,11 @@ class Repairer:
 
     async def _replace(self, repair: _Repair, restore: Restore, peers: list[PeerReader]) -> None:
         partition = repair.partition
+        is_from_leader = bool(peers) and peers[0].broker_id == partition.leader_id
         try:
             await self._rebuild(repair, restore)
             partition.replace_from = None
-            if peers[0].broker_id == partition.leader_id:
+            if is_from_leader:
                 partition.sought_markers |= partition.missing_markers
             partition.missing_markers = frozenset()
             self._absences.begin_copy(partition.topic_partition)
