@@ -49,7 +49,8 @@ EXCEPTIONS = {
     # This is imported before the platform module, and checks that the function exists.
     "kavka/runtime/unpatched.py": {"os.register_at_fork"},
     # These parse Linux's /proc and /sys, and work without them (tests/simulated_os).
-    "broker/statistics/machine.py": {"/sys", "os.major", "os.minor", "os.sysconf"},
+    "broker/statistics/machine.py": {"os.major", "os.minor", "os.sysconf"},
+    "kavka/runtime/cgroups.py": {"/sys"},
     "management/http/peer.py": {"/proc", "os.readlink"},
     "storage/directories/meta.py": {"/proc"},
     "storage/directories/mounts.py": {"/proc", "/sys"},

@@ -255,6 +255,7 @@ def test_a_healthy_broker_reports_no_problems(client: WireClient) -> None:
     found.wall_ms, found.saturation, found.saturated_ms, found.busiest_clients = -1, 0, 0, []
     assert [each.state for each in found.scrubs] == ["idle"]
     found.configured_factors, found.scrubs, found.machine = [], [], ""  # facts, not problems
+    found.listeners, found.rules = [], []
     assert found == DescribeHealthResponse(
         broker_id=1, zookeeper=ZooKeeperState.NOT_USED, version=__version__
     )
