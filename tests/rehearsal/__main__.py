@@ -51,7 +51,7 @@ def main() -> int:
     status = 0
     for seed in options.pop("seeds"):
         directory = Path(tempfile.mkdtemp(prefix=f"rehearsal-{seed}-"))
-        if rehearse(Plan(seed, **options), directory):
+        if rehearse(Plan(seed, **options), directory).violations:
             print(f"Seed {seed} failed. Its logs are in {directory}", flush=True)
             status = 1
         else:

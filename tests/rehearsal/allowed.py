@@ -15,11 +15,20 @@ class Allowed(NamedTuple):
     manual: str
 
 
+_EXPANSION_CHANGES = (
+    r"zookeeper\.connect is '.+'",
+    r"inter\.broker\.listener\.name is 'REPLICATION'",
+    r"(default|offsets\.topic)\.replication\.factor is '3'",
+    r"(transaction\.state\.log|share\.coordinator\.state\.topic)\.replication\.factor is '3'",
+    r"(transaction\.state\.log|share\.coordinator\.state\.topic)\.min\.isr is '2'",
+    r"min\.insync\.replicas of __(transaction|share_group)_state is '2'",
+)
+
 ALLOWED = [
     Allowed(
         "expand|expand-instance",
         "settings",
-        r"zookeeper\.connect|inter\.broker|replication\.factor|min\.isr|insync\.replicas of __",
+        f"^({'|'.join(_EXPANSION_CHANGES)}) instead of",
         "cluster.md#expand-a-standalone-broker",
     ),
     Allowed(
@@ -44,7 +53,7 @@ ALLOWED = [
         "AUTHORIZATION|AUTHENTICATION",
         "cluster.md#recover-zookeepers-data",
     ),
-    Allowed("repair-damage", "logs", "partition=archive-0", "operations.md#damaged-files"),
+    Allowed("repair-damage", "damaged-file", "Found damaged", "operations.md#damaged-files"),
 ]
 
 

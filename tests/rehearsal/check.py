@@ -15,12 +15,11 @@ _SETTLE_SECONDS = 30  # for followers, caches and consoles to learn the latest c
 # A broker's identity, addresses and files. The effects of those on listeners are checked instead.
 _OWN_SETTINGS = re.compile(
     r"(broker|node)\.id.*|host\.name|log\.dirs"
-    r"|.*listeners?|listener\.security\.protocol\.map|(.*\.)?ssl\..*"
+    r"|.*listeners?|listener\.security\.protocol\.map"
+    r"|(listener\.name\.\w+\.)?ssl\.(keystore\..+|truststore\..+|key\.password)"
 )
-_ALARMING_LINE = re.compile(
-    r"Started to copy a log again.*|Found damaged records.*|^.+(?=\nTraceback \(most recent)",
-    re.MULTILINE,
-)
+_ALARMING_LINE = re.compile(r"Started to copy a log again.*|Found damaged records.*")
+_LINE_BEFORE_TRACEBACK = re.compile(r"^.+(?=\nTraceback \(most recent)", re.MULTILINE)
 
 
 class Check:
@@ -39,9 +38,9 @@ class Check:
         parts = {"metadata": self._metadata, "records": self._records, "settings": self._settings}
         parts |= {name: functools.partial(f.check, site) for name, f in site.features.items()}
         parts["doctor"] = self._doctor
+        found = {kind: self._run(step, kind, part) for kind, part in parts.items()}
         started = time.monotonic()
         is_last = False
-        found = {kind: self._run(step, kind, part) for kind, part in parts.items()}
         while any(found.values()) and not is_last:
             waited = time.monotonic() - started
             is_last = waited > _SETTLE_SECONDS
@@ -148,5 +147,9 @@ class Check:
                 log.seek(self._log_positions.get(path, 0))
                 text = log.read()
                 self._log_positions[path] = log.tell()
+            where = path.relative_to(self._site.directory)
             for line in _ALARMING_LINE.findall(text):
-                yield Violation("logs", f"{path.relative_to(self._site.directory)}: {line}")
+                is_deliberate = f" file={self._site.damaged_file} " in line
+                yield Violation("damaged-file" if is_deliberate else "logs", f"{where}: {line}")
+            for line in _LINE_BEFORE_TRACEBACK.findall(text):
+                yield Violation("traceback", f"{where}: {line}")

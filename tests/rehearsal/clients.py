@@ -114,7 +114,7 @@ class Application:
         while not self.stopping.is_set():
             try:
                 self.run(settings)
-            except Exception as error:
+            except Exception as error:  # any error would otherwise end the thread unreported
                 self.report(str(error))
                 self.stopping.wait(2)
 
@@ -149,8 +149,9 @@ class Writer(Application):
         return Sender(settings, self.topic)
 
     def pause(self) -> None:
+        self.is_paused = True  # first, so that no further write can win the lock
         with self.busy:
-            self.is_paused = True
+            pass  # the write in progress has ended
 
     def write(self, sender: Sender) -> None:
         sender.write([len(self.topic.contents)])

@@ -163,8 +163,14 @@ class Cluster(Site):
         def address(listener: str, broker_id: int) -> Address:
             return Address(machine.host, self._ports[listener] + broker_id - machine.id)
 
+        is_clustered = "zookeeper.connect" in self.settings
         return [
-            Broker(each, address("client", each), address("public", each))
+            Broker(
+                each,
+                address("client", each),
+                address("public", each),
+                address("replication", each) if is_clustered else None,
+            )
             for each in machine.broker_ids
         ]
 
@@ -252,6 +258,7 @@ class Cluster(Site):
         for machine in machines:
             if is_killed:
                 machine.kill()
+                self.was_interrupted = True
             else:
                 machine.process.send_signal(signal.SIGTERM)
         for machine in machines:

@@ -24,6 +24,8 @@ class Feature:
     """Where its rules can be set: ``file``, ``broker``, ``cluster``, ``topic``, or its own ways."""
     reaches_further_brokers: ClassVar[bool] = False
     """Whether a machine's further brokers take the first one's own rules."""
+    survives_recovery: ClassVar[bool] = False
+    """Whether ``kavka cluster recover`` restores its rules from the brokers' disks."""
     rules: ClassVar[dict[str, str]] = {}
     topic_rules: ClassVar[dict[str, str]] = {}
     """The same rules as topic configs."""

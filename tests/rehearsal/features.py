@@ -111,6 +111,7 @@ class ReplacedCertificate(Feature, name="replaced-certificate"):
     """A renewed certificate, uploaded with ``kavka certs replace``."""
 
     needs = ("security",)
+    survives_recovery = True
 
     def configure(self, site):
         renewed = site.directory / "renewed"
@@ -152,6 +153,7 @@ class BarredUser(Feature, name="barred-user"):
     needs = ("security",)
     homes = ("file", "broker", "command")
     reaches_further_brokers = True
+    survives_recovery = True
     allowed = ("admin", "app", "guest", "stranger")
 
     def broker_rules(self, site):
@@ -164,7 +166,7 @@ class BarredUser(Feature, name="barred-user"):
                 site.through_console(f"listeners users {listener} {' '.join(self.allowed)}")
 
     def check(self, site):
-        for where, address in site.endpoints():
+        for where, address in site.endpoints(site.listeners):
             if site.admits(address, "barred"):
                 yield f"{where} admits the barred user"
 
@@ -172,6 +174,7 @@ class BarredUser(Feature, name="barred-user"):
 class BarredAddress(Feature, name="barred-address"):
     homes = (*BROKER_HOMES, "command")
     reaches_further_brokers = True
+    survives_recovery = True
     source = "127.0.0.66"
     rules = {"source.deny": source}
 
@@ -183,7 +186,8 @@ class BarredAddress(Feature, name="barred-address"):
                 site.through_console(f"listeners sources {listener} {rules}")
 
     def check(self, site):
-        for where, address in site.endpoints():
+        # Rules without a prefix spare the inter-broker listener.
+        for where, address in site.endpoints(site.listeners):
             if site.admits(address, source=self.source):
                 yield f"{where} admits the barred address"
 
@@ -191,6 +195,7 @@ class BarredAddress(Feature, name="barred-address"):
 class Encryption(Feature, name="encryption"):
     homes = ALL_HOMES
     reaches_further_brokers = True
+    survives_recovery = True
     rules = {"log.encryption.enable": "true"}
     topic_rules = {"encryption.enable": "true"}
 
@@ -293,9 +298,9 @@ class Plain(Feature, name="plain"):
 
     def populate(self, site):
         fill(site, Topic("orders"), 30)
-        is_full = "full-volumes" in site.features or "full-budget" in site.features
+        # A throttle shows only on partitions that take several fetches to copy.
         archive = Topic("archive", 8, {"segment.bytes": "1048576"})
-        fill(site, archive, 1000 if is_full else 100, size=32_000)
+        fill(site, archive, 1000, size=32_000)
 
     def applications(self, site):
         yield clients.Writer(site, site.topics["orders"])

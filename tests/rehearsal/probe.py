@@ -83,7 +83,7 @@ class Probe(WireClient):
                 continue
             data = response.responses[0].partitions[0]
             assert not data.error_code, f"{ErrorCode(data.error_code).name} at offset {offset}"
-            assert data.log_start_offset <= start, f"the log starts at {data.log_start_offset}"
+            assert data.log_start_offset == start, f"the log starts at {data.log_start_offset}"
             assert data.last_stable_offset == data.high_watermark, "a transaction is still open"
             if offset >= data.high_watermark:
                 return records

@@ -7,7 +7,7 @@ import random
 import time
 import traceback
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.rehearsal.check import Check
@@ -25,7 +25,7 @@ _EXAMPLES = 4  # violations that are printed for each step and kind
 
 @dataclass
 class Plan:
-    """What to rehearse. The seed chooses whatever is left open."""
+    """The features and steps of a rehearsal. The seed chooses whatever is left open."""
 
     seed: int
     features: Sequence[str] = ()
@@ -37,6 +37,14 @@ class Plan:
     keep_going: bool = False
     commit: str = ""
     previous: str = PREVIOUS_RELEASE
+
+
+@dataclass
+class Result:
+    """The steps that ran, with ``!`` after the interrupted ones, and their violations."""
+
+    steps: list[str] = field(default_factory=list)
+    violations: list[tuple[str, Violation]] = field(default_factory=list)
 
 
 def choose_features(plan: Plan) -> dict[str, str]:
@@ -81,8 +89,8 @@ def _choose_steps(plan: Plan, site: Site) -> Iterator[str]:
         yield f"{name}!" if chance.random() < _INTERRUPTED_SHARE else name
 
 
-def rehearse(plan: Plan, directory: Path) -> list[tuple[str, Violation]]:
-    """Print a rehearsal's progress, and return its violations, each with its step."""
+def rehearse(plan: Plan, directory: Path) -> Result:
+    """Print a rehearsal's progress, and return its result."""
     homes = choose_features(plan)
     listed = ",".join(f"{name}={home}" if home else name for name, home in homes.items())
     print(f"Seed {plan.seed}: --features only,{listed}", flush=True)
@@ -93,7 +101,7 @@ def rehearse(plan: Plan, directory: Path) -> list[tuple[str, Violation]]:
     with site.cleanup:
         load = _set_up(site)
         try:
-            return list(_run_steps(plan, site, load))
+            return _run_steps(plan, site, load)
         finally:
             load.stop()
 
@@ -107,23 +115,28 @@ def _set_up(site: Site) -> Load:
     return Load([each for f in site.features.values() for each in f.applications(site)])
 
 
-def _run_steps(plan: Plan, site: Site, load: Load) -> Iterator[tuple[str, Violation]]:
+def _run_steps(plan: Plan, site: Site, load: Load) -> Result:
+    result = Result()
     check = Check(site)
     steps = plan.steps or itertools.islice(_choose_steps(plan, site), plan.length)
     for entry in itertools.chain(["set-up"], steps):
         name = entry.removesuffix("!")
         site.is_interruption_due = entry != name
+        site.was_interrupted = False
         started = time.monotonic()
         can_go_on = _attempt(site, load.start)
         if can_go_on and name != "set-up":
             assert STEPS[name].fits(site), f"{name} does not fit this site"
             _attempt(site, functools.partial(STEPS[name].run, site, load))
+        label = f"{name}!" if site.was_interrupted else name
         can_go_on = can_go_on and _attempt(site, lambda: _settle(site, load))
         violations = check.after(name) if can_go_on else check.during(name)
-        _print(entry, time.monotonic() - started, violations)
-        yield from ((entry, each) for each in violations)
+        _print(label, time.monotonic() - started, violations)
+        result.steps.append(label)
+        result.violations += [(label, each) for each in violations]
         if not can_go_on or (violations and not plan.keep_going):
-            return
+            break
+    return result
 
 
 def _settle(site: Site, load: Load) -> None:
@@ -138,7 +151,7 @@ def _attempt(site: Site, action: Callable[[], None]) -> bool:
     """Return whether an action succeeds, and note a violation if not."""
     try:
         action()
-    except Exception as error:
+    except Exception as error:  # steps fail in many ways, and the check must still follow
         frames = " > ".join(each.name for each in traceback.extract_tb(error.__traceback__)[1:5])
         site.violations.append(Violation("step", f"{frames}: {type(error).__name__}: {error}"))
         return False

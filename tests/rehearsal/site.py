@@ -11,7 +11,7 @@ import ssl
 import subprocess
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -49,6 +49,8 @@ class Broker(NamedTuple):
     id: int
     address: Address
     public: Address
+    replication: Address | None = None
+    """The inter-broker listener, if the admin can log in there."""
 
 
 class Violation(NamedTuple):
@@ -101,6 +103,8 @@ class Site(ABC):
         self.trusted = directory / "trusted.pem"  # the CAs that clients trust
         self.violations: list[Violation] = []  # seen while the current step runs
         self.is_interruption_due = False
+        self.was_interrupted = False
+        self.damaged_file: Path | None = None  # the segment that a step has damaged on purpose
 
     @abstractmethod
     def create(self) -> None:
@@ -190,6 +194,7 @@ class Site(ABC):
                 first.wait(self.random.uniform(1, 5))
             except subprocess.TimeoutExpired:
                 first.send_signal(signal.SIGINT)
+                self.was_interrupted = True
             finish(first)
         return output_of(finish(self.program.launch(shlex.split(line))))
 
@@ -224,11 +229,12 @@ class Site(ABC):
             settings |= feature.file_settings(self)
         return settings
 
-    def configure(self) -> None:
+    def configure(self, skipped: "Collection[Feature]" = ()) -> None:
         """Set all that ``kavka copy`` omits: passwords, and broker, console and group settings."""
         for feature in self.features.values():
-            feature.welcome(self, self.brokers)
-            feature.configure(self)
+            if feature not in skipped:
+                feature.welcome(self, self.brokers)
+                feature.configure(self)
 
     def grant(self) -> None:
         """Set the ACLs and quotas."""
@@ -248,15 +254,19 @@ class Site(ABC):
     # -- views from the outside -----------------------------------------------------------------
 
     def listeners_of(self, broker: Broker) -> dict[str, Address]:
-        """Return a broker's listeners for clients."""
+        """Return a broker's listeners, including the one for other brokers."""
         addresses = {self.listener: broker.address, PUBLIC: broker.public}
-        return {each: addresses[each] for each in self.listeners}
+        listeners = {each: addresses[each] for each in self.listeners}
+        if broker.replication:
+            listeners["REPLICATION"] = broker.replication
+        return listeners
 
-    def endpoints(self) -> Iterator[tuple[str, Address]]:
-        """Yield a description and the address of every listener of every broker."""
+    def endpoints(self, only: Collection[str] | None = None) -> Iterator[tuple[str, Address]]:
+        """Yield a description and the address of every broker's listeners, or ``only`` of some."""
         for broker in self.brokers:
             for listener, address in self.listeners_of(broker).items():
-                yield f"{listener} of broker {broker.id}", address
+                if only is None or listener in only:
+                    yield f"{listener} of broker {broker.id}", address
 
     def _tls(self) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

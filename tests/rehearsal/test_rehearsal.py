@@ -9,6 +9,7 @@ import pytest
 from tests.manual.blocks import ROOT, anchors
 from tests.rehearsal.allowed import ALLOWED
 from tests.rehearsal.rehearsal import Plan, rehearse
+from tests.rehearsal.step import by_hand
 from tests.rehearsal.steps import STEPS
 from tests.rehearsal.steps.kafka import NOT_IN_KAFKA_2_3
 from tests.support.zookeeper import needs_zookeeper
@@ -23,6 +24,7 @@ EVERY_STEP = {
         4, ["all", *(f"no-{each}" for each in NOT_IN_KAFKA_2_3)], ["hand-to-kafka-and-take-over"]
     ),
 }
+BY_HAND_ONLY = {"upgrade", *(name for name, each in STEPS.items() if by_hand in each.conditions)}
 
 
 def test_steps_and_exceptions_name_existing_sections_of_the_manual() -> None:
@@ -34,14 +36,22 @@ def test_steps_and_exceptions_name_existing_sections_of_the_manual() -> None:
 def test_a_machine_joins_a_cluster_in_use(tmp_path: Path) -> None:
     features = "only security barred-user=command encryption=cluster old-records=topic transactions"
     features += " quotas=users emptied classic-groups"
-    assert not rehearse(Plan(1, features.split(), ["add-machine"]), tmp_path)
+    result = rehearse(Plan(1, features.split(), ["add-machine"]), tmp_path)
+    assert not result.violations
+    assert result.steps == ["set-up", "add-machine"]
 
 
 @pytest.mark.long
 @pytest.mark.java
 @pytest.mark.parametrize("site", EVERY_STEP)
 def test_every_procedure_works_with_every_feature(site: str, tmp_path: Path) -> None:
-    assert not rehearse(EVERY_STEP[site], tmp_path)
+    plan = EVERY_STEP[site]
+    result = rehearse(plan, tmp_path)
+    assert not result.violations
+    ran = {each.removesuffix("!") for each in result.steps}
+    assert ran >= set(plan.steps)
+    if site == "instance":
+        assert ran >= STEPS.keys() - BY_HAND_ONLY
 
 
 @pytest.mark.long
@@ -49,4 +59,4 @@ def test_every_procedure_works_with_every_feature(site: str, tmp_path: Path) -> 
 @pytest.mark.parametrize("number", range(10))
 def test_the_features_and_procedures_of_a_seed_work(number: int, tmp_path: Path) -> None:
     seed = number if os.environ.get("CI") else random.randrange(10**6)
-    assert not rehearse(Plan(seed), tmp_path)
+    assert not rehearse(Plan(seed), tmp_path).violations

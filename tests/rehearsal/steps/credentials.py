@@ -1,14 +1,26 @@
 """Procedures that rotate keys, passwords and certificates."""
 
+import base64
 import shutil
 import subprocess
 import time
 
+from kavka.storage.encryption.batches import key_id_of
+from kavka.storage.encryption.keys import Key
 from tests.rehearsal.features import other_certificates
-from tests.rehearsal.site import eventually
+from tests.rehearsal.site import Site, eventually
 from tests.rehearsal.step import by_hand, has, step
 
 _RELOAD_SECONDS = 10  # "Brokers load replaced files within about six seconds"
+
+
+def _assert_key_in_use(site: Site, key: Key) -> None:
+    """Assert that every replica of the busy topic encrypts its latest segment with ``key``."""
+    replicas = [path for disk in site.log_dirs for path in disk.rglob("orders-[0-9]")]
+    assert replicas, "no disk has the topic orders"
+    for replica in replicas:
+        latest = max(replica.glob("*.log"))
+        assert key_id_of(latest.read_bytes()) == key.id, f"{latest} does not use the new key"
 
 
 @step("encryption.md#rotate-the-key", has("encryption"))
@@ -18,6 +30,8 @@ def rotate_key(site, load):
     location = {"log.encryption.key.location": encryption.key_file(site)}
     for broker in site.brokers:
         site.alter(f"--broker {broker.id}", location)
+    new_key = Key(base64.b64decode(encryption.keys[-1]))
+    eventually(lambda: _assert_key_in_use(site, new_key))
 
 
 @step("encryption.md#re-encrypt-existing-records", by_hand, has("encryption"))

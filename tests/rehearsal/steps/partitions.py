@@ -39,6 +39,7 @@ def execute(site: Site, partitions: list[dict]) -> None:
         if site.take_interruption():
             site.kavka(f"reassign --execute {option} {throttle}")
             site.kavka(f"reassign --cancel {option}")
+            site.was_interrupted = True
             site.await_in_sync()
         site.kavka(f"reassign --execute {option} {throttle}")
         site.lengthy(f"reassign verify {option} --wait {site.connection()}")
@@ -59,6 +60,11 @@ def move_all_to(site: Site, broker_ids: list[int]) -> None:
 def spread(site: Site) -> None:
     with throttled(site) as throttle:
         site.lengthy(f"cluster spread {throttle} {site.connection()}")
+    unused = {each.id for each in site.brokers}
+    for (topic, _), replicas in site.assignment().items():
+        if topic in site.topics:  # internal topics may spread by themselves
+            unused -= set(replicas)
+    assert not unused, f"the spread moved nothing to the brokers {sorted(unused)}"
 
 
 def replicate_all(site: Site) -> None:

@@ -7,6 +7,7 @@ import tempfile
 from pathlib import Path
 
 from tests.rehearsal.cluster import Cluster, wipe
+from tests.rehearsal.feature import Feature
 from tests.rehearsal.site import Site, eventually
 from tests.rehearsal.step import by_hand, replicated, step
 
@@ -115,12 +116,20 @@ def _recover(site: Cluster) -> list[str]:
     return re.findall(r"kavka (configs alter --(?:broker|entity-type brokers) .*)", printed[-1])
 
 
+def _surviving(site: Cluster) -> list[Feature]:
+    """Return the features that must outlast a recovery without being set again."""
+    if any(each.program is not site.program for each in site.machines):
+        return []  # releases before 0.8.0 save no rules
+    return [each for each in site.features.values() if each.survives_recovery]
+
+
 def _lift_safeguards(site: Cluster, undo_commands: list[str]) -> None:
     configs = {each.name: site.config_of(each) for each in site.topics.values()}
     if "schemas" in site.features:
         configs["_schemas"] = {}
+    kept = {key for feature in _surviving(site) for key in feature.topic_rules}
     for name, config in configs.items():
-        site.alter(f"--topic {name}", config)
+        site.alter(f"--topic {name}", {key: config[key] for key in config if key not in kept})
         inherited = ",".join(each for each in _DELETING_CONFIGS if each not in config)
         site.kavka(f"configs alter --topic {name} --delete-config {inherited}")
     for line in undo_commands:
@@ -133,7 +142,7 @@ def recover_lost_zookeeper(site, load):
     undo_commands = _recover(site)
     site.create_first_users()
     site.start(*site.machines)
-    site.configure()
+    site.configure(skipped=_surviving(site))
     site.grant()
     _lift_safeguards(site, undo_commands)
 
@@ -161,7 +170,8 @@ def repair_damage(site, load):
     first_segments = [
         path for disk in site.log_dirs for path in disk.rglob(f"archive-0/{0:020}.log")
     ]
-    with site.random.choice(sorted(first_segments)).open("r+b") as segment:
+    site.damaged_file = site.random.choice(sorted(first_segments))
+    with site.damaged_file.open("r+b") as segment:
         segment.seek(10_000)
         segment.write(b"damage")
     # The command fails if it ends before the repair.
