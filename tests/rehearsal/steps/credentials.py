@@ -38,6 +38,8 @@ def rotate_key(site, load):
 def retire_key(site, load):
     rotate_key(site, load)
     encryption = site.features["encryption"]
+    if site.is_interruption_due:  # the kill comes here, as kavka encrypt needs a clean shutdown
+        site.restart()
     for machine in site.rolling():
         for disk in machine.disks:
             site.local(f"encrypt --encryption-keys {encryption.key_file(site)} {disk}")
