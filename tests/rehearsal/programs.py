@@ -8,14 +8,12 @@ from pathlib import Path
 from typing import IO
 
 from tests import java
-from tests.support import cli
+from tests.support import cli, releases
 from tests.support.fork_server import Forked, fork_broker, run_command
 from tests.support.kafka_process import installed_zookeeper
 
-PREVIOUS_RELEASE = "021d9703"
+PREVIOUS_RELEASE = releases.COMMITS["0.7.0"]
 COMMAND_TIMEOUT = 400  # seconds
-
-_SOURCE = ("kavka", "broker", "config", "management", "protocol", "replication", "storage")
 
 
 class Kavka:
@@ -28,12 +26,7 @@ class Kavka:
     @classmethod
     def of_commit(cls, commit: str, directory: Path) -> "Kavka":
         """Unpack a commit's source below ``directory``, and return its command."""
-        source = directory / f"kavka-{commit}"
-        source.mkdir(exist_ok=True)
-        checkout = Path(__file__).parents[2]
-        archive = subprocess.check_output(["git", "archive", commit, *_SOURCE], cwd=checkout)
-        subprocess.run(["tar", "-x"], input=archive, cwd=source, check=True)
-        return cls(source)
+        return cls(releases.unpack(commit, directory))
 
     def launch(self, line: list[str], out=subprocess.PIPE) -> subprocess.Popen[str]:
         return subprocess.Popen(
