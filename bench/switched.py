@@ -22,7 +22,7 @@ from kavka.broker.network.reader import RequestReader
 from kavka.broker.network.writer import ResponseWriter
 from kavka.broker.produce import fast_path
 from kavka.broker.produce.fast_path import ProduceFastPath
-from kavka.replication.replica_manager import ReplicaManager
+from kavka.replication.replicas.replica_manager import ReplicaManager
 
 _COUNTS: Final = re.compile(r"^[\w.]*(traffic|counter|_is_measured)\b")
 

@@ -27,17 +27,17 @@ from kavka.replication.controller.channels import BrokerChannel, LocalChannel
 from kavka.replication.controller.controller import Controller
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.controller.producer_ids import ProducerIds
-from kavka.replication.controller_inbox import (
+from kavka.replication.inbox.controller_inbox import (
     ConfigLoadingChannel,
     DeletionSyncChannel,
     FencingChannel,
     LoopbackChannel,
 )
-from kavka.replication.copied_logs import CopiedLogs
 from kavka.replication.metadata import MetadataCache
+from kavka.replication.partitions.purgatory import Purgatory
 from kavka.replication.pinned_counts import PinnedCounts
-from kavka.replication.purgatory import Purgatory
-from kavka.replication.replica_manager import ReplicaManager
+from kavka.replication.replicas.replica_manager import ReplicaManager
+from kavka.replication.stale_disks.copied_logs import CopiedLogs
 from kavka.replication.store.base import MetadataStore, StoreError
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.stored_metadata import read_topic_nodes
@@ -52,8 +52,8 @@ if TYPE_CHECKING:
     from kavka.broker.cluster.peers import Peers
     from kavka.broker.world import World
     from kavka.config.broker import BrokerConfig
-    from kavka.replication.rollback import RollbackGuard
-    from kavka.replication.store_monitor import StoreMonitor
+    from kavka.replication.stale_disks.rollback import RollbackGuard
+    from kavka.replication.store.monitor import StoreMonitor
     from kavka.storage.directories.log_directory import LogDirectory
 
 log = get_logger("kavka.server")
@@ -228,7 +228,7 @@ class Assembly:
         if self.config.embedded:
             return None, None
         from kavka.broker.cluster.zookeeper import store_monitor
-        from kavka.replication.rollback import RollbackGuard
+        from kavka.replication.stale_disks.rollback import RollbackGuard
 
         monitor, directories = store_monitor(self.config, store), logs.directories
         reopen = partial(self.world.open_store, self.config, directories[0].path, self.clock)

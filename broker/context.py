@@ -15,7 +15,7 @@ from kavka.broker.requests.dispatch import Dispatcher, client_versions, features
 from kavka.broker.statistics.counters import ApiCounter
 from kavka.broker.transactions.verification import TransactionVerifier
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC
-from kavka.replication import registration
+from kavka.replication.membership import registration
 from kavka.runtime.supervision import start_restarting
 
 if TYPE_CHECKING:
@@ -45,11 +45,11 @@ if TYPE_CHECKING:
     from kavka.replication.controller.override_store import OverrideStore
     from kavka.replication.controller.producer_ids import ProducerIds
     from kavka.replication.metadata import MetadataCache
-    from kavka.replication.replica_manager import ReplicaManager
-    from kavka.replication.rollback import RollbackGuard
+    from kavka.replication.replicas.replica_manager import ReplicaManager
+    from kavka.replication.stale_disks.rollback import RollbackGuard
     from kavka.replication.store.base import MetadataStore
-    from kavka.replication.store_mirror import StoreMirror
-    from kavka.replication.store_monitor import StoreMonitor
+    from kavka.replication.store.mirror import StoreMirror
+    from kavka.replication.store.monitor import StoreMonitor
     from kavka.runtime.clock import Clock
     from kavka.storage.directories.capacity_guard import CapacityGuard
     from kavka.storage.fs import FileSystem

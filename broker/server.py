@@ -26,7 +26,7 @@ from kavka.broker.world import World
 from kavka.config.dynamic import with_undo_advice
 from kavka.config.option import ConfigError
 from kavka.config.volumes import main_directory
-from kavka.replication.registration import RegistrationError
+from kavka.replication.membership.registration import RegistrationError
 from kavka.replication.store.base import StoreError
 from kavka.runtime import log_format, platform
 from kavka.runtime.clock import SystemClock

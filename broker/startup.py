@@ -26,9 +26,9 @@ from kavka.broker.context import Broker
 from kavka.broker.inheritance.service import InheritedSettings
 from kavka.config.volumes import STORE_FILE, main_directory, store_directories
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC
-from kavka.replication import registration
 from kavka.replication.controller.override_store import OverrideStore
-from kavka.replication.controller_inbox import DeletionSyncChannel
+from kavka.replication.inbox.controller_inbox import DeletionSyncChannel
+from kavka.replication.membership import registration
 from kavka.replication.store.base import MetadataStore
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.runtime.loggers import get_logger
@@ -95,7 +95,7 @@ class Startup:
                 self._config, self._world.disk, SessionRetryingStore(store), wait=self._has_new_disk
             )
         if not self._config.embedded:
-            from kavka.replication.rollback import require_current
+            from kavka.replication.stale_disks.rollback import require_current
 
             await require_current(store, logs.directories)
         await registration.prepare_store(store)
@@ -140,9 +140,9 @@ class Startup:
     ) -> None:
         """Register the broker, wait for the controller's metadata, and accept clients."""
         from kavka.broker.cluster.recovery.saved_rules import RuleSaver
-        from kavka.replication.disk_history import DiskHistory
-        from kavka.replication.lost_heads import LostHeads
-        from kavka.replication.stray_logs import reconcile_logs
+        from kavka.replication.membership.lost_heads import LostHeads
+        from kavka.replication.stale_disks.disk_history import DiskHistory
+        from kavka.replication.stale_disks.stray_logs import reconcile_logs
 
         directories = broker.logs.directories
         history = DiskHistory(broker.store, broker.node_id, directories)
@@ -189,7 +189,7 @@ async def _start_new_leader_epochs(broker: Broker) -> None:
     partition tell the new records from the lost records.
     """
     if any(each.topic_partition.topic == SHARE_GROUP_STATE_TOPIC for each in broker.logs):
-        from kavka.replication.unclean_start import leave_isrs
+        from kavka.replication.stale_disks.unclean_start import leave_isrs
 
         await leave_isrs(broker.store, broker.node_id, broker.logs.directories.loss)
 

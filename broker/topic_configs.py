@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from kavka.protocol.topics import TopicPartition
     from kavka.replication.controller.override_store import OverrideStore
     from kavka.replication.metadata import MetadataCache
-    from kavka.replication.replica_manager import ReplicaManager
+    from kavka.replication.replicas.replica_manager import ReplicaManager
     from kavka.replication.znodes import TopicNode
     from kavka.storage.log.log import Log
 

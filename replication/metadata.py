@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
-from kavka.replication.isr import isr_without_elr
+from kavka.replication.partitions.isr import isr_without_elr
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.signal import Signal
 
 if TYPE_CHECKING:
     from kavka.protocol.messages.k06_update_metadata import UpdateMetadataRequest
-    from kavka.replication.partition import Partition
+    from kavka.replication.partitions.partition import Partition
 
 logger = get_logger("kavka.metadata")
 

@@ -4,7 +4,7 @@ from contextlib import suppress
 
 from kavka.replication import znodes
 from kavka.replication.controller.request_batch import SECURITY_PROTOCOL_IDS
-from kavka.replication.eviction import read_member
+from kavka.replication.membership.eviction import read_member
 from kavka.replication.metadata import (
     BrokerEndpoint,
     BrokerInfo,

@@ -13,7 +13,7 @@ from typing import Any, Final, Literal, NamedTuple
 from kavka.config.listeners import Endpoint
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
-from kavka.replication.isr import isr_without_elr
+from kavka.replication.partitions.isr import isr_without_elr
 from kavka.replication.store.base import StoreError
 
 CLUSTER_ID: Final = "/cluster/id"

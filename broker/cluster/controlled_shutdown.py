@@ -11,8 +11,8 @@ from kavka.protocol.messages.k07_controlled_shutdown import (
     ControlledShutdownResponse,
 )
 from kavka.protocol.topics import TopicPartition
-from kavka.replication import known_brokers
 from kavka.replication.controller.network_channel import newest_versions
+from kavka.replication.membership import known_brokers
 from kavka.replication.store.base import SessionEvent, StoreError
 from kavka.runtime.loggers import get_logger
 from kavka.wire_client import BrokerUnavailable
@@ -21,9 +21,9 @@ if TYPE_CHECKING:
     from kavka.broker.cluster.peers import Peers
     from kavka.config.broker import BrokerConfig
     from kavka.replication.controller.controller import Controller
-    from kavka.replication.controller_inbox import FencingChannel
+    from kavka.replication.inbox.controller_inbox import FencingChannel
     from kavka.replication.metadata import MetadataCache
-    from kavka.replication.replica_manager import ReplicaManager
+    from kavka.replication.replicas.replica_manager import ReplicaManager
     from kavka.replication.store.base import MetadataStore
 
 log = get_logger("kavka.cluster")

@@ -4,7 +4,7 @@ Every broker sends heartbeats to each of the others. When a process ends, its ke
 connection and refuses the next one. When a host loses power or its network, or a process hangs, the
 heartbeats get no response. In both cases the broker *challenges* the other one: it requests a sign
 of life through ZooKeeper. If none comes, there or on the connection, it *evicts* that broker by
-deleting its registration; see ``replication/eviction.py``.
+deleting its registration; see ``replication/membership/eviction.py``.
 
 A refusal is strong evidence, and gets a short grace period. A silent broker may only be slow. It is
 challenged after half of ``fast.failover.timeout.ms``, and has the other half to respond.
@@ -17,8 +17,9 @@ from typing import TYPE_CHECKING, Final
 
 from kavka.broker.cluster.heartbeat import Heartbeat, is_refusal
 from kavka.protocol.errors import MalformedFrame
-from kavka.replication import eviction, znodes
-from kavka.replication.eviction import Member, Verdict
+from kavka.replication import znodes
+from kavka.replication.membership import eviction
+from kavka.replication.membership.eviction import Member, Verdict
 from kavka.replication.store.base import SessionEvent, StoreError
 from kavka.replication.store.zookeeper import ZooKeeperStore
 from kavka.runtime.backoff import backoff

@@ -23,8 +23,9 @@ from kavka.protocol.messages.k30007_describe_health import (
 )
 from kavka.protocol.move_planner import ReplicaMove, forecast
 from kavka.protocol.topics import FACTOR_SETTINGS, TopicPartition
-from kavka.replication import known_brokers, znodes
+from kavka.replication import znodes
 from kavka.replication.assignment import CandidateBroker
+from kavka.replication.membership import known_brokers
 from kavka.replication.store.base import (
     Create,
     MetadataStore,

@@ -3,7 +3,7 @@
 A broker that suspects this one of being dead sends it a *challenge* through ZooKeeper. If this
 broker does not respond, it is *evicted*: its registration is deleted. This module responds to
 challenges, and notices when this broker has been evicted although it is running.
-``replication/eviction.py`` describes the protocol.
+``replication/membership/eviction.py`` describes the protocol.
 """
 
 import asyncio
@@ -11,7 +11,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from kavka.replication import eviction, znodes
+from kavka.replication import znodes
+from kavka.replication.membership import eviction
 from kavka.replication.store.base import SessionExpired, StoreError, WatchEvent
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting

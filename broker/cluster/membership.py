@@ -23,9 +23,10 @@ from kavka.broker.cluster.failure_detector import FailureDetector
 from kavka.broker.cluster.isolation import Isolation
 from kavka.broker.cluster.liveness import Liveness
 from kavka.broker.cluster.metadata_catch_up import MetadataCatchUp
-from kavka.replication import registration, znodes
-from kavka.replication.controller_inbox import FencingChannel
-from kavka.replication.registration import RegistrationError
+from kavka.replication import znodes
+from kavka.replication.inbox.controller_inbox import FencingChannel
+from kavka.replication.membership import registration
+from kavka.replication.membership.registration import RegistrationError
 from kavka.replication.store.base import SessionEvent, StoreError
 from kavka.replication.store.retrying import across_sessions
 from kavka.runtime.loggers import get_logger
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
     from kavka.replication.controller.controller import Controller
     from kavka.replication.controller.override_store import OverrideStore
     from kavka.replication.metadata import MetadataCache
-    from kavka.replication.replica_manager import ReplicaManager
+    from kavka.replication.replicas.replica_manager import ReplicaManager
     from kavka.replication.store.base import MetadataStore
     from kavka.replication.znodes import Registration
     from kavka.runtime.clock import Clock

@@ -31,7 +31,7 @@ from kavka.wire_client import BrokerClient, BrokerUnavailable
 if TYPE_CHECKING:
     from kavka.broker.cluster.peers import Peers
     from kavka.replication.metadata import MetadataCache
-    from kavka.replication.replica_manager import ReplicaManager
+    from kavka.replication.replicas.replica_manager import ReplicaManager
     from kavka.replication.store.base import MetadataStore
 
 log = get_logger("kavka.cluster")

@@ -5,10 +5,10 @@ from typing import TYPE_CHECKING
 
 from kavka.replication.fetching.absence import Absences
 from kavka.replication.fetching.manager import FetcherManager
-from kavka.replication.isr_writer import StoreIsrWriter
+from kavka.replication.partitions.throttling import ReplicationThrottle
 from kavka.replication.repair.repairer import Repairer
-from kavka.replication.store_monitor import StoreMonitor
-from kavka.replication.throttling import ReplicationThrottle
+from kavka.replication.replicas.isr_writer import StoreIsrWriter
+from kavka.replication.store.monitor import StoreMonitor
 from kavka.runtime.supervision import start_restarting
 from kavka.wire_client import BrokerAddress, BrokerClient, BrokerUnavailable
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
     from kavka.protocol.topics import TopicPartition
     from kavka.replication.metadata import MetadataCache
-    from kavka.replication.replica_manager import ReplicaManager
+    from kavka.replication.replicas.replica_manager import ReplicaManager
     from kavka.replication.store.base import MetadataStore
     from kavka.runtime.clock import Clock
     from kavka.storage.fs import FileSystem

@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING
 from kavka.config.option import ConfigError
 from kavka.replication.store.base import MetadataStore
 from kavka.replication.store.ensemble import EnsembleCheck
+from kavka.replication.store.monitor import StoreMonitor
 from kavka.replication.store.zookeeper import ZooKeeperStore, parse_connect
 from kavka.replication.store.zookeeper_client import ZooKeeperSettings
-from kavka.replication.store_monitor import StoreMonitor
 
 if TYPE_CHECKING:
     from ssl import SSLContext

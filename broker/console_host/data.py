@@ -79,7 +79,7 @@ async def read(store: MetadataStore, kind: str, names: list[str] | None) -> list
 def keep_copy(broker: "Broker") -> None:
     """Start keeping an in-memory copy of the management entries, unless there is one."""
     if broker.management_mirror is None:
-        from kavka.replication.store_mirror import StoreMirror
+        from kavka.replication.store.mirror import StoreMirror
 
         broker.management_mirror = StoreMirror(broker.store, MANAGEMENT)
 

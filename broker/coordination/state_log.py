@@ -14,7 +14,7 @@ from kavka.storage.log.damage import damage_in
 from kavka.storage.log.verification import confirm, screen_slice
 
 if TYPE_CHECKING:
-    from kavka.replication.replica_manager import ReplicaManager
+    from kavka.replication.replicas.replica_manager import ReplicaManager
     from kavka.storage.log.fetch_slice import FetchSlice
 
 _COORDINATOR_ERRORS: Final = {

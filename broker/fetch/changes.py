@@ -8,8 +8,8 @@ none has done that for :data:`FULL_READ_SECONDS`.
 
 from typing import Final, Generic, TypeVar
 
-from kavka.replication.partition import Partition
-from kavka.replication.purgatory import KeyGroup, Purgatory
+from kavka.replication.partitions.partition import Partition
+from kavka.replication.partitions.purgatory import KeyGroup, Purgatory
 
 FULL_READ_SECONDS: Final = 0.25
 

@@ -20,8 +20,8 @@ from kavka.broker.requests.request import Pending, Request
 from kavka.config.limits import DELAYED_FETCH_PARTITIONS_MAX
 from kavka.protocol import headers
 from kavka.protocol.messages.k01_fetch import FetchRequest
-from kavka.replication.partition import NO_EPOCH, Partition
-from kavka.replication.purgatory import DelayedOperation
+from kavka.replication.partitions.partition import NO_EPOCH, Partition
+from kavka.replication.partitions.purgatory import DelayedOperation
 
 _CACHED_READS_MAX: Final = 8  # with more partitions, a fetch rereads them on expiry
 TRACKED_PARTITIONS_MIN: Final = _CACHED_READS_MAX + 1  # fewer are read as quickly as tracked

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from kavka.broker.fetch.sessions import FetchPartition
     from kavka.broker.network.connection import Connection
-    from kavka.replication.partition import Partition
-    from kavka.replication.purgatory import DelayedOperation, Purgatory
-    from kavka.replication.throttling import ReplicationThrottle
+    from kavka.replication.partitions.partition import Partition
+    from kavka.replication.partitions.purgatory import DelayedOperation, Purgatory
+    from kavka.replication.partitions.throttling import ReplicationThrottle
     from kavka.storage.log.log import Log
 
 

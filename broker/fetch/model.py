@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 from kavka.broker.fetch.sessions import FetchPartition
 from kavka.broker.requests.request import RequestServices
 from kavka.broker.security.authorization import AuthorizerProvider
-from kavka.replication.partition import Partition
+from kavka.replication.partitions.partition import Partition
 
 if TYPE_CHECKING:
     from kavka.broker.fetch.followers import FollowerFetches
@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from kavka.broker.requests.request import Part, Request
     from kavka.protocol.schema import Buffer
     from kavka.replication.metadata import MetadataCache
-    from kavka.replication.purgatory import Purgatory
-    from kavka.replication.replica_manager import ReplicaManager
+    from kavka.replication.partitions.purgatory import Purgatory
+    from kavka.replication.replicas.replica_manager import ReplicaManager
     from kavka.storage.log.fetch_slice import FetchSlice
     from kavka.storage.log.txn_index import AbortedTxn
     from kavka.storage.manager import LogManager

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
-from kavka.replication.partition import Partition
+from kavka.replication.partitions.partition import Partition
 
 if TYPE_CHECKING:
     from kavka.replication.metadata import BrokerInfo

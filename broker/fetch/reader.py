@@ -34,7 +34,7 @@ from kavka.protocol.records.batch import (
     read_header,
 )
 from kavka.replication.fetching.deletions import encode_bounds
-from kavka.replication.partition import (
+from kavka.replication.partitions.partition import (
     CONSUMER_REPLICA_ID,
     DEBUGGING_REPLICA_ID,
     NO_EPOCH,

@@ -19,7 +19,7 @@ from kavka.storage.log.fetch_slice import FetchSlice
 
 if TYPE_CHECKING:
     from kavka.replication.metadata import MetadataCache
-    from kavka.replication.partition import Partition
+    from kavka.replication.partitions.partition import Partition
 
 FETCH: Final = 1  # the API key
 

@@ -59,7 +59,7 @@ if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
     from kavka.config.group import GroupConfig
     from kavka.replication.metadata import MetadataCache
-    from kavka.replication.replica_manager import ReplicaManager
+    from kavka.replication.replicas.replica_manager import ReplicaManager
 
 log = get_logger("kavka.groups")
 

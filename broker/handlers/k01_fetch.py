@@ -43,7 +43,7 @@ from kavka.config.limits import (
 from kavka.protocol import codec
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k01_fetch import FetchRequest
-from kavka.replication.partition import CONSUMER_REPLICA_ID, DEBUGGING_REPLICA_ID
+from kavka.replication.partitions.partition import CONSUMER_REPLICA_ID, DEBUGGING_REPLICA_ID
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker

@@ -32,7 +32,11 @@ from kavka.protocol.messages.k02_list_offsets import (
     ListOffsetsResponse,
     ListOffsetsTopicResponse,
 )
-from kavka.replication.partition import CONSUMER_REPLICA_ID, DEBUGGING_REPLICA_ID, Partition
+from kavka.replication.partitions.partition import (
+    CONSUMER_REPLICA_ID,
+    DEBUGGING_REPLICA_ID,
+    Partition,
+)
 from kavka.storage.log.log import Log
 from kavka.storage.log.queries import legacy_offsets_before
 from kavka.storage.log.time_search import (

@@ -31,8 +31,8 @@ from kavka.protocol.messages.k21_delete_records import (
 )
 from kavka.protocol.topics import INTERNAL_TOPICS
 from kavka.replication.metadata import MetadataCache
-from kavka.replication.partition import Partition
-from kavka.replication.purgatory import DelayedOperation
+from kavka.replication.partitions.partition import Partition
+from kavka.replication.partitions.purgatory import DelayedOperation
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker

@@ -28,7 +28,7 @@ from kavka.protocol.messages.k23_offset_for_leader_epoch import (
     OffsetForLeaderEpochResponse,
     OffsetForLeaderTopicResult,
 )
-from kavka.replication.partition import DEBUGGING_REPLICA_ID
+from kavka.replication.partitions.partition import DEBUGGING_REPLICA_ID
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.requests.request import Request
     from kavka.broker.statistics.counters import ApiCounter
-    from kavka.replication.partition import Partition
+    from kavka.replication.partitions.partition import Partition
 
 _MICROSECONDS: Final = 1_000_000
 

@@ -36,7 +36,7 @@ from kavka.protocol.records.compression import ZSTD
 from kavka.protocol.records.control import ControlType, read_end_txn_marker
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import INTERNAL_TOPICS
-from kavka.replication.partition import ACKS_ALL, Partition
+from kavka.replication.partitions.partition import ACKS_ALL, Partition
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker

@@ -16,8 +16,8 @@ from kavka.broker.share.fetch.sessions import FINAL_EPOCH, INITIAL_EPOCH
 from kavka.config.limits import FETCH_BYTES_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k78_share_fetch import ShareFetchRequest, ShareFetchResponse
-from kavka.replication.partition import CONSUMER_REPLICA_ID
-from kavka.replication.purgatory import DelayedOperation
+from kavka.replication.partitions.partition import CONSUMER_REPLICA_ID
+from kavka.replication.partitions.purgatory import DelayedOperation
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker

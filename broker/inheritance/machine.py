@@ -15,7 +15,7 @@ from kavka.config.broker import BrokerConfig
 from kavka.config.listeners import LISTENER_SETTINGS, entries_by_name
 from kavka.config.options import SECURITY_PREFIXES
 from kavka.config.volumes import SIBLINGS_DIRECTORY, is_uploaded
-from kavka.replication.rollback import stored_cluster_id
+from kavka.replication.stale_disks.rollback import stored_cluster_id
 from kavka.replication.store.base import MetadataStore
 from kavka.runtime.loggers import get_logger
 from kavka.storage.directories.meta import LogDirectoryError, Meta, read_meta

@@ -16,7 +16,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.config.flavours import Flavour, flavour_of
-from kavka.replication.rate import DEFAULT_SAMPLE_SECONDS, DEFAULT_SAMPLES, Rate
+from kavka.replication.partitions.rate import DEFAULT_SAMPLE_SECONDS, DEFAULT_SAMPLES, Rate
 from kavka.runtime import platform
 from kavka.runtime.loggers import get_logger
 

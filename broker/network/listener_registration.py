@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final, Protocol
 from kavka.broker.network.listeners import ListenError
 from kavka.broker.network.socket_server import UnsupportedProtocol
 from kavka.config.option import ConfigError
-from kavka.replication import registration
-from kavka.replication.registration import RegistrationError
+from kavka.replication.membership import registration
+from kavka.replication.membership.registration import RegistrationError
 from kavka.replication.store.base import StoreError
 from kavka.replication.znodes import Registration
 from kavka.runtime import resolver

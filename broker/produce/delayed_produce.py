@@ -4,8 +4,8 @@ from collections.abc import Callable, Hashable, Sequence
 
 from kavka.broker.produce.write import Write
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.replication.partition import ACKS_ALL
-from kavka.replication.purgatory import DelayedOperation
+from kavka.replication.partitions.partition import ACKS_ALL
+from kavka.replication.partitions.purgatory import DelayedOperation
 
 
 class DelayedProduce(DelayedOperation):

@@ -50,7 +50,7 @@ from kavka.protocol.records.batch import (
     stamp,
 )
 from kavka.protocol.records.record import INT64_MAX
-from kavka.replication.partition import Partition
+from kavka.replication.partitions.partition import Partition
 from kavka.storage.log.append import AppendFields
 
 if TYPE_CHECKING:

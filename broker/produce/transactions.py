@@ -12,7 +12,7 @@ from kavka.protocol.records.batch import HEADER_SIZE, TRANSACTIONAL_MASK, BatchH
 if TYPE_CHECKING:
     from kavka.broker.transactions.verification import TransactionVerifier
     from kavka.protocol.schema import Buffer
-    from kavka.replication.partition import Partition
+    from kavka.replication.partitions.partition import Partition
 
 FIRST_WITH_ABORTABLE: Final = 11
 FIRST_WITH_ADDING: Final = 12

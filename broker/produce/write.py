@@ -13,15 +13,15 @@ from kavka.protocol.messages.k00_produce import (
 from kavka.protocol.records.batch import BatchHeader, HeaderFields, named_header
 from kavka.protocol.records.record_checks import RecordsRejected
 from kavka.protocol.records.validate import NotAllowedInVersion, error_code_for_version
-from kavka.replication.partition import Partition
+from kavka.replication.partitions.partition import Partition
 from kavka.storage.log.append import AppendFields
 
 if TYPE_CHECKING:
     from kavka.broker.transactions.verification import TransactionVerifier
     from kavka.config.broker import BrokerConfig
     from kavka.replication.metadata import MetadataCache
-    from kavka.replication.purgatory import Purgatory
-    from kavka.replication.replica_manager import ReplicaManager
+    from kavka.replication.partitions.purgatory import Purgatory
+    from kavka.replication.replicas.replica_manager import ReplicaManager
 
 Batches = Sequence[tuple[BatchHeader, memoryview]]
 

@@ -16,7 +16,7 @@ from kavka.broker.quotas.entities import (
 from kavka.broker.quotas.shares import LimitShare
 from kavka.config.flavours import flavour_of
 from kavka.config.profiles import PUBLIC
-from kavka.replication.partition import DEBUGGING_REPLICA_ID
+from kavka.replication.partitions.partition import DEBUGGING_REPLICA_ID
 from kavka.runtime.loggers import get_logger
 
 if TYPE_CHECKING:

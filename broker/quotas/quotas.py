@@ -29,7 +29,7 @@ from kavka.broker.quotas.usage import QuotaWindow
 from kavka.broker.requests.request import THROTTLE_EXEMPT, Raw
 from kavka.protocol import codec, keys
 from kavka.protocol.headers import PRODUCE
-from kavka.replication.rate import Rate
+from kavka.replication.partitions.rate import Rate
 
 if TYPE_CHECKING:
     from kavka.broker.network.connection import Connection

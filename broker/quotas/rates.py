@@ -12,7 +12,7 @@ from typing import Final
 
 from kavka.broker.quotas.usage import QuotaWindow, UsageTable
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.replication.rate import Rate
+from kavka.replication.partitions.rate import Rate
 from kavka.replication.znodes import DEFAULT_ENTITY
 from kavka.runtime.clock import Clock
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Hashable
 from typing import Final, Generic, TypeVar
 
-from kavka.replication.rate import Rate
+from kavka.replication.partitions.rate import Rate
 
 EXPIRE_SECONDS: Final = 3600.0
 """The idle time after which an entry expires, as for Kafka's sensors."""

@@ -17,7 +17,7 @@ from kavka.runtime.supervision import start_logged
 
 if TYPE_CHECKING:
     from kavka.broker.requests.request import Response
-    from kavka.replication.purgatory import DelayedOperation, Purgatory
+    from kavka.replication.partitions.purgatory import DelayedOperation, Purgatory
 
 log = get_logger("kavka.dispatch")
 

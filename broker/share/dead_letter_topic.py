@@ -14,11 +14,11 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30015_append_dead_letters import AppendDeadLettersRequest
 from kavka.protocol.records.convert import convert_append
 from kavka.protocol.records.validate import validate
-from kavka.replication.partition import ACKS_ALL, Partition
+from kavka.replication.partitions.partition import ACKS_ALL, Partition
 
 if TYPE_CHECKING:
     from kavka.broker.requests.conversions import Conversions
-    from kavka.replication.replica_manager import ReplicaManager
+    from kavka.replication.replicas.replica_manager import ReplicaManager
 
 _PRODUCE_VERSION: Final = 13  # whose rules and errors apply
 

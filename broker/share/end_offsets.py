@@ -13,12 +13,12 @@ from kavka.protocol.messages.k02_list_offsets import (
     ListOffsetsTopic,
 )
 from kavka.protocol.topics import TopicPartition
-from kavka.replication.partition import CONSUMER_REPLICA_ID
+from kavka.replication.partitions.partition import CONSUMER_REPLICA_ID
 
 if TYPE_CHECKING:
     from kavka.broker.cluster.peers import Peers
     from kavka.replication.metadata import MetadataCache
-    from kavka.replication.replica_manager import ReplicaManager
+    from kavka.replication.replicas.replica_manager import ReplicaManager
 
 _LATEST: Final = -1
 _LIST_OFFSETS_VERSION: Final = 5

@@ -6,7 +6,7 @@ connections) are not counted twice.
 
 * :mod:`.counters`: requests, errors and latency per API; traffic per listener; GC pauses
 * :mod:`.machine`: load, memory and disk metrics of the host
-* :mod:`kavka.replication.partition`: bytes and messages per partition
+* :mod:`kavka.replication.partitions.partition`: bytes and messages per partition
 
 The private DescribeStatistics API reports these metrics. DescribeConnections lists the connected
 clients, and DescribeRebalances the reasons for group rebalances.

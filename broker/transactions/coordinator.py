@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     from kavka.broker.cluster.peers import Peers
     from kavka.config.broker import BrokerConfig
     from kavka.replication.metadata import MetadataCache
-    from kavka.replication.replica_manager import ReplicaManager
+    from kavka.replication.replicas.replica_manager import ReplicaManager
 
 log = get_logger("kavka.transactions")
 

@@ -10,7 +10,7 @@ from kavka.protocol.topics import GROUP_METADATA_TOPIC, TopicPartition
 from kavka.runtime.clock import Clock
 
 if TYPE_CHECKING:
-    from kavka.replication.replica_manager import ReplicaManager
+    from kavka.replication.replicas.replica_manager import ReplicaManager
 
 MarkerResults: TypeAlias = Mapping[TopicPartition, ErrorCode]
 

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
         AddPartitionsToTxnResponse,
     )
     from kavka.replication.metadata import MetadataCache
-    from kavka.replication.partition import Partition
+    from kavka.replication.partitions.partition import Partition
 
 VerificationResults: TypeAlias = dict[TopicPartition, ErrorCode]
 SendToBroker: TypeAlias = (

@@ -15,8 +15,8 @@ from typing import Final, NoReturn
 import click
 
 from kavka import __version__
-from kavka.cli import grammar, help_pages
 from kavka.cli.script_mode import is_script
+from kavka.cli.syntax import grammar, help_pages
 from kavka.config.option import ConfigError
 
 _PROGRAM = "kavka"
@@ -75,7 +75,7 @@ class _LazyGroup(click.Group):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if ctx.resilient_parsing:  # the shell asks for completions
-            from kavka.cli.completion import translate_unfinished
+            from kavka.cli.syntax.completion import translate_unfinished
 
             args = translate_unfinished(ctx, args)
         elif not is_script():
@@ -94,7 +94,7 @@ class _LazyGroup(click.Group):
         if name is None or command is None:
             return name, command, rest
         if ctx.resilient_parsing:
-            from kavka.cli.completion import with_completion
+            from kavka.cli.syntax.completion import with_completion
 
             return name, with_completion(command), rest
         _warn_of_repeated_options(command, rest)
@@ -152,7 +152,7 @@ def _run(
         message = f"{error.format_message().rstrip('.')} (see {where} --help)"
         # Some messages name a command already. Kafka's scripts show no examples.
         if command is cli and not is_script() and "kavka " not in error.message:
-            from kavka.cli.hints import search
+            from kavka.cli.syntax.hints import search
 
             gap = "\n  " if sys.stderr.isatty() else " | "  # programs expect one line
             for each in search(error.ctx or click.Context(cli), arguments, error.format_message()):

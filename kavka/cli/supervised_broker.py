@@ -12,8 +12,8 @@ import sys
 from contextlib import suppress
 
 from kavka.broker import server
-from kavka.cli import serving
-from kavka.cli.supervisor import HEARTBEAT_SECONDS
+from kavka.cli.machine import serving
+from kavka.cli.machine.supervisor import HEARTBEAT_SECONDS
 from kavka.config.broker import BrokerConfig
 from kavka.config.images import InitialTopic
 

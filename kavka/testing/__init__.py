@@ -25,12 +25,12 @@ from kavka.runtime import unpatched
 
 if TYPE_CHECKING:
     from kavka.protocol.errors import ErrorCode, KafkaError
-    from kavka.testing.base import SETTINGS
-    from kavka.testing.broker import Kavka
-    from kavka.testing.cluster import KavkaCluster
-    from kavka.testing.faults import Fault
+    from kavka.testing.fixtures.base import SETTINGS
+    from kavka.testing.fixtures.broker import Kavka
+    from kavka.testing.fixtures.cluster import KavkaCluster
+    from kavka.testing.fixtures.fault_api import Fault
+    from kavka.testing.messages.request_log import SeenRequest
     from kavka.testing.records import DecodedRecord, NewRecord, Record
-    from kavka.testing.request_log import SeenRequest
 
 __all__ = [
     "SETTINGS",
@@ -48,16 +48,16 @@ __all__ = [
 # pytest imports this module in every session, whether or not a test needs a broker. The public
 # names are therefore imported on first use.
 _DEFINED_IN = {
-    "SETTINGS": "kavka.testing.base",
+    "SETTINGS": "kavka.testing.fixtures.base",
     "DecodedRecord": "kavka.testing.records",
     "ErrorCode": "kavka.protocol.errors",
-    "Fault": "kavka.testing.faults",
+    "Fault": "kavka.testing.fixtures.fault_api",
     "KafkaError": "kavka.protocol.errors",
-    "Kavka": "kavka.testing.broker",
-    "KavkaCluster": "kavka.testing.cluster",
+    "Kavka": "kavka.testing.fixtures.broker",
+    "KavkaCluster": "kavka.testing.fixtures.cluster",
     "NewRecord": "kavka.testing.records",
     "Record": "kavka.testing.records",
-    "SeenRequest": "kavka.testing.request_log",
+    "SeenRequest": "kavka.testing.messages.request_log",
 }
 
 if not TYPE_CHECKING:  # type checkers would accept any misspelled name
@@ -80,7 +80,7 @@ if "pytest" in sys.modules:
         pytest_collection_finish,
         pytest_load_initial_conftests,
     )
-    from kavka.testing.plugin_hooks import (  # noqa: F401
+    from kavka.testing.plugin.hooks import (  # noqa: F401
         pytest_addoption,
         pytest_configure,
         pytest_generate_tests,

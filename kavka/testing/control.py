@@ -13,20 +13,20 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.loggers import RATE_LIMIT
-from kavka.testing import events, operations
-from kavka.testing.events import GroupStatus
-from kavka.testing.fault_rules import ChaosOutcome, ChaosState, Plan, State
-from kavka.testing.operations import GroupOffset
+from kavka.testing.brokers import events, operations
+from kavka.testing.brokers.events import GroupStatus
+from kavka.testing.brokers.operations import GroupOffset
+from kavka.testing.brokers.report import describe_cluster
+from kavka.testing.faults.fault_rules import ChaosOutcome, ChaosState, Plan, State
+from kavka.testing.messages.request_log import SeenRequest
 from kavka.testing.records import EncodedRecord, Record
-from kavka.testing.report import describe_cluster
-from kavka.testing.request_log import SeenRequest
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
-    from kavka.testing.chaos_plan import Names
-    from kavka.testing.environment import FaultyDisk
+    from kavka.testing.brokers.environment import FaultyDisk
+    from kavka.testing.brokers.registry import FixtureRegistry
+    from kavka.testing.chaos.plan import Names
     from kavka.testing.interceptor import Interceptor
-    from kavka.testing.registry import FixtureRegistry
 
 T = TypeVar("T")
 
@@ -208,18 +208,18 @@ class LocalControl:
         self.run(events.fence_producer, transactional_id)
 
     def add_guest(self, group: str) -> None:
-        from kavka.testing import guest
+        from kavka.testing.brokers import guest
 
         self.run(guest.join, group)
 
     def remove_guest(self, group: str) -> None:
-        from kavka.testing import guest
+        from kavka.testing.brokers import guest
 
         self.run(guest.leave, group)
 
     def start_chaos(self, seed: int | None = None, **selection: "Names") -> int:
-        from kavka.testing.chaos import ChaosRun
-        from kavka.testing.chaos_plan import RANDOM_SEEDS, Selection
+        from kavka.testing.chaos.engine import ChaosRun
+        from kavka.testing.chaos.plan import RANDOM_SEEDS, Selection
 
         if seed is None:
             seed = Random().choice(RANDOM_SEEDS)

@@ -15,9 +15,8 @@ from kavka.broker.network.writer import in_memory, size_of
 from kavka.broker.requests.request import Disconnect, Pending, Request
 from kavka.protocol.errors import ErrorCode
 from kavka.runtime.clock import real_monotonic
-from kavka.testing import expelled
-from kavka.testing.error_responses import error_response
-from kavka.testing.fault_rules import (
+from kavka.testing.brokers import expelled
+from kavka.testing.faults.fault_rules import (
     DELAY,
     DISCONNECT,
     ERROR,
@@ -28,16 +27,17 @@ from kavka.testing.fault_rules import (
     Rule,
     release_all,
 )
-from kavka.testing.request_log import FIRST_PRIVATE_KEY, RESPONSE_BYTES_MAX, RequestLog
-from kavka.testing.sequences import CarriedSequences
-from kavka.testing.targets import ClientRequest, decode_response
+from kavka.testing.faults.sequences import CarriedSequences
+from kavka.testing.messages.error_responses import error_response
+from kavka.testing.messages.request_log import FIRST_PRIVATE_KEY, RESPONSE_BYTES_MAX, RequestLog
+from kavka.testing.messages.targets import ClientRequest, decode_response
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.network.connection import Connection, Service
     from kavka.broker.network.writer import EncodedResponse
-    from kavka.testing.chaos import ChaosRun
-    from kavka.testing.environment import FixtureClock
+    from kavka.testing.brokers.environment import FixtureClock
+    from kavka.testing.chaos.engine import ChaosRun
 
 INTER_BROKER_LISTENER: Final = "BROKERS"
 """The listener that cluster members use among themselves. Its requests are not intercepted."""
@@ -370,7 +370,7 @@ class _InterceptedService:
     def _error(
         self, rule: Rule, request: ClientRequest, connection: "Connection"
     ) -> "EncodedResponse | Pending":
-        from kavka.testing.injected_errors import Remainder, fail
+        from kavka.testing.faults.injected_errors import Remainder, fail
 
         outcome = fail(request, connection, rule.code, rule.selector, self._shared.expelled)
         if request.key in expelled.APIS and self._shared.expelled.topics:

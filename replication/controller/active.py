@@ -21,7 +21,7 @@ from kavka.replication.controller.elections import NO_LEADER, ElectionResult
 from kavka.replication.controller.operations import Outcome
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.controller.request_batch import OnResponse, RequestBatch
-from kavka.replication.isr import next_elr
+from kavka.replication.partitions.isr import next_elr
 from kavka.replication.store.base import (
     BadVersion,
     Check,

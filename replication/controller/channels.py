@@ -12,7 +12,7 @@ from kavka.protocol.messages.k06_update_metadata import (
 
 if TYPE_CHECKING:
     from kavka.replication.metadata import MetadataCache
-    from kavka.replication.replica_manager import ReplicaManager
+    from kavka.replication.replicas.replica_manager import ReplicaManager
 
 ControlRequest: TypeAlias = LeaderAndIsrRequest | UpdateMetadataRequest | StopReplicaRequest
 ControlResponse: TypeAlias = LeaderAndIsrResponse | UpdateMetadataResponse | StopReplicaResponse

@@ -62,7 +62,7 @@ class ControllerPartition:
 
     @property
     def eligible(self) -> tuple[int, ...]:
-        """The eligible leader replicas; see :mod:`kavka.replication.isr`."""
+        """The eligible leader replicas; see :mod:`kavka.replication.partitions.isr`."""
         return self.state.eligible if self.state is not None else ()
 
     @property

@@ -18,7 +18,7 @@ from kavka.config.limits import PARTITIONS_PER_TOPIC_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
-from kavka.replication import known_brokers, znodes
+from kavka.replication import znodes
 from kavka.replication.controller.active import (
     ActiveController,
     ControllerMoved,
@@ -40,6 +40,7 @@ from kavka.replication.controller.operations import (
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.controller.partition_cap import PartitionCap
 from kavka.replication.controller.topic_admin import PlannedTopic, TopicAdmin, too_many_partitions
+from kavka.replication.membership import known_brokers
 from kavka.replication.metadata import MetadataCache
 from kavka.replication.store.base import (
     BadVersion,

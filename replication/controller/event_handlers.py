@@ -13,7 +13,7 @@ from kavka.protocol.messages.k04_leader_and_isr import LeaderAndIsrRequest, Lead
 from kavka.protocol.messages.k05_stop_replica import StopReplicaRequest, StopReplicaResponse
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
-from kavka.replication import known_brokers, znodes
+from kavka.replication import znodes
 from kavka.replication.controller.active import ActiveController
 from kavka.replication.controller.admin_znodes import AdminZNodes
 from kavka.replication.controller.channels import ControlRequest, ControlResponse
@@ -29,7 +29,8 @@ from kavka.replication.controller.reassignments import ReassignmentManager
 from kavka.replication.controller.request_batch import RequestBatch
 from kavka.replication.controller.stale_replicas import StaleReplicas
 from kavka.replication.controller.topic_admin import new_topic_id
-from kavka.replication.lost_heads import parse_lost_heads
+from kavka.replication.membership import known_brokers
+from kavka.replication.membership.lost_heads import parse_lost_heads
 from kavka.replication.store.base import (
     BadVersion,
     Create,

@@ -35,7 +35,7 @@ from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 
 if TYPE_CHECKING:
-    from kavka.replication.store_monitor import StoreMonitor
+    from kavka.replication.store.monitor import StoreMonitor
 
 logger = get_logger("kavka.configs")
 

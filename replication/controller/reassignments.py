@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
-from kavka.replication import known_brokers, znodes
+from kavka.replication import znodes
 from kavka.replication.assignment import check_replicas
 from kavka.replication.controller.active import ActiveController
 from kavka.replication.controller.context import ControllerContext, ControllerPartition
@@ -17,6 +17,7 @@ from kavka.replication.controller.leadership import LeaderElector
 from kavka.replication.controller.operations import Outcome, Reassignment, store_failure
 from kavka.replication.controller.request_batch import RequestBatch
 from kavka.replication.controller.stale_replicas import StaleReplicas
+from kavka.replication.membership import known_brokers
 from kavka.replication.store.base import TooLarge, WatchEvent
 from kavka.runtime.loggers import get_logger
 

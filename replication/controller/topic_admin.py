@@ -17,7 +17,7 @@ from kavka.config.option import ConfigError
 from kavka.config.topic import enables_encryption, validate
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import collision_name, require_topic_name
-from kavka.replication import known_brokers, znodes
+from kavka.replication import znodes
 from kavka.replication.assignment import (
     CandidateBroker,
     assign_replicas,
@@ -34,8 +34,9 @@ from kavka.replication.controller.operations import (
     store_failure,
 )
 from kavka.replication.controller.partition_cap import PartitionCap, PartitionReservation
+from kavka.replication.membership import known_brokers
+from kavka.replication.membership.registration import missing_keys
 from kavka.replication.metadata import MetadataCache
-from kavka.replication.registration import missing_keys
 from kavka.replication.store.base import (
     BadVersion,
     Create,

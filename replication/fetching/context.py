@@ -6,8 +6,8 @@ from typing import Any, NamedTuple, Protocol
 
 from kavka.protocol.schema import Message
 from kavka.replication.fetching.absence import Absences
-from kavka.replication.partition import Partition
-from kavka.replication.throttling import ReplicationThrottle
+from kavka.replication.partitions.partition import Partition
+from kavka.replication.partitions.throttling import ReplicationThrottle
 from kavka.runtime.clock import Clock
 from kavka.storage.maintenance.truncated import TruncatedRecords
 from kavka.wire_client import BrokerAddress

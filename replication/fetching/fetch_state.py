@@ -5,7 +5,7 @@ from typing import Final
 
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.fetching.session import PartitionFetchParams
-from kavka.replication.partition import Partition
+from kavka.replication.partitions.partition import Partition
 from kavka.runtime.backoff import backoff
 
 INITIAL_BACKOFF_S: Final = 0.05  # after the first failure; doubles with each further one

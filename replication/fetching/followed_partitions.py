@@ -31,8 +31,8 @@ from kavka.replication.fetching.session import (
     PartitionFetchParams,
     SessionRequest,
 )
-from kavka.replication.partition import Partition
-from kavka.replication.throttling import ReplicationThrottle
+from kavka.replication.partitions.partition import Partition
+from kavka.replication.partitions.throttling import ReplicationThrottle
 from kavka.runtime.loggers import get_logger
 from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import truncate_fully

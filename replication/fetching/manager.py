@@ -16,8 +16,8 @@ from kavka.replication.fetching.context import (
 )
 from kavka.replication.fetching.fetch_state import PartitionFetchState
 from kavka.replication.fetching.fetcher import Fetcher
-from kavka.replication.partition import Partition
-from kavka.replication.throttling import ReplicationThrottle
+from kavka.replication.partitions.partition import Partition
+from kavka.replication.partitions.throttling import ReplicationThrottle
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.wire_client import BrokerAddress

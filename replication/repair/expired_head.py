@@ -16,7 +16,7 @@ from kavka.protocol.messages.k02_list_offsets import (
     ListOffsetsTopic,
 )
 from kavka.replication.fetching.leader_queries import EARLIEST, LATEST, OFFSETS_VERSION
-from kavka.replication.partition import DEBUGGING_REPLICA_ID, Partition
+from kavka.replication.partitions.partition import DEBUGGING_REPLICA_ID, Partition
 from kavka.replication.repair.peer_reader import ConnectToBroker, NoIntactCopy, PeerReader
 from kavka.runtime.loggers import get_logger
 from kavka.storage.loading.lost_head import give_up_head, stand_in_offsets

@@ -19,8 +19,8 @@ from kavka.protocol.records.batch import BatchHeader, crc_ok
 from kavka.protocol.records.replicated import iter_headers
 from kavka.replication.fetching.deletions import source_bounds
 from kavka.replication.fetching.leader_queries import FETCH_VERSION
-from kavka.replication.partition import DEBUGGING_REPLICA_ID, Partition
-from kavka.replication.throttling import ReplicationThrottle
+from kavka.replication.partitions.partition import DEBUGGING_REPLICA_ID, Partition
+from kavka.replication.partitions.throttling import ReplicationThrottle
 from kavka.storage.log.compaction_bounds import Bounds
 from kavka.wire_client import BrokerClient, BrokerUnavailable
 

@@ -14,15 +14,15 @@ from typing import TYPE_CHECKING, Final
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import KafkaError
 from kavka.replication.fetching.absence import Absences
-from kavka.replication.isr_writer import notify_controller
-from kavka.replication.partition import NO_LEADER, Partition
+from kavka.replication.partitions.partition import NO_LEADER, Partition
+from kavka.replication.partitions.throttling import ReplicationThrottle
 from kavka.replication.repair.expired_head import skip_expired_head
 from kavka.replication.repair.peer_reader import ConnectToBroker, NoIntactCopy, PeerReader
 from kavka.replication.repair.restore import Restore
+from kavka.replication.replicas.isr_writer import notify_controller
+from kavka.replication.stale_disks.unclean_start import state_after_loss, update_state
 from kavka.replication.store.base import MetadataStore, StoreError
 from kavka.replication.store.retrying import SessionRetryingStore
-from kavka.replication.throttling import ReplicationThrottle
-from kavka.replication.unclean_start import state_after_loss, update_state
 from kavka.replication.znodes import StateNode
 from kavka.runtime.backoff import backoff
 from kavka.runtime.loggers import get_logger

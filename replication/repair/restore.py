@@ -22,7 +22,7 @@ from typing import Final
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication.fetching.deletions import hides_deletion, inherit_bounds, may_be_compacted
-from kavka.replication.partition import Partition
+from kavka.replication.partitions.partition import Partition
 from kavka.replication.repair.peer_reader import CHUNK, Batches, NoIntactCopy, PeerReader
 from kavka.storage.encryption.batches import OVERHEAD
 from kavka.storage.integrity.survey import Damage, read_around_errors

@@ -77,8 +77,8 @@ class LogDirectory:
         """Whether this may be an older copy. An operator reports one by deleting the boot id."""
         self.died_of_bus_error = False
         self.has_failed = False  # offline after an I/O error, rather than for lack of space
-        self.generation = 0  # see ``kavka.replication.disk_history``
-        self.change_count = 0  # as found at startup; see ``kavka.replication.rollback``
+        self.generation = 0  # see ``kavka.replication.stale_disks.disk_history``
+        self.change_count = 0  # as found at startup; see ``kavka.replication.stale_disks.rollback``
         self._mount = ""
         self._lock: meta.DirectoryLock | None = None
         self._logs: dict[TopicPartition, Log] = {}

@@ -215,7 +215,7 @@ def write_generation(fs: FileSystem, log_dir: str, generation: int, mount: str) 
 
 
 def read_change_count(fs: FileSystem, log_dir: str, owner: Meta) -> int:
-    """Return the directory's change count; see ``kavka.replication.rollback``. Raises OSError.
+    """Return the directory's change count; see ``stale_disks/rollback.py``. Raises OSError.
 
     Returns 0 if none is stored, or if it was stored for another broker or cluster.
     """

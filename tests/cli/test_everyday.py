@@ -6,10 +6,11 @@ from pathlib import Path
 import pytest
 from click.shell_completion import ShellComplete
 
-from kavka.cli import completion, connection
+from kavka.cli import connection
 from kavka.cli.commands.produce import produce
 from kavka.cli.image.arguments import parse
 from kavka.cli.main import cli
+from kavka.cli.syntax import completion
 from tests.support.broker_process import BrokerProcess, free_port, running_broker
 from tests.support.cli import run
 

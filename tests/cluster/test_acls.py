@@ -22,7 +22,7 @@ from kavka.protocol.messages.k03_metadata import (
     MetadataRequestTopic,
     MetadataResponse,
 )
-from kavka.replication import registration
+from kavka.replication.membership import registration
 from kavka.replication.store.zookeeper import ZooKeeperStore
 from kavka.replication.store.zookeeper_client import ZooKeeperSettings
 from kavka.runtime.clock import SystemClock

@@ -20,7 +20,7 @@ from kavka.protocol.messages.k21_delete_records import (
     DeleteRecordsResponse,
     DeleteRecordsTopic,
 )
-from kavka.replication.partition import DEBUGGING_REPLICA_ID
+from kavka.replication.partitions.partition import DEBUGGING_REPLICA_ID
 from tests.cluster.kafka_cluster import LASTING_SESSIONS, Cluster, Member, running_cluster
 from tests.support.broker_process import wait_for
 from tests.support.wire import WireClient

@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from kavka.__main__ import main
-from kavka.replication.replica_manager import ReplicaManager
+from kavka.replication.replicas.replica_manager import ReplicaManager
 from kavka.runtime.supervision import start_essential
 
 UNOPENABLE = "unopenable-topic"

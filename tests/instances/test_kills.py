@@ -25,7 +25,7 @@ from kavka.management.instances.process import find
 from kavka.management.instances.process_supervisor import Program
 from kavka.management.instances.states import Operation, State
 from kavka.replication.controller.override_store import OverrideStore
-from kavka.replication.registration import prepare_store
+from kavka.replication.membership.registration import prepare_store
 from kavka.replication.store.local import LocalStore
 from kavka.runtime.clock import SystemClock
 from tests.support.broker_process import free_port, wait_for

@@ -120,15 +120,15 @@ def metrics() -> Iterator[str]:
 # Classes that users reach without importing them, by the title of their section.
 _REACHED = {
     "BrokerFixture: members of Kavka and KavkaCluster": (
-        "base.BrokerFixture",
-        "event_api.EventMethods",
+        "fixtures.base.BrokerFixture",
+        "fixtures.event_api.EventMethods",
     ),
-    "Faults": ("faults.Faults",),
-    "RequestFilter": ("faults.RequestFilter",),
-    "FaultSchedule": ("faults.FaultSchedule",),
-    "Chaos": ("event_api.Chaos",),
-    "Clock": ("base.Clock",),
-    "Disk": ("base.Disk",),
+    "Faults": ("fixtures.fault_api.Faults",),
+    "RequestFilter": ("fixtures.fault_api.RequestFilter",),
+    "FaultSchedule": ("fixtures.fault_api.FaultSchedule",),
+    "Chaos": ("fixtures.event_api.Chaos",),
+    "Clock": ("fixtures.base.Clock",),
+    "Disk": ("fixtures.base.Disk",),
 }
 _INTERNAL = {"access", "adapt_to_patches", "control", "put"}  # documenting them makes them public
 

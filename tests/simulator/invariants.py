@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 from kavka.protocol.records.batch import iter_batches, read_header
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC, TopicPartition
-from kavka.replication.partition import Partition
+from kavka.replication.partitions.partition import Partition
 from kavka.replication.znodes import StateNode
 from tests.simulator.clients import ACKS_ONE_PREFIX, History, values_of
 from tests.simulator.node import Node

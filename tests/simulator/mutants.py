@@ -11,13 +11,15 @@ from kavka.broker.share.state.persister import StatePersister
 from kavka.broker.share.state.pruning import Pruner
 from kavka.broker.share.state.stored import StoredState
 from kavka.broker.transactions.transaction import Transaction
-from kavka.replication import eviction, stray_logs, znodes
+from kavka.replication import znodes
 from kavka.replication.controller import active, elections
 from kavka.replication.controller.active import ActiveController
 from kavka.replication.fetching import reconciliation
 from kavka.replication.fetching.reconciliation import Truncation
-from kavka.replication.isr import Isr, RemoteReplica
-from kavka.replication.partition import Partition
+from kavka.replication.membership import eviction
+from kavka.replication.partitions.isr import Isr, RemoteReplica
+from kavka.replication.partitions.partition import Partition
+from kavka.replication.stale_disks import stray_logs
 from kavka.replication.store.base import ANY_VERSION, Delete, MultiFailed, NoNode
 from kavka.storage.directories import meta
 from kavka.storage.directories.log_directories import DataLoss, LogDirectories

@@ -14,8 +14,8 @@ from kavka.broker.context import Broker
 from kavka.broker.world import World as Machine
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.topics import TopicPartition
-from kavka.replication.partition import Partition
-from kavka.replication.registration import RegistrationError
+from kavka.replication.membership.registration import RegistrationError
+from kavka.replication.partitions.partition import Partition
 from kavka.replication.store.base import StoreError
 from kavka.runtime.clock import Clock
 from kavka.runtime.thread_pool import ThreadPoolFactory

@@ -4,7 +4,7 @@ import pytest
 
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.records.batch import Record, build_batch
-from kavka.replication.copied_logs import CopiedLogs
+from kavka.replication.stale_disks.copied_logs import CopiedLogs
 from tests.simulator.cluster import TP, Cluster
 
 pytestmark = pytest.mark.simulator

@@ -4,8 +4,9 @@ from typing import Any
 
 import pytest
 
-from kavka.replication import eviction, znodes
-from kavka.replication.eviction import Member, Verdict
+from kavka.replication import znodes
+from kavka.replication.membership import eviction
+from kavka.replication.membership.eviction import Member, Verdict
 from kavka.replication.store.base import Delete, MultiFailed
 from tests.simulator.cluster import Cluster
 from tests.simulator.steps import epoch_of, pass_time

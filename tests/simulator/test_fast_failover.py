@@ -6,8 +6,9 @@ from contextlib import nullcontext
 import pytest
 
 from kavka.protocol.errors import ErrorCode
-from kavka.replication import eviction, znodes
+from kavka.replication import znodes
 from kavka.replication.controller.active import ControllerMoved
+from kavka.replication.membership import eviction
 from kavka.replication.store.base import Create
 from tests.simulator import store
 from tests.simulator.cluster import TP, Cluster

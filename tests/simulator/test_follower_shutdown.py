@@ -4,7 +4,7 @@ import pytest
 
 from kavka.broker.network.listener_registration import ListenerRegistration
 from kavka.protocol.errors import ErrorCode
-from kavka.replication.isr_manager import IsrManager
+from kavka.replication.replicas.isr_manager import IsrManager
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.steps import pass_time, produce, start, state, take_down
 

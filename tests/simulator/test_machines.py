@@ -8,7 +8,7 @@ from kavka.broker.cluster.isolation import should_be_isolated, should_hand_over
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.machines import failure_units
 from kavka.replication import znodes
-from kavka.replication.rollback import _report_rollback
+from kavka.replication.stale_disks.rollback import _report_rollback
 from tests.simulator.cluster import Cluster
 from tests.simulator.steps import kill, pass_time, state
 from tests.simulator.store import SimStore

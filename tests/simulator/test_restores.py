@@ -10,7 +10,7 @@ from kavka.protocol.records.batch import Record, build_batch
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
 from kavka.replication.controller.channels import LocalChannel
-from kavka.replication.partition import Partition
+from kavka.replication.partitions.partition import Partition
 from kavka.replication.store.base import Create, Delete, SetData
 from kavka.replication.znodes import TopicNode
 from kavka.storage.directories.meta import BOOT, BOOT_ID, CHANGE_COUNT

@@ -11,7 +11,7 @@ from kavka.protocol.messages import k49_alter_client_quotas as k49
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
 from kavka.replication.controller import topic_admin
-from kavka.replication.isr_writer import notify_controller
+from kavka.replication.replicas.isr_writer import notify_controller
 from kavka.replication.store import sizes
 from kavka.replication.store.base import Create, SetData
 from kavka.replication.store.sizes import SizeLimit, operation_bytes

@@ -10,7 +10,7 @@ from kavka.cli.main import execute
 from tests.support.fork_server import run_command
 
 if TYPE_CHECKING:
-    from kavka.testing.base import BrokerFixture
+    from kavka.testing.fixtures.base import BrokerFixture
 
 
 class HasAddress(Protocol):

@@ -10,7 +10,7 @@ from kavka.config import kafka_defaults, load
 from kavka.config.broker import BrokerConfig
 from kavka.config.option import render
 from kavka.config.options import BROKER_OPTIONS
-from kavka.testing.base import fixture_settings
+from kavka.testing.fixtures.base import fixture_settings
 from tests.lint import ROOT
 
 _TABLE = re.compile(r"(?<=<!-- python -m tests\.support\.default_tables -->\n)(\|.*\n)*")

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 from typing import cast
 
 from kavka.protocol.schema import ZERO_UUID
-from kavka.replication.partition import Partition
+from kavka.replication.partitions.partition import Partition
 from kavka.runtime.clock import ManualClock
 from kavka.storage.log.append import AppendInfo
 from kavka.storage.log.epochs import LeaderEpochCache

@@ -3,7 +3,8 @@
     python -m tests.upgrade.released [VERSION [PATH ...]]
 
 The tests come from git, so a change cannot edit the test that would catch it. ``releases.toml``
-lists the releases and the accepted differences. The default is the latest release.
+lists the releases and the accepted differences, and ``moved.py`` the private imports that are
+rewritten. The default is the latest release.
 """
 
 import json
@@ -15,6 +16,8 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 
 import pytest
+
+from tests.upgrade.moved import with_current_names
 
 HERE = Path(__file__).parent
 RELEASES = tomllib.loads((HERE / "releases.toml").read_text())
@@ -31,6 +34,8 @@ def check(version: str, paths: Sequence[str] = ()) -> list[str]:
         command = ["git", "archive", release["commit"], *_FILES]
         archive = subprocess.check_output(command, cwd=HERE.parents[1])
         subprocess.run(["tar", "-x"], input=archive, cwd=directory, check=True)
+        for path in Path(directory).rglob("*.py"):
+            path.write_text(with_current_names(path.read_text("utf-8")), "utf-8")
         accepted = [test for each in release.get("accepted", ()) for test in each["tests"]]
         return run(Path(directory), paths, {test for test in accepted if test.startswith(paths)})
 

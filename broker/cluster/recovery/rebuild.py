@@ -41,9 +41,11 @@ from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k30012_append_schemas import TOPIC as SCHEMAS_TOPIC
 from kavka.protocol.messages.k30012_append_schemas import TOPIC_CONFIGS as SCHEMAS_CONFIGS
 from kavka.protocol.topics import INTERNAL_TOPICS
-from kavka.replication import registration, rollback, znodes
+from kavka.replication import znodes
 from kavka.replication.controller.elections import NO_LEADER
 from kavka.replication.controller.override_store import OverrideStore
+from kavka.replication.membership import registration
+from kavka.replication.stale_disks import rollback
 from kavka.replication.store.base import MetadataStore, NoNode, StoreError
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.stored_metadata import read_topic_nodes

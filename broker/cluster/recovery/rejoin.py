@@ -15,12 +15,13 @@ from kavka.broker.cluster.recovery.survey import Copy, Machine, Survey
 from kavka.broker.cluster.standalone_migration import write_nodes
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.topics import TopicPartition
-from kavka.replication import rollback, znodes
+from kavka.replication import znodes
 from kavka.replication.controller.elections import NO_LEADER
-from kavka.replication.isr_writer import notify_controller
+from kavka.replication.replicas.isr_writer import notify_controller
+from kavka.replication.stale_disks import rollback
+from kavka.replication.stale_disks.unclean_start import state_after_loss, update_state
 from kavka.replication.store.base import MetadataStore, NoNode
 from kavka.replication.store.retrying import SessionRetryingStore
-from kavka.replication.unclean_start import state_after_loss, update_state
 from kavka.replication.znodes import StateNode
 from kavka.storage.directories.log_directories import DataLoss
 

@@ -18,7 +18,7 @@ from kavka.broker.share.fetch.services import ShareFetchServices
 from kavka.broker.share.fetch.sessions import SessionPartition, ShareSession, TopicIdPartition
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import iter_batches, read_header
-from kavka.replication.purgatory import DelayedOperation
+from kavka.replication.partitions.purgatory import DelayedOperation
 from kavka.runtime.loggers import get_logger
 from kavka.storage.log.fetch_slice import EncryptedSlice, FetchSlice
 

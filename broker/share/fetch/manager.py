@@ -18,7 +18,7 @@ from kavka.broker.share.fetch.sessions import (
 )
 from kavka.broker.share.state.model import SharePartitionKey
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.replication.partition import Partition
+from kavka.replication.partitions.partition import Partition
 
 if TYPE_CHECKING:
     from kavka.protocol.messages.k78_share_fetch import FetchTopic

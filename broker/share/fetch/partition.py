@@ -23,7 +23,7 @@ from kavka.broker.share.state.model import (
 )
 from kavka.config.group import duration_ms
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.replication.partition import Partition
+from kavka.replication.partitions.partition import Partition
 from kavka.runtime.backoff import backoff
 from kavka.runtime.loggers import get_logger
 from kavka.storage.log.log import Log

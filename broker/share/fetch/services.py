@@ -13,8 +13,8 @@ if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
     from kavka.replication.controller.controller import Controller
     from kavka.replication.metadata import MetadataCache
-    from kavka.replication.purgatory import Purgatory
-    from kavka.replication.replica_manager import ReplicaManager
+    from kavka.replication.partitions.purgatory import Purgatory
+    from kavka.replication.replicas.replica_manager import ReplicaManager
     from kavka.storage.manager import LogManager
 
 

@@ -37,7 +37,7 @@ from kavka.runtime.loggers import get_logger
 if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
     from kavka.replication.metadata import MetadataCache
-    from kavka.replication.replica_manager import ReplicaManager
+    from kavka.replication.replicas.replica_manager import ReplicaManager
     from kavka.storage.manager import LogManager
 
 log = get_logger("kavka.groups")

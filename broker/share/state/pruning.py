@@ -21,7 +21,7 @@ from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC
 from kavka.runtime.clock import Clock
 
 if TYPE_CHECKING:
-    from kavka.replication.replica_manager import ReplicaManager
+    from kavka.replication.replicas.replica_manager import ReplicaManager
     from kavka.storage.manager import LogManager
 
 RECORDS_PER_PRUNING: Final = 20_000

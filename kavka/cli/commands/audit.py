@@ -5,9 +5,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kavka.cli.console_client import ConsoleClient, console_options, report_missing
 from kavka.cli.options import JSON, parse_time, reject_options
 from kavka.cli.output import format_time, print_json, print_table, sanitize
+from kavka.cli.rest.console_client import ConsoleClient, console_options, report_missing
 from kavka.config.option import ConfigError
 
 if TYPE_CHECKING:

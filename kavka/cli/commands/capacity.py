@@ -4,10 +4,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kavka.cli.console_client import ConsoleClient, console_options, report_missing
-from kavka.cli.console_tasks import run_task
 from kavka.cli.options import JSON
 from kavka.cli.output import format_time, print_json, print_table
+from kavka.cli.rest.console_client import ConsoleClient, console_options, report_missing
+from kavka.cli.rest.console_tasks import run_task
 
 if TYPE_CHECKING:
     from kavka.management.api.capacity import Capacity

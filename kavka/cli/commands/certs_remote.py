@@ -5,7 +5,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kavka.cli.console_client import (
+from kavka.cli.options import JSON, read_password
+from kavka.cli.output import format_time, print_json, print_table, sanitize
+from kavka.cli.rest.console_client import (
     OUTPUT,
     OVERWRITE,
     READABLE,
@@ -14,9 +16,7 @@ from kavka.cli.console_client import (
     new_file,
     save_download,
 )
-from kavka.cli.console_tasks import report_task, wait_for_task
-from kavka.cli.options import JSON, read_password
-from kavka.cli.output import format_time, print_json, print_table, sanitize
+from kavka.cli.rest.console_tasks import report_task, wait_for_task
 
 if TYPE_CHECKING:
     from kavka.client.admin.certificates import Certificate

@@ -8,14 +8,14 @@ import click
 
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.options import JSON, grouped_options, reject_options
-from kavka.cli.record_format import (
+from kavka.cli.records.record_format import (
     SCHEMA_FORMATTERS,
     Formatter,
     JsonFormatter,
     RecordFormatter,
     implied_deserializer,
 )
-from kavka.cli.record_options import (
+from kavka.cli.records.record_options import (
     KEY_DESERIALIZER,
     VALUE_DESERIALIZER,
     chosen_decoder,
@@ -23,12 +23,12 @@ from kavka.cli.record_options import (
     usable_properties,
     with_defaults,
 )
-from kavka.cli.record_printer import RecordPrinter
-from kavka.cli.registry_options import REGISTRY_URL
+from kavka.cli.records.record_printer import RecordPrinter
+from kavka.cli.rest.registry_options import REGISTRY_URL
 from kavka.cli.script_mode import is_script
 
 if TYPE_CHECKING:
-    from kavka.cli.console_consumer import ConsumeOptions
+    from kavka.cli.records.console_consumer import ConsumeOptions
 
 _FORMATTER: Final = "org.apache.kafka.tools.consumer.DefaultMessageFormatter"
 _TEXT_FORMATTERS: Final = ("DefaultMessageFormatter", "LoggingMessageFormatter")
@@ -212,7 +212,7 @@ def consume(
     TOPIC --property print.offset=true --property key.separator=:  # Choose the format; -f -K
     TOPIC --json --value-deserializer auto  # Print decoded JSON; format output avro proto -J -s
     """
-    from kavka.cli.console_consumer import ConsoleConsumer
+    from kavka.cli.records.console_consumer import ConsoleConsumer
     from kavka.client.settings import read_file
 
     _check_selection(selection, sharing)
@@ -289,7 +289,7 @@ def _formatter(
     """Return the formatter for the output options and the formatter's ``properties``."""
     uses_schemas = output.formatter_class in SCHEMA_FORMATTERS
     if not uses_schemas and output.formatter_class not in _TEXT_FORMATTERS:
-        from kavka.cli.internal_formatters import InternalFormatter
+        from kavka.cli.records.internal_formatters import InternalFormatter
 
         reject_options("formatter", {"json": output.as_json})
         # Kafka prints nothing between the records.
@@ -348,7 +348,7 @@ def _options(
     outcomes: bool,
 ) -> "ConsumeOptions":
     """Combine the options with the client's properties. Raises UsageError and ConfigError."""
-    from kavka.cli.console_consumer import ConsumeOptions
+    from kavka.cli.records.console_consumer import ConsumeOptions
     from kavka.client.consumer.subscription import Subscription
     from kavka.client.properties import consumer_properties, offset_reset
 

@@ -5,9 +5,9 @@ from typing import TYPE_CHECKING
 import click
 
 from kavka.cli.connection import ConnectionOptions, connection_options
-from kavka.cli.console_client import ConsoleClient, Query, console_options
 from kavka.cli.options import JSON, reject_options
 from kavka.cli.output import ProgressLine, print_check, print_json
+from kavka.cli.rest.console_client import ConsoleClient, Query, console_options
 
 if TYPE_CHECKING:
     from kavka.client.connection import ClusterClient

@@ -5,7 +5,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kavka.cli.console_client import (
+from kavka.cli.options import JSON, parse_time, reject_options, select_action
+from kavka.cli.output import print_json, sanitize
+from kavka.cli.records.record_options import KEY_DESERIALIZER, VALUE_DESERIALIZER
+from kavka.cli.rest.console_client import (
     OUTPUT,
     OVERWRITE,
     ConsoleClient,
@@ -14,10 +17,7 @@ from kavka.cli.console_client import (
     new_file,
     save_download,
 )
-from kavka.cli.console_tasks import task_path, wait_for_task
-from kavka.cli.options import JSON, parse_time, reject_options, select_action
-from kavka.cli.output import print_json, sanitize
-from kavka.cli.record_options import KEY_DESERIALIZER, VALUE_DESERIALIZER
+from kavka.cli.rest.console_tasks import task_path, wait_for_task
 
 if TYPE_CHECKING:
     from kavka.management.api.tasks import TaskInfo

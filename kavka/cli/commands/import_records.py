@@ -13,10 +13,10 @@ import click
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.options import JSON
 from kavka.cli.output import ProgressLine, print_json, sanitize
-from kavka.cli.record_input import require_encoding
+from kavka.cli.records.record_input import require_encoding
 
 if TYPE_CHECKING:
-    from kavka.cli.export_reader import DataEncoding, ExportedRecord
+    from kavka.cli.records.export_reader import DataEncoding, ExportedRecord
     from kavka.client.connection import ClusterClient
     from kavka.client.producer import ProducerRecord
     from kavka.protocol.topics import TopicPartition
@@ -92,7 +92,7 @@ def import_(
     Offsets are assigned by the broker, and committed transactions become ordinary records. The
     whole file is checked before the first record is written.
     """
-    from kavka.cli.export_reader import ExportError
+    from kavka.cli.records.export_reader import ExportError
 
     if input_encoding is not None:
         require_encoding(input_encoding)
@@ -168,7 +168,7 @@ class _Import:
         return count, self._skipped
 
     def _records(self) -> "Iterator[ExportedRecord]":
-        from kavka.cli.export_reader import read_export
+        from kavka.cli.records.export_reader import read_export
 
         options = self._options
         self._skipped = 0
@@ -195,7 +195,7 @@ class _Import:
 
         Raises ExportError.
         """
-        from kavka.cli.export_reader import ExportError
+        from kavka.cli.records.export_reader import ExportError
 
         size_limit = int(settings.get("max.message.bytes") or 2**31)
         needs_key = "compact" in settings.get("cleanup.policy", "")

@@ -4,10 +4,10 @@ from typing import Final
 
 import click
 
-from kavka.cli.console_client import ConsoleClient, console_options, report_missing
-from kavka.cli.console_tasks import run_task
 from kavka.cli.options import JSON, parse_pairs, reject_options, select_action
 from kavka.cli.output import print_check, print_json, print_table, sanitize, sanitize_bytes
+from kavka.cli.rest.console_client import ConsoleClient, console_options, report_missing
+from kavka.cli.rest.console_tasks import run_task
 
 _LISTENER: Final = click.argument("listener")
 _ADDRESSES: Final = click.option(

@@ -16,17 +16,17 @@ import click
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.options import JSON, OwnOption, grouped_options, reject_options
 from kavka.cli.output import ProgressLine, json_line, sanitize
-from kavka.cli.record_format import LineReader
-from kavka.cli.record_input import LineSplitter
-from kavka.cli.record_options import (
+from kavka.cli.records.record_format import LineReader
+from kavka.cli.records.record_input import LineSplitter
+from kavka.cli.records.record_options import (
     broker_list_option,
     parse_properties,
     usable_properties,
     with_defaults,
 )
-from kavka.cli.registry_options import REGISTRY_URL, registry_client
-from kavka.cli.retry_warnings import RetryWarnings
-from kavka.cli.schema_input import READERS, RecordEncoder, choose_schema, key_serializer
+from kavka.cli.records.retry_warnings import RetryWarnings
+from kavka.cli.records.schema_input import READERS, RecordEncoder, choose_schema, key_serializer
+from kavka.cli.rest.registry_options import REGISTRY_URL, registry_client
 from kavka.cli.script_mode import error_text, is_script
 from kavka.config.text_files import TextError
 

@@ -13,13 +13,13 @@ from kavka.cli.commands.records_delete import delete
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.options import JSON, grouped_options, parse_time
 from kavka.cli.output import ProgressLine, format_time, print_json, sanitize, sanitize_bytes
-from kavka.cli.record_options import (
+from kavka.cli.records.record_options import (
     KEY_DESERIALIZER,
     VALUE_DESERIALIZER,
     broker_list_option,
     chosen_decoder,
 )
-from kavka.cli.registry_options import REGISTRY_URL
+from kavka.cli.rest.registry_options import REGISTRY_URL
 
 if TYPE_CHECKING:
     from kavka.client.connection import ClusterClient
@@ -341,7 +341,7 @@ def _argument_bytes(text: str | None) -> bytes | None:
 
 async def _find(cluster: "ClusterClient", query: "Query", as_json: bool) -> int:
     """Print the matches as they are found, and return the exit code."""
-    from kavka.cli.record_format import json_fields
+    from kavka.cli.records.record_format import json_fields
 
     progress = ProgressLine()
     objects = []

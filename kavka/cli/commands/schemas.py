@@ -13,8 +13,8 @@ import click
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.options import JSON, reject_options
 from kavka.cli.output import print_json, print_table, sanitize, sanitize_bytes
-from kavka.cli.registry_options import REGISTRY_URL, registry_client
-from kavka.cli.schema_input import read_definition
+from kavka.cli.records.schema_input import read_definition
+from kavka.cli.rest.registry_options import REGISTRY_URL, registry_client
 from kavka.schemas import LEVELS, SCHEMA_TYPES
 
 if TYPE_CHECKING:

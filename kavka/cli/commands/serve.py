@@ -14,7 +14,7 @@ from kavka.config.listeners import SCHEMA_REGISTRY_SETTING, SECURITY_PROTOCOLS
 
 if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
-    from kavka.testing.chaos_plan import Selection
+    from kavka.testing.chaos.plan import Selection
 
 _REGISTRY_PORT: Final = 8081
 _ABBREVIABLE: Final = ("config", "set", "security", "also-at")
@@ -196,7 +196,7 @@ def serve(
         )
     config = loaded.config
     if _has_siblings(config):
-        from kavka.cli import machine_plan, supervisor
+        from kavka.cli.machine import machine_plan, supervisor
         from kavka.runtime import log_format
 
         log_format.set_up(config.get_str("log.level"))
@@ -208,7 +208,7 @@ def serve(
 
     if not topics and not ready_file:
         return run(config)
-    from kavka.cli import serving
+    from kavka.cli.machine import serving
 
     return run(config, partial(serving.run, topics=topics, ready_file=ready_file))
 
@@ -227,7 +227,7 @@ def _chaos_selection(lists: dict[str, tuple[str, ...]], ephemeral: bool) -> "Sel
         return None
     if not ephemeral:
         raise click.UsageError("The --chaos options require --ephemeral")
-    from kavka.testing.chaos_plan import Selection
+    from kavka.testing.chaos.plan import Selection
 
     try:
         return Selection.parse(**given)
@@ -246,8 +246,8 @@ def _serve_ephemeral(
     selection: "Selection | None",
 ) -> int:
     from kavka.broker.server import StartupError
-    from kavka.testing import ephemeral
-    from kavka.testing.security import parse_mechanisms
+    from kavka.testing.fixtures.security import parse_mechanisms
+    from kavka.testing.server import ephemeral
 
     try:
         names = parse_mechanisms(security, () if mechanisms is None else mechanisms)
@@ -255,7 +255,7 @@ def _serve_ephemeral(
         raise click.UsageError(str(error)) from None
     readiness = None
     if ready_file is not None:
-        from kavka.cli import serving
+        from kavka.cli.machine import serving
 
         readiness = partial(serving.readiness, ready_file)
     try:

@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from kavka.cli.console_consumer import ConsumeOptions, Waiting
 from kavka.cli.output import sanitize
-from kavka.cli.retry_warnings import RetryWarnings
+from kavka.cli.records.console_consumer import ConsumeOptions, Waiting
+from kavka.cli.records.retry_warnings import RetryWarnings
 from kavka.cli.script_mode import is_script
 from kavka.cli.signals import stop_event
 from kavka.client.consumer.found import found_record
@@ -16,7 +16,7 @@ from kavka.client.consumer.share import AcknowledgeType, Acquired, ShareConsumer
 from kavka.client.transient import suppress_transient
 
 if TYPE_CHECKING:
-    from kavka.cli.record_printer import RecordPrinter
+    from kavka.cli.records.record_printer import RecordPrinter
     from kavka.client.connection import ClusterClient
 
 DEFAULT_GROUP: Final = "console-share-consumer"

@@ -2,16 +2,16 @@
 
 import click
 
-from kavka.cli.console_client import ConsoleClient, console_options
-from kavka.cli.console_tasks import (
+from kavka.cli.options import JSON
+from kavka.cli.output import format_time, print_json, print_table, sanitize
+from kavka.cli.rest.console_client import ConsoleClient, console_options
+from kavka.cli.rest.console_tasks import (
     report_task,
     task_path,
     task_progress,
     task_summary,
     wait_for_task,
 )
-from kavka.cli.options import JSON
-from kavka.cli.output import format_time, print_json, print_table, sanitize
 
 
 @click.group()

@@ -369,7 +369,7 @@ async def _warn_of_other_clusters(config: "BrokerConfig", store: "MetadataStore"
 @asynccontextmanager
 async def opened_store(config: "BrokerConfig") -> "AsyncIterator[MetadataStore]":
     """Open the metadata store of a broker that need not run. Raises ConfigError."""
-    from kavka.replication import registration
+    from kavka.replication.membership import registration
     from kavka.replication.store.base import StoreError
     from kavka.runtime.clock import SystemClock
     from kavka.storage.directories.meta import DirectoryLock, LogDirectoryError

@@ -100,8 +100,9 @@ async def _format(
     config: "BrokerConfig", cluster_id: str, changes: "list[CredentialChange]"
 ) -> bool:
     """Store the users and the cluster ID. Returns False if the cluster already has an ID."""
-    from kavka.replication import registration, znodes
+    from kavka.replication import znodes
     from kavka.replication.controller.override_store import OverrideStore
+    from kavka.replication.membership import registration
     from kavka.runtime.clock import SystemClock
 
     async with users.opened_store(config) as store:

@@ -12,7 +12,7 @@ from kavka.config.allowed_users import NOBODY
 from kavka.config.broker import BrokerConfig
 from kavka.replication import znodes
 from kavka.replication.controller.override_store import OverrideStore
-from kavka.replication.registration import prepare_store
+from kavka.replication.membership.registration import prepare_store
 from kavka.replication.store.local import LocalStore
 from kavka.runtime.clock import SystemClock
 from tests.support.tls_broker import generate, values

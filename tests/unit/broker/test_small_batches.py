@@ -25,8 +25,8 @@ from kavka.protocol.messages.k00_produce import (
 from kavka.protocol.messages.k01_fetch import FetchResponse
 from kavka.protocol.records.batch import header_fields, read_header, set_log_append_time
 from kavka.protocol.schema import ZERO_UUID
-from kavka.replication.partition import Partition
-from kavka.replication.replica_manager import ReplicaManager
+from kavka.replication.partitions.partition import Partition
+from kavka.replication.replicas.replica_manager import ReplicaManager
 from kavka.storage.encryption.keys import Key
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment_file import SegmentFile

@@ -23,7 +23,7 @@ from kavka.protocol.messages.k19_create_topics import (
 )
 from kavka.replication.controller.controller import Controller
 from kavka.replication.controller.override_store import OverrideStore
-from kavka.replication.partition import Partition
+from kavka.replication.partitions.partition import Partition
 from kavka.runtime import supervision
 from kavka.runtime.thread_pool import ThreadPool
 from kavka.storage.compaction.cleaner import LogCleaner
@@ -52,7 +52,7 @@ SUPERVISED = {
     "broker/controlled_time.py": (1, "hands the thread's error to the task that awaits it"),
     "broker/logging/watchdog.py": (1, "restarts its loop"),
     "broker/console_host/child.py": (1, "ManagementHost restarts the process"),
-    "replication/store_monitor.py": (1, "awaits the task, or reports its failure"),
+    "replication/store/monitor.py": (1, "awaits the task, or reports its failure"),
     "replication/store/local.py": (1, "reports a fatal error"),
     "replication/store/zookeeper_handler.py": (2, "reports a fatal error, or logs a failed close"),
     "storage/compaction/workers.py": (1, "starts another process for the next job"),

@@ -133,7 +133,7 @@ def test_ctrl_c_reports_that_the_task_is_still_running(
     def interrupt(seconds: float) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("kavka.cli.console_tasks.time", type("Time", (), {"sleep": interrupt}))
+    monkeypatch.setattr("kavka.cli.rest.console_tasks.time", type("Time", (), {"sleep": interrupt}))
     server.responses = [task("executing")]
     done = run("tasks", "wait", "t1")
     assert done.returncode == 130 and done.stderr.endswith("kavka tasks wait t1\n")

@@ -6,7 +6,7 @@ from base64 import b64encode
 
 import pytest
 
-from kavka.cli.export_reader import ExportError, read_export
+from kavka.cli.records.export_reader import ExportError, read_export
 from kavka.client.producer import ProducerRecord
 
 HEADER = "partition,offset,timestamp,key,key_encoding,value,value_encoding,headers"

@@ -6,11 +6,11 @@ from pathlib import Path
 import click
 import pytest
 
-from kavka.cli import help_pages
 from kavka.cli.connection import ConnectionOptions
-from kavka.cli.grammar import translate
 from kavka.cli.main import cli
 from kavka.cli.script_mode import as_script
+from kavka.cli.syntax import help_pages
+from kavka.cli.syntax.grammar import translate
 from tests.support.cli import run
 
 

@@ -9,10 +9,10 @@ import click
 import pytest
 
 from kavka.cli.connection import ConnectionOptions
-from kavka.cli.grammar import translate
-from kavka.cli.help_pages import examples_of
 from kavka.cli.main import cli, execute
 from kavka.cli.script_mode import as_script
+from kavka.cli.syntax.grammar import translate
+from kavka.cli.syntax.help_pages import examples_of
 from tests.support.cli import run
 
 COMMANDS = {name: cli.get_command(None, name) for name in cli.list_commands(None)}

@@ -6,7 +6,7 @@ import tracemalloc
 import pytest
 
 from kavka.cli.commands.records import _pages
-from kavka.cli.record_input import LineSplitter
+from kavka.cli.records.record_input import LineSplitter
 from kavka.client.consumer import search
 from kavka.client.consumer.found import FoundRecord
 from kavka.client.consumer.search import Page, Query

@@ -3,7 +3,7 @@
 import asyncio
 import errno
 
-from kavka.cli import supervisor
+from kavka.cli.machine import supervisor
 from kavka.config.broker import BrokerConfig
 from kavka.runtime import platform
 

@@ -28,8 +28,8 @@ from kavka.replication.controller.controller import Controller
 from kavka.replication.controller.operations import NewTopic
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.controller.producer_ids import ProducerIds
+from kavka.replication.membership.registration import cluster_id, prepare_store, register
 from kavka.replication.metadata import MetadataCache
-from kavka.replication.registration import cluster_id, prepare_store, register
 from kavka.replication.store.local import LocalStore
 from kavka.replication.znodes import Registration
 from kavka.runtime.clock import ManualClock

@@ -29,14 +29,14 @@ from kavka.protocol.messages.k06_update_metadata import (
 )
 from kavka.protocol.schema import ZERO_UUID
 from kavka.replication.controller.channels import ControlRequest, ControlResponse
-from kavka.replication.controller_inbox import (
+from kavka.replication.inbox.controller_inbox import (
     ConfigLoadingChannel,
     FencingChannel,
     LoopbackChannel,
     error_response,
 )
+from kavka.replication.inbox.request_parts import PARTITIONS_AT_ONCE
 from kavka.replication.metadata import MetadataCache
-from kavka.replication.request_parts import PARTITIONS_AT_ONCE
 from kavka.replication.store.base import StoreUnavailable
 
 

@@ -11,8 +11,8 @@ from kavka.protocol.messages.k04_leader_and_isr import (
     LeaderAndIsrRequest,
     LeaderAndIsrTopicState,
 )
-from kavka.replication.purgatory import DelayedOperation
-from kavka.replication.replica_manager import ReplicaManager
+from kavka.replication.partitions.purgatory import DelayedOperation
+from kavka.replication.replicas.replica_manager import ReplicaManager
 from kavka.runtime.clock import ManualClock
 from tests.support.partitions import FakeLog
 

@@ -13,7 +13,7 @@ from hypothesis.stateful import (
 )
 
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.replication.isr import IsrChange, StoredState
+from kavka.replication.partitions.isr import IsrChange, StoredState
 from tests.support.partitions import LAG_MAX, ME, Case
 from tests.support.scale import scaled
 

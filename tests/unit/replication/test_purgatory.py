@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kavka.replication.purgatory import TICK_SECONDS, DelayedOperation, Purgatory
+from kavka.replication.partitions.purgatory import TICK_SECONDS, DelayedOperation, Purgatory
 from kavka.runtime.clock import ManualClock
 from tests.support.scale import scaled
 

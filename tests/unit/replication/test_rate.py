@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kavka.replication.rate import Rate
+from kavka.replication.partitions.rate import Rate
 from tests.support.scale import scaled
 
 

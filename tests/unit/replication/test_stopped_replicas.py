@@ -16,8 +16,8 @@ from kavka.protocol.messages.k05_stop_replica import (
     StopReplicaRequest,
     StopReplicaTopicState,
 )
-from kavka.replication.partition import Partition
-from kavka.replication.replica_manager import ReplicaManager
+from kavka.replication.partitions.partition import Partition
+from kavka.replication.replicas.replica_manager import ReplicaManager
 from kavka.runtime.clock import ManualClock
 from tests.support.partitions import FakeLog
 

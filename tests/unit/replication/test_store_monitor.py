@@ -6,11 +6,11 @@ import pytest
 
 from kavka.replication import znodes
 from kavka.replication.controller.override_store import OverrideStore
-from kavka.replication.registration import prepare_store
+from kavka.replication.membership.registration import prepare_store
 from kavka.replication.store.base import SessionEvent, StoreError, StoreUnavailable
 from kavka.replication.store.in_memory import SharedTree
-from kavka.replication.store_mirror import StoreMirror
-from kavka.replication.store_monitor import StoreMonitor
+from kavka.replication.store.mirror import StoreMirror
+from kavka.replication.store.monitor import StoreMonitor
 from kavka.runtime.clock import SystemClock
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from kavka.config.broker import BrokerConfig
-from kavka.replication.throttling import ReplicationThrottle
+from kavka.replication.partitions.throttling import ReplicationThrottle
 from kavka.runtime.clock import ManualClock
 
 MB = 1_000_000

@@ -8,9 +8,9 @@ import pytest
 
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
-from kavka.replication.registration import prepare_store
+from kavka.replication.membership.registration import prepare_store
+from kavka.replication.stale_disks.unclean_start import leave_isrs, state_after_loss
 from kavka.replication.store.local import LocalStore
-from kavka.replication.unclean_start import leave_isrs, state_after_loss
 from kavka.replication.znodes import StateNode, TopicNode
 from kavka.runtime.clock import ManualClock
 from kavka.storage.directories.log_directories import DataLoss

@@ -22,7 +22,7 @@ from kavka.management.alarms.sending import DeliveryError, send
 from kavka.runtime import http_client
 from kavka.runtime.http_client import HttpClient, InvalidResponse, Origin, ProxyError, proxy_for
 from kavka.security.tls.context import server_context
-from kavka.testing.remote import RemoteControl
+from kavka.testing.fixtures.remote import RemoteControl
 from tests.support.broker_process import free_port
 from tests.support.certificates import Certificates
 from tests.support.jwt_samples import document, key_ids, rsa_entry

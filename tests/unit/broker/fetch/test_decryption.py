@@ -10,7 +10,7 @@ from kavka.broker.fetch.conversion import decrypt_reads, is_slow_to_decrypt
 from kavka.broker.fetch.model import PartitionRead
 from kavka.broker.fetch.sessions import FetchPartition
 from kavka.protocol.errors import ErrorCode
-from kavka.replication.partition import Partition
+from kavka.replication.partitions.partition import Partition
 from kavka.storage.encryption.keys import Key
 from kavka.storage.log.log import Log
 from tests.support.logs import TP, PartitionDir, append, records

@@ -5,7 +5,7 @@ import pytest
 from kavka.broker.produce.delayed_produce import DelayedProduce
 from kavka.broker.produce.write import NO_RECORDS, Write
 from kavka.protocol.errors import ErrorCode
-from kavka.replication.partition import ACKS_ALL, Partition
+from kavka.replication.partitions.partition import ACKS_ALL, Partition
 from kavka.storage.log.append import AppendInfo
 from tests.support.partitions import Case
 

@@ -18,7 +18,7 @@ from kavka.protocol import headers
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k00_produce import PartitionProduceResponse, ProduceResponse
 from kavka.protocol.records.batch import Record, build_batch, iter_batches, read_header
-from kavka.replication.partition import Partition
+from kavka.replication.partitions.partition import Partition
 from kavka.storage.fs import FileSystem
 from tests.support.broker_process import wait_for
 from tests.support.wire import WireClient, produce_request

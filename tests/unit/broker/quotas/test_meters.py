@@ -15,7 +15,7 @@ from kavka.broker.quotas.entities import (
 )
 from kavka.broker.quotas.meters import ClientQuota
 from kavka.broker.quotas.usage import EXPIRE_SECONDS, QuotaWindow, UsageTable
-from kavka.replication.rate import Rate
+from kavka.replication.partitions.rate import Rate
 from tests.support.scale import scaled
 
 WINDOW = QuotaWindow(11, 1.0)

@@ -13,7 +13,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.sasl import scram
 from kavka.protocol.sasl.scram import ScramMechanism
 from kavka.replication.controller.override_store import OverrideStore
-from kavka.replication.registration import prepare_store
+from kavka.replication.membership.registration import prepare_store
 from kavka.replication.store.base import TooLarge
 from kavka.replication.store.local import LocalStore
 from kavka.runtime.clock import ManualClock

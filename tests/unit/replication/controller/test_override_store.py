@@ -11,7 +11,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication import znodes
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.controller.producer_ids import ProducerIds
-from kavka.replication.registration import (
+from kavka.replication.membership.registration import (
     RegistrationError,
     cluster_id,
     generated_broker_id,

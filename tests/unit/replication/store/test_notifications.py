@@ -11,7 +11,7 @@ from kavka.broker.security.acl import nodes
 from kavka.broker.security.acl.store import AclStore
 from kavka.replication import znodes
 from kavka.replication.controller.override_store import OverrideStore
-from kavka.replication.registration import prepare_store
+from kavka.replication.membership.registration import prepare_store
 from kavka.replication.store import notifications
 from kavka.replication.store.base import Create, Delete, MetadataStore, SetData, StoreUnavailable
 from kavka.replication.store.in_memory import SharedTree

@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from kavka.cli.commands.log_tools import export_truncated
-from kavka.cli.export_reader import read_export
+from kavka.cli.records.export_reader import read_export
 from kavka.config.broker import BrokerConfig
 from kavka.config.topic import resolve
 from kavka.protocol.records.batch import read_header

@@ -7,8 +7,8 @@ from kavka.broker.groups.consumer.messages import HeartbeatParams
 from kavka.broker.groups.settings import ConsumerGroupSettings
 from kavka.config.broker import BrokerConfig
 from kavka.config.group import resolve
-from kavka.replication import registration
 from kavka.replication.controller.override_store import OverrideStore
+from kavka.replication.membership import registration
 from kavka.replication.store.local import LocalStore
 from kavka.runtime.clock import ManualClock
 from tests.unit.broker.groups.consumer.driver import Driver

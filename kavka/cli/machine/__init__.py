@@ -1,0 +1,1 @@
+"""The brokers that ``kavka serve`` runs on a machine: their choice, supervisor and duties."""

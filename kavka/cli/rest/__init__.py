@@ -1,0 +1,1 @@
+"""The commands' access to the REST APIs of the console and the schema registry."""

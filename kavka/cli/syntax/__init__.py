@@ -1,0 +1,1 @@
+"""The command line's grammar, help pages, hints and shell completion."""

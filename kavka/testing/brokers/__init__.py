@@ -1,0 +1,1 @@
+"""The test brokers' environment, and the operations that read and change their state."""

@@ -1,0 +1,1 @@
+"""Chaos: its events, their plan, and the explanation of their consequences."""

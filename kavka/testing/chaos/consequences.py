@@ -1,0 +1,287 @@
+"""Consequences of chaos events, and the setting or client bug that explains each."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+
+from kavka.protocol.errors import KafkaError
+from kavka.protocol.records import batch
+from kavka.protocol.topics import TopicPartition
+from kavka.testing.chaos.plan import KEEP_GROUP, Event
+from kavka.testing.messages.targets import ClientRequest, Target
+
+if TYPE_CHECKING:
+    from kavka.broker.context import Broker
+    from kavka.storage.log.log import Log
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+_ENTRIES_MAX: Final = 10_000  # per table; later subjects get no explanation
+_SCANNED_BYTES: Final = 4 << 20  # per partition; events fire early
+_BATCH_BYTES_MAX: Final = 16 << 20
+_LATEST: Final = -1  # the timestamp with which ListOffsets asks for the end offset
+_DISCONNECTS: Final = (Event.LOST_ACK, Event.LOST_WRITE, Event.LOST_END_ACK, Event.RESTART)
+_LIBRDKAFKA, _KAFKAJS, _KAFKA_PYTHON = "librdkafka", "KafkaJS", "kafka-python"
+
+_NOT_IDEMPOTENT: Final = (
+    "If the producer retried, set enable.idempotence=true.\n    Without such a setting, tolerate "
+    "duplicates, or exclude lost-ack and lost-write"
+)
+_ALSO_LOST: Final = "Other records were lost, so look into that first"
+_NEW_EPOCH: Final = "The producer sent it again under a new epoch, which no broker can recognize"
+_LIBRDKAFKA_4953: Final = (
+    f"{_NEW_EPOCH}. This is the client bug librdkafka#4953, on Kafka too: set max.in.flight=1"
+)
+_HANG: Final = (
+    "Producer {!r} has not completed send_offsets_to_transaction since a connection closed or a "
+    "coordinator moved. These are client bugs of librdkafka 2.16, on Kafka too: set "
+    "metadata.recovery.strategy=none and connections.max.idle.ms=10000"
+)
+_NO_REJOIN: Final = (
+    "A consumer has not rejoined group {!r} since ILLEGAL_GENERATION. Up to KafkaJS 2.2.3, this is "
+    "the client bug kafkajs#1466, on Kafka too: upgrade, or exclude illegal-generation"
+)
+_DROPPED_JOIN: Final = (
+    "A consumer has not fetched since it joined group {!r}. If it should have, this is a client "
+    "bug of kafka-python 3.0, which drops a join that ends between two polls: poll for longer"
+)
+_SKIPPED: Final = (
+    "Group {!r} skipped what it had not processed of offsets {} to {} of {}. It rebalanced before "
+    "its first commit, so auto.offset.reset=latest applied again: set auto.offset.reset=earliest"
+)
+_REDELIVERED: Final = (
+    "Group {!r} had not committed offsets {} to {} of {}, so they were delivered again. No setting "
+    "prevents this: make the processing idempotent, or use transactions"
+)
+
+
+class _Writer(NamedTuple):
+    """The offsets at which a client began to write to a partition, and lost acknowledgements."""
+
+    start: int
+    unacknowledged: set[int]
+
+
+class _Reader:
+    """A client's progress in one partition."""
+
+    def __init__(self, offset: int) -> None:
+        self.start = self.sent_until = offset
+        self.group: str | None = None  # set from a rebalance until the client reads again
+        self.committed: int | None = None
+        self.latest: int | None = None  # the end offset, if the client has asked for it since
+
+
+class Consequences:
+    """An observer of the requests under chaos. Not thread-safe."""
+
+    def __init__(self) -> None:
+        self._libraries: dict[str, str] = {}  # by client id
+        self._disconnected: dict[str, None] = {}  # client ids
+        self._disturbed: dict[str, None] = {}  # group ids
+        self._failed_lookups: dict[str, None] = {}  # client ids, since their last AddOffsetsToTxn
+        self._writers: dict[tuple[str, Target], _Writer] = {}
+        self._readers: dict[tuple[str, Target], _Reader] = {}
+        self._latest_groups: dict[tuple[str, Target], str | None] = {}
+        self._sending_offsets: dict[str, str] = {}  # client ids by transactional id
+        self._findings: dict[tuple[object, ...], str] = {}
+
+    def forget(self) -> None:
+        """Drop what has been found so far."""
+        self._findings.clear()
+        self._disconnected.clear()
+        self._disturbed.clear()
+        self._failed_lookups.clear()
+        self._writers.clear()
+        self._sending_offsets.clear()
+
+    def findings(self) -> list[str]:
+        """Describe the consequences that the requests show."""
+        hanging = [
+            _HANG.format(name)
+            for name, client in self._sending_offsets.items()
+            if (client in self._disconnected or client in self._failed_lookups)
+            and self._libraries.get(client) == _LIBRDKAFKA
+        ]
+        return [*hanging, *self._findings.values()]
+
+    def inputs(self) -> dict[Target, int]:
+        """Return the end of the records that each group has received in each partition."""
+        return {
+            key[1]._replace(group=self._latest_groups.get(key)): reader.sent_until
+            for key, reader in self._readers.items()
+            if reader.start < reader.sent_until
+        }
+
+    def duplicates(self, broker: "Broker", has_losses: bool) -> Iterator[str]:
+        """Describe the batches that a broker has stored twice. Must run on its event loop."""
+        has_losses |= any(key[0] is _SKIPPED for key in self._findings)
+        for (client, target), writer in self._writers.items():
+            if client not in self._disconnected or (log := leader_log(broker, target)) is None:
+                continue
+            if found := _first_duplicate(log, writer):
+                first, second = found
+                cause = _ALSO_LOST if has_losses else _NOT_IDEMPOTENT
+                if first.producer_id >= 0:
+                    is_known = self._libraries.get(client) == _LIBRDKAFKA
+                    cause = _LIBRDKAFKA_4953 if is_known else _NEW_EPOCH
+                offsets = f"at offsets {first.base_offset} and {second.base_offset}"
+                yield f"A batch was stored twice in {target}, {offsets}. {cause}"
+
+    def on_event(self, event: Event, request: ClientRequest) -> None:
+        """Note an event that has fired at a request."""
+        client = request.client_id
+        if event in _DISCONNECTS:
+            _put(self._disconnected, client, None)
+        elif event not in KEEP_GROUP and hasattr(request.body, "group_id"):
+            _put(self._disturbed, request.body.group_id, None)
+        if event is Event.LOST_ACK:
+            for writer, log in self._written(request):
+                writer.unacknowledged.add(log.log_end_offset)
+        elif event is Event.ILLEGAL_GENERATION and self._libraries.get(client) == _KAFKAJS:
+            group = request.body.group_id
+            self._find((_NO_REJOIN, group), client, _NO_REJOIN.format(group))
+
+    def on_request(self, request: ClientRequest) -> None:
+        """Observe a request before the broker handles it."""
+        client = request.client_id
+        match request.api:
+            case "ApiVersions" if request.targets:
+                body = request.body
+                if "rdkafka" in f"{body.client_software_name} {body.client_software_version}":
+                    _put(self._libraries, client, _LIBRDKAFKA)
+                elif body.client_software_name == _KAFKA_PYTHON:
+                    _put(self._libraries, client, _KAFKA_PYTHON)
+            case "SyncGroup" if request.targets and self._libraries.get(client) == _KAFKA_PYTHON:
+                text = _DROPPED_JOIN.format(request.body.group_id)
+                self._find((_DROPPED_JOIN, client), client, text)
+            case "JoinGroup" if request.targets:
+                self._findings.pop((_NO_REJOIN, request.body.group_id), None)
+                if any(each.name == "RoundRobinAssigner" for each in request.body.protocols):
+                    _put(self._libraries, client, _KAFKAJS)  # it does not send its name
+            case "AddOffsetsToTxn" if request.targets:
+                _put(self._sending_offsets, request.body.transactional_id, client)
+                self._failed_lookups.pop(client, None)
+            case "TxnOffsetCommit" | "EndTxn" | "InitProducerId" if request.targets:
+                self._sending_offsets.pop(request.body.transactional_id, None)
+            case "Produce":
+                self._written(request)
+            case "OffsetFetch":
+                self._on_offset_fetch(request)
+            case "ListOffsets" if request.targets:
+                self._on_list_offsets(request)
+            case "Fetch" if request.targets:
+                self._findings.pop((_DROPPED_JOIN, client), None)
+                self._on_fetch(request)
+
+    def on_fault(self, request: ClientRequest) -> None:
+        """Note that a request gets a fault."""
+        if request.api == "FindCoordinator":
+            _put(self._failed_lookups, request.client_id, None)
+        elif request.api == "TxnOffsetCommit" and request.targets:  # the call has not ended
+            _put(self._sending_offsets, request.body.transactional_id, request.client_id)
+
+    def on_delivery(self, request: ClientRequest, target: Target, records: Any) -> None:
+        """Observe the records that a client gets from a partition."""
+        if (reader := self._readers.get((request.client_id, target))) is None:
+            return
+        offset = request.fetch_offsets[target]
+        if reader.group and offset < reader.sent_until and reader.committed in (None, offset):
+            text = _REDELIVERED.format(reader.group, offset, reader.sent_until - 1, target)
+            self._find((_REDELIVERED, reader.group, target), request.client_id, text)
+            reader.group = None
+        elif offset == reader.committed:
+            reader.group = None
+        for _, header in _headers(records):
+            end = header.base_offset + header.last_offset_delta + 1
+            reader.sent_until = max(reader.sent_until, end)
+
+    def _written(self, request: ClientRequest) -> list[tuple[_Writer, "Log"]]:
+        return [
+            (
+                _put(self._writers, (request.client_id, each), _Writer(log.log_end_offset, set())),
+                log,
+            )
+            for each in request.targets
+            if (log := leader_log(request.broker, each)) is not None
+        ]
+
+    def _on_offset_fetch(self, request: ClientRequest) -> None:
+        registry = request.broker.groups.registry
+        for name, topic, index in request.targets:
+            key = request.client_id, Target(None, topic, index)
+            if self._latest_groups.pop(key, name) != name:  # groups often share a client id
+                self._readers.pop(key, None)
+            _put(self._latest_groups, key, name)
+            reader = self._readers.get(key)
+            if reader is None or name not in self._disturbed or registry.status(name):
+                continue
+            if (group := registry.find(name)) is not None:
+                found = group.offsets.get(TopicPartition(topic or "", index or 0))
+                reader.group, reader.latest = name, None
+                reader.committed = None if found is None else found.offset
+
+    def _on_list_offsets(self, request: ClientRequest) -> None:
+        for topic in request.body.topics:
+            for each in topic.partitions:
+                target = Target(None, topic.name, each.partition_index)
+                reader = self._readers.get((request.client_id, target))
+                log = leader_log(request.broker, target)
+                if reader and log is not None and each.timestamp == _LATEST:
+                    reader.latest = log.last_stable_offset if reader.committed is None else None
+
+    def _on_fetch(self, request: ClientRequest) -> None:
+        for target, offset in request.fetch_offsets.items():
+            reader = _put(self._readers, (request.client_id, target), _Reader(offset))
+            if reader.group and reader.latest and reader.start < reader.latest <= offset:
+                text = _SKIPPED.format(reader.group, reader.start, offset - 1, target)
+                self._find((_SKIPPED, reader.group, target), request.client_id, text)
+                reader.group = None
+            reader.latest = None
+
+    def _find(self, key: tuple[object, ...], client: str, text: str) -> None:
+        _put(self._findings, key, f"{text} (client {client!r})")
+
+
+def leader_log(broker: "Broker", target: Target) -> "Log | None":
+    """Return a partition's log if the broker is its leader."""
+    replica = broker.replicas.find(target.topic or "", target.partition or 0)
+    return replica.log if replica is not None and replica.is_leader else None
+
+
+def _put(table: dict[K, V], key: K, value: V) -> V:
+    """Do what ``setdefault`` does, but add nothing to a full table."""
+    return table.setdefault(key, value) if len(table) < _ENTRIES_MAX else table.get(key, value)
+
+
+def _headers(data: Any) -> Iterator[tuple[int, batch.BatchHeader]]:
+    with suppress(KafkaError):  # the client reports a corrupt batch
+        for position, _, magic in batch.iter_batches(data):
+            if magic == 2:
+                yield position, batch.read_header(data, position)
+
+
+def _first_duplicate(
+    log: "Log", writer: _Writer
+) -> tuple[batch.BatchHeader, batch.BatchHeader] | None:
+    """Return a batch and its retry. A retry can have more records, so the first ones are compared.
+
+    An application can also send equal records. It does so under one epoch or at different times.
+    """
+    seen: dict[object, batch.BatchHeader] = {}
+    with suppress(KafkaError, OSError):
+        start = max(writer.start, log.log_start_offset)
+        data = log.read(start, _SCANNED_BYTES, log.log_end_offset).view()
+        for position, header in _headers(data):
+            record = next(iter(batch.iter_records(data, position, header, _BATCH_BYTES_MAX)), None)
+            if record is None or header.is_transactional:
+                continue
+            content = header.producer_id, hash((record.key, record.value, *record.headers))
+            first = seen.get((content, record.timestamp)) or seen.get(content)
+            if first and (header.producer_id < 0 or first.producer_epoch != header.producer_epoch):
+                return first, header
+            seen[content, record.timestamp] = header
+            if header.base_offset in writer.unacknowledged:  # some clients stamp each attempt
+                seen[content] = header
+    return None

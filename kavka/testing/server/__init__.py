@@ -1,0 +1,1 @@
+"""``kavka serve --ephemeral`` and its HTTP control API."""

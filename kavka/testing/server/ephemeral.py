@@ -1,0 +1,139 @@
+"""``kavka serve --ephemeral``: a test broker for any language.
+
+It prints its addresses as one line of JSON, keeps its data in memory, and exits when its parent
+process does.
+"""
+
+import gc
+import json
+import os
+import select
+import signal
+import socket
+import sys
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext, suppress
+from typing import TYPE_CHECKING, Final
+
+from kavka.config.listeners import SCHEMA_REGISTRY_SETTING
+from kavka.runtime import platform
+from kavka.testing.brokers.report import as_text
+from kavka.testing.fixtures.broker import Kavka
+from kavka.testing.fixtures.security import USERS, USERS_VARIABLE
+
+if TYPE_CHECKING:
+    from kavka.testing.chaos.plan import Selection
+    from kavka.testing.control import Control
+
+_PARENT_POLL_SECONDS: Final = 0.2
+_CLOSE_POLL_SECONDS: Final = 0.1
+
+Readiness = Callable[[str], AbstractContextManager[Callable[[], None]]]
+"""Reports that the broker at an address is ready, and yields a function that renews the report."""
+
+
+def serve(
+    settings: Mapping[str, str],
+    security: str,
+    also_at: str,
+    readiness: Readiness | None = None,
+    *,
+    mechanisms: Sequence[str] = (),
+    chaos: bool = False,
+    seed: int | None = None,
+    selection: "Selection | None" = None,
+) -> int:
+    """Run until a stop signal arrives or the parent process exits; return the exit code.
+
+    Raises ConfigError, StartupError or ValueError if the broker cannot start.
+    """
+    parent_is_running = platform.watch_parent()
+    stop = threading.Event()
+    for number in platform.STOP_SIGNALS:
+        signal.signal(number, lambda *_: stop.set())
+    folder = settings.get("log.dirs")
+    users = json.loads(os.environ[USERS_VARIABLE]) if USERS_VARIABLE in os.environ else USERS
+    with Kavka(
+        settings,
+        folder=folder,
+        security=security,
+        users=users,
+        mechanisms=mechanisms,
+        also_at=also_at,
+    ) as broker:
+        control = broker.control
+        selected = selection._asdict() if selection else {}
+        seed = control.start_chaos(seed, **selected) if chaos else None
+
+        def reset() -> None:
+            """Reset the broker, and give the next test the same plan from its beginning."""
+            _print_chaos(control, seed, selection)
+            control.reset()
+            control.start_chaos(seed, **selected)
+
+        server = _ControlServer(control, reset if chaos else control.reset)
+        ready = {"control": server.url, **broker.access.to_json()}
+        if settings.get(SCHEMA_REGISTRY_SETTING):
+            ready["schema_registry_url"] = broker.schema_registry_url
+        if chaos:
+            ready["chaos_seed"] = seed
+        gc.freeze()  # everything allocated so far lives until exit
+        gc.enable()
+        print(json.dumps(ready), flush=True)
+        with readiness(broker.access.servers) if readiness else nullcontext(lambda: None) as renew:
+            while parent_is_running() and not stop.wait(_PARENT_POLL_SECONDS):
+                renew()
+        server.close()
+        if chaos:
+            _print_chaos(control, seed, selection)
+    return 0
+
+
+def _print_chaos(control: "Control", seed: int | None, selection: "Selection | None") -> None:
+    import shlex
+
+    if (running := control.chaos().seed) is None:
+        return
+    report = {"chaos": control.chaos().lines()}
+    with suppress(Exception):  # the reset that follows must not depend on the broker's state
+        report = control.report()
+    text = as_text({key: report.get(key, []) for key in ("chaos", "event_names", "consequences")})
+    if running == seed:  # a test can start a plan of its own
+        options = [f"--chaos-seed={seed}", *(selection.options("--chaos") if selection else ())]
+        text += f"\nRepeat this plan with kavka serve --ephemeral {shlex.join(options)}"
+    with suppress(OSError):  # the parent process may have closed the pipe
+        print(text, file=sys.stderr, flush=True)
+
+
+class _ControlServer:
+    """The socket and thread of the HTTP control API.
+
+    Many tests never use the API, so the HTTP modules are imported at the first connection.
+    """
+
+    def __init__(self, control: "Control", reset: Callable[[], None]) -> None:
+        self._reset = reset
+        self._control = control
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self.url = f"http://127.0.0.1:{self._listener.getsockname()[1]}"
+        self._closing = threading.Event()
+        self._thread = threading.Thread(target=self._serve, name="kavka-control", daemon=True)
+        self._thread.start()
+
+    def close(self) -> None:
+        """Stop accepting connections."""
+        self._closing.set()
+        self._thread.join()
+        self._listener.close()
+
+    def _serve(self) -> None:
+        while not select.select([self._listener], [], [], _CLOSE_POLL_SECONDS)[0]:
+            if self._closing.is_set():
+                return
+        from kavka.testing.server.control_http import serve_on
+
+        server = serve_on(self._listener, self._control, self._reset)
+        server.timeout = _CLOSE_POLL_SECONDS
+        while not self._closing.is_set():
+            server.handle_request()

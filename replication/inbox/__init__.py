@@ -1,0 +1,1 @@
+"""The controller's requests, as a broker receives them."""

@@ -1,0 +1,1 @@
+"""One partition on this broker: its ISR, the operations that wait for it, and throttling."""

@@ -1,0 +1,151 @@
+"""The history of a broker's log directories, kept in ZooKeeper to detect lost writes.
+
+Every start gives the directories a new generation number, written first to the disk and then to
+ZooKeeper. A directory whose number is lower than the number in ZooKeeper is a new disk, an older
+disk or a restored snapshot. I/O errors are saved in ZooKeeper too, because they also mean lost
+writes: the kernel drops the pages that it could not write.
+
+A directory that the history does not list is not assumed to be intact: it may be a copy.
+"""
+
+import asyncio
+import contextlib
+from typing import Final
+
+from kavka.replication import znodes
+from kavka.replication.stale_disks.rollback import stored_count
+from kavka.replication.store.base import MetadataStore, NodeExists, NoNode, StoreError
+from kavka.replication.store.retrying import SessionRetryingStore
+from kavka.replication.znodes import BadNode, DirectoryRecord
+from kavka.runtime.loggers import get_logger
+from kavka.runtime.supervision import start_restarting
+from kavka.storage.directories.log_directories import LogDirectories
+from kavka.storage.directories.log_directory import LogDirectory
+
+log = get_logger("kavka.replication")
+
+_CLOSE_SECONDS: Final = 5.0  # how long shutdown waits for ZooKeeper to record a failure
+
+
+class DiskHistory:
+    """The state of one broker's log directories, as kept in ZooKeeper. Owned by the event loop."""
+
+    def __init__(self, store: MetadataStore, broker_id: int, directories: LogDirectories) -> None:
+        self._store = SessionRetryingStore(store)
+        self._broker_id = broker_id
+        self._path = znodes.log_dirs_path(broker_id)
+        self._directories = directories
+        self._records: dict[str, DirectoryRecord] = {}
+        self._writing = asyncio.Lock()
+        self._tasks: list[asyncio.Task[None]] = []  # at most one for each directory
+
+    async def load(self) -> None:
+        """Read the last known state of this broker's log directories from ZooKeeper.
+
+        A directory may have lost writes if it has failed before, or if its generation number is
+        lower than the number in ZooKeeper. Mark each such directory. From now on, save directory
+        failures in ZooKeeper. Raises StoreError.
+        """
+        try:
+            data, _ = await self._store.get(self._path)
+            self._records = znodes.decode_log_dirs(self._path, data)
+        except NoNode:
+            pass
+        except BadNode as error:
+            log.error("The log directory history is invalid, so data loss is assumed: %s", error)
+            for directory in self._directories.online():
+                directory.distrust()
+        if self._records:
+            self._compare_generations()
+        else:
+            await self._compare_change_counts()
+        for directory in self._directories:
+            self._on_offline(directory)
+        self._directories.on_offline(self._on_offline)
+
+    def _compare_generations(self) -> None:
+        for directory in self._directories.online():
+            record = self._record_of(directory)
+            directory.reconcile(record.generation, failed=record.failed)
+            has_moved = directory.generation > 0 and directory.path not in self._records
+            if has_moved and not directory.was_clean:
+                directory.distrust()  # a copy of a running broker has the latest generation
+
+    async def _compare_change_counts(self) -> None:
+        """Find old copies without a history, as after ``kavka cluster recover``."""
+        stored = await stored_count(self._store, self._broker_id)
+        for directory in self._directories.online():
+            if directory.change_count < stored - 1:  # the last increase may have missed the disk
+                directory.distrust()
+
+    def _record_of(self, directory: LogDirectory) -> DirectoryRecord:
+        """Return a directory's record. At a new path, it may be any directory that has gone."""
+        if directory.path in self._records:
+            return self._records[directory.path]
+        gone = self._records.keys() - {each.path for each in self._directories}
+        return DirectoryRecord(
+            max((each.generation for each in self._records.values()), default=0),
+            failed=directory.generation > 0 and any(self._records[path].failed for path in gone),
+        )
+
+    @property
+    def is_latest(self) -> bool:
+        """Whether this process has a log directory that the broker used the last time it ran.
+
+        If so, the previous process has ended, because a running broker keeps its log directories
+        locked. Call ``load`` first.
+        """
+        return any(
+            0 < self._records[directory.path].generation <= directory.generation
+            for directory in self._directories
+            if directory.path in self._records
+        )
+
+    async def begin_generation(self) -> None:
+        """Give the online log directories a new generation number, on disk and then in ZooKeeper.
+
+        At the next start, a lower number on disk reveals a replaced or restored disk. The new
+        number also clears the evidence of earlier data loss, so call this only after any such loss
+        has been handled. Raises StoreError.
+        """
+        directories = self._directories
+        latest = max(each.generation for each in (*directories, *self._records.values()))
+        await directories.clear_data_loss(latest + 1)
+        before = self._records
+        self._records = {
+            **{each.path: before[each.path] for each in directories if each.path in before},
+            **{each.path: DirectoryRecord(each.generation) for each in directories.online()},
+        }
+        if self._records != before:
+            await self._write()
+
+    async def close(self) -> None:
+        """Wait briefly until any disk failures have been recorded in ZooKeeper.
+
+        The wait is needed because the failure of the last disk shuts the broker down, possibly
+        while that failure is still being recorded.
+        """
+        if self._tasks:
+            _, pending = await asyncio.wait(self._tasks, timeout=_CLOSE_SECONDS)
+            for task in pending:
+                task.cancel()
+
+    def _on_offline(self, directory: LogDirectory) -> None:
+        if directory.has_failed:
+            self._records[directory.path] = self._record_of(directory)._replace(failed=True)
+            self._tasks.append(start_restarting(self._record_failure, self._directories.loop))
+
+    async def _record_failure(self) -> None:
+        try:
+            await self._write()
+        except StoreError as error:
+            log.error("Failed to save a log directory failure in ZooKeeper error=%s", error)
+
+    async def _write(self) -> None:
+        async with self._writing:
+            body = znodes.encode_log_dirs(self._records)
+            try:
+                await self._store.set(self._path, body)
+            except NoNode:
+                with contextlib.suppress(NodeExists):  # resent after a lost response
+                    await self._store.create(self._path, body)
