@@ -34,6 +34,8 @@ class Plan:
     """Names in order, with ``!`` after those to interrupt."""
     length: int = 5
     """The number of steps that the seed chooses. It repeats none."""
+    last: str = ""
+    """A step that ends the rehearsal, once no other fits: the one that changes the site's shape."""
     keep_going: bool = False
     commit: str = ""
     previous: str = PREVIOUS_RELEASE
@@ -78,15 +80,17 @@ def _choose_steps(plan: Plan, site: Site) -> Iterator[str]:
     """Yield steps that fit the site, as the previous step has left it."""
     chance = random.Random(f"{plan.seed} steps")
     pending = chance.sample(sorted(STEPS), len(STEPS))
-    pending.remove("upgrade")
+    pending = [each for each in pending if each not in ("upgrade", plan.last)]
     while True:
         if STEPS["upgrade"].fits(site):  # the faults of the previous release cannot be fixed
             name = "upgrade"
         elif name := next((each for each in pending if STEPS[each].fits(site)), None):
             pending.remove(name)
         else:
-            return
+            break
         yield f"{name}!" if chance.random() < _INTERRUPTED_SHARE else name
+    if plan.last:
+        yield plan.last
 
 
 def rehearse(plan: Plan, directory: Path) -> Result:

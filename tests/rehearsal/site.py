@@ -104,6 +104,7 @@ class Site(ABC):
         self.violations: list[Violation] = []  # seen while the current step runs
         self.is_interruption_due = False
         self.was_interrupted = False
+        self._resumable_seconds = 1.0
         self.damaged_file: Path | None = None  # the segment that a step has damaged on purpose
 
     @abstractmethod
@@ -198,8 +199,25 @@ class Site(ABC):
             finish(first)
         return output_of(finish(self.program.launch(shlex.split(line))))
 
+    def resumable(self, line: str) -> str:
+        """Run a command on a stopped broker's files. In an interrupted step, first kill it once.
+
+        Such commands are short, so the moment is chosen from the duration of the previous one.
+        """
+        if not self.was_interrupted:
+            return self.local(line)
+        with self.program.launch(shlex.split(line)) as first:
+            try:
+                first.communicate(timeout=self._resumable_seconds * self.random.uniform(0.6, 1))
+            except subprocess.TimeoutExpired:
+                first.kill()
+        started = time.monotonic()
+        done = finish(self.program.launch(shlex.split(line)))
+        self._resumable_seconds = time.monotonic() - started
+        return output_of(done)
+
     def take_interruption(self) -> bool:
-        """Return whether to interrupt the action at hand. A step is interrupted at most once."""
+        """Return whether to interrupt the action at hand. Only a step's first one is."""
         is_due = self.is_interruption_due
         self.is_interruption_due = False
         return is_due

@@ -19,10 +19,26 @@ pytestmark = [pytest.mark.cluster, needs_zookeeper]
 EVERY_STEP = {
     "cluster": Plan(1, ["all", "previous-release"], length=2 * len(STEPS)),
     "instance": Plan(2, ["all", "instance", "standalone"], length=len(STEPS)),
-    "standalone": Plan(3, ["all", "standalone"], ["restore-files", "restore-cluster", "expand"]),
+    "standalone": Plan(3, ["all", "standalone"], length=2 * len(STEPS), last="expand"),
+    "machines": Plan(
+        5,
+        ["all", "several-brokers", "full-budget", "no-full-volumes", "no-time-base"],
+        length=2 * len(STEPS),
+        last="fewer-brokers",
+    ),
+    "interrupted": Plan(
+        6, ["all"], ["retire-key!", "recover-lost-zookeeper!", "recover-outdated-zookeeper!"]
+    ),
     "kafka": Plan(
         4, ["all", *(f"no-{each}" for each in NOT_IN_KAFKA_2_3)], ["hand-to-kafka-and-take-over"]
     ),
+}
+FOR_OTHER_SITES = {
+    "expand",
+    "expand-instance",
+    "extend-instance",
+    "restart-instance",
+    "hand-to-kafka-and-take-over",
 }
 BY_HAND_ONLY = {"upgrade", *(name for name, each in STEPS.items() if by_hand in each.conditions)}
 
@@ -49,7 +65,9 @@ def test_every_procedure_works_with_every_feature(site: str, tmp_path: Path) -> 
     result = rehearse(plan, tmp_path)
     assert not result.violations
     ran = {each.removesuffix("!") for each in result.steps}
-    assert ran >= set(plan.steps)
+    assert ran >= {each.removesuffix("!") for each in plan.steps}
+    if site == "cluster":
+        assert ran >= STEPS.keys() - FOR_OTHER_SITES
     if site == "instance":
         assert ran >= STEPS.keys() - BY_HAND_ONLY
 

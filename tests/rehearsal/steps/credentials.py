@@ -42,7 +42,7 @@ def retire_key(site, load):
         site.restart()
     for machine in site.rolling():
         for disk in machine.disks:
-            site.local(f"encrypt --encryption-keys {encryption.key_file(site)} {disk}")
+            site.resumable(f"encrypt --encryption-keys {encryption.key_file(site)} {disk}")
     del encryption.keys[:-1]
     site.restart()
 

@@ -109,7 +109,7 @@ def _recover(site: Cluster) -> list[str]:
     brokers = ",".join(str(each.id) for each in site.brokers)
     site.stop(*site.machines)
     printed = [
-        site.local(f"cluster recover --brokers {brokers} {machine.options_of(broker_id)}")
+        site.resumable(f"cluster recover --brokers {brokers} {machine.options_of(broker_id)}")
         for machine in site.machines
         for broker_id in machine.broker_ids
     ]
