@@ -1,7 +1,7 @@
 """The interface through which a test controls its brokers, wherever they run.
 
-:class:`LocalControl` implements it for brokers in this process. ``remote.py`` implements it for a
-child process, over the HTTP API in ``control_http.py``.
+:class:`LocalControl` implements it for brokers in this process. ``fixtures/remote.py`` implements
+it for a child process, over the HTTP API in ``server/``.
 """
 
 import asyncio
@@ -92,6 +92,12 @@ class Control(Protocol):
 
     def schema_registry_url(self) -> str: ...
 
+    def begin_registry_outage(self) -> None: ...
+
+    def end_registry_outage(self) -> None: ...
+
+    def client_certificate(self, name: str) -> dict[str, str]: ...
+
     def reset(self) -> None: ...
 
     def restart(self) -> None: ...
@@ -135,6 +141,7 @@ class LocalControl:
         disks: "Callable[[], Sequence[FaultyDisk]]",
         begin_outage: Callable[[], None],
         end_outage: Callable[[], None],
+        issue_certificate: Callable[[str], dict[str, str]] | None,
     ) -> None:
         """Create the control object.
 
@@ -145,7 +152,10 @@ class LocalControl:
         self._brokers = brokers
         self._disks = disks
         self._registry = registry
+        self._issue_certificate = issue_certificate
         self.schema_registry_url = registry.url
+        self.begin_registry_outage = registry.begin_outage
+        self.end_registry_outage = registry.end_outage
         self.begin_outage = begin_outage
         self.end_outage = end_outage
         self.add_fault = interceptor.faults.add
@@ -263,7 +273,13 @@ class LocalControl:
             sections |= chaos.report(self.run(chaos.duplicates) if self._brokers() else [])
         return sections
 
+    def client_certificate(self, name: str) -> dict[str, str]:
+        if self._issue_certificate is None:
+            raise ValueError("the broker was started without TLS")
+        return self._issue_certificate(name)
+
     def reset(self) -> None:
+        self._registry.end_outage()
         self._registry.clear()
         with self._interceptor.resetting():
             self.disk("none")

@@ -47,22 +47,31 @@ class FixtureRegistry:
         self._cluster_id = cluster_id
         self._lock = threading.Lock()
         self._running: _Running | None = None
+        self._before_outage: _Running | None = None
         if address:
             self.url()
 
     def url(self) -> str:
-        """Return the registry's URL, starting the registry first if it is not running.
+        """Return the registry's URL, starting the registry first if it has never run.
 
         Raises StartupError if the registry cannot listen on its address.
         """
         with self._lock:
-            if self._running is None:
-                started: Future[_Running] = Future()
-                threading.Thread(
-                    target=self._run, args=(started,), name="kavka-registry", daemon=True
-                ).start()
-                self._running = started.result()
-            return self._running.url
+            return (self._running or self._before_outage or self._start()).url
+
+    def begin_outage(self) -> None:
+        """Close all connections and refuse new ones."""
+        with self._lock:
+            if self._before_outage is None:
+                self._before_outage = self._running or self._start()
+                self._stop()
+
+    def end_outage(self) -> None:
+        """Serve the same schemas at the same address again. Does nothing without an outage."""
+        with self._lock:
+            if self._before_outage is not None:
+                self._start()
+                self._before_outage = None
 
     def clear(self) -> None:
         """Delete all schemas and registry settings. Schema ids start at 1 again."""
@@ -76,7 +85,19 @@ class FixtureRegistry:
 
     def close(self) -> None:
         with self._lock:
-            running, self._running = self._running, None
+            self._before_outage = None
+            self._stop()
+
+    def _start(self) -> _Running:
+        started: Future[_Running] = Future()
+        threading.Thread(
+            target=self._run, args=(started,), name="kavka-registry", daemon=True
+        ).start()
+        self._running = started.result()
+        return self._running
+
+    def _stop(self) -> None:
+        running, self._running = self._running, None
         if running is not None:
             running.loop.call_soon_threadsafe(running.stop)
             running.thread.join()
@@ -102,6 +123,7 @@ class FixtureRegistry:
         except OSError as error:
             raise StartupError(f"The schema registry cannot listen: {error.strerror}") from None
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._port = listener.getsockname()[1]  # to return to after an outage
         return listener
 
     async def _serve(self, listener: socket.socket, started: "Future[_Running]") -> None:
@@ -119,14 +141,13 @@ class FixtureRegistry:
 
         # The import may have called a test's mock of logging.getLogger.
         uvicorn.config.logger = logging.getLogger("uvicorn.error")
-        store, stopping = MemoryStore(), asyncio.Event()
+        store = self._before_outage.store if self._before_outage else MemoryStore()
+        stopping = asyncio.Event()
         registry = Registry(store, self._cluster_id)
         server = Server(application(registry, admit, self._names), None, None)
         server.start([listener])
         host = _LOOPBACK if self._host in ("", "0.0.0.0") else self._host
-        address = format_address(
-            "::1" if host in ALL_INTERFACES else host, listener.getsockname()[1]
-        )
+        address = format_address("::1" if host in ALL_INTERFACES else host, self._port)
         thread, loop = threading.current_thread(), asyncio.get_running_loop()
         started.set_result(_Running(f"http://{address}", thread, loop, store, stopping.set))
         await stopping.wait()
