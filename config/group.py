@@ -5,7 +5,6 @@ are ``group.share.min.X`` and ``group.share.max.X``. The same holds for ``consum
 """
 
 import contextlib
-import re
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
@@ -29,6 +28,7 @@ from kavka.config.option import (
     table,
 )
 from kavka.config.options import BROKER_OPTIONS, bound_names
+from kavka.runtime.times import parse_iso_duration
 
 # The durations of java.time.Duration, without negative parts.
 _BY_DURATION: Final = (
@@ -160,11 +160,7 @@ class GroupConfig(NamedTuple):
 
 def duration_ms(offset_reset: str) -> int:
     """Return the duration in a valid ``by_duration:`` value of ``share.auto.offset.reset``."""
-    match = re.fullmatch(_BY_DURATION, offset_reset)
-    assert match is not None, offset_reset
-    days, hours, minutes, seconds = (int(part or 0) for part in match.groups()[:4])
-    milliseconds = int((match[5] or "").ljust(3, "0")[:3])
-    return (((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000 + milliseconds
+    return parse_iso_duration(offset_reset.removeprefix("by_duration:"))
 
 
 def validate(overrides: Mapping[str, str], config: BrokerConfig) -> None:

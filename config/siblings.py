@@ -12,6 +12,7 @@ from kavka.config.broker import BrokerConfig
 from kavka.config.listeners import SCHEMA_REGISTRY_SETTING, Endpoint
 from kavka.config.option import ConfigError
 from kavka.config.volumes import SIBLINGS_DIRECTORY
+from kavka.runtime.addresses import split_address
 
 COUNT: Final = "brokers.per.machine"
 STEP: Final = "brokers.per.machine.step"
@@ -88,7 +89,8 @@ def _require_distinct_ports(configs: dict[int, BrokerConfig]) -> None:
         ports = [("port", e.port, f"listener {e.name}") for e in config.listeners]
         ports += [("advertised port", e.port, e.name) for e in config.advertised_listeners]
         for name in filter(config.get_str, _HTTP_LISTENERS):
-            ports.append(("port", int(config.get_str(name).rpartition(":")[2]), name))
+            _, http_port = split_address(config.get_str(name))
+            ports.append(("port", int(http_port), name))
         for kind, port, use in ports:
             other, its_use = users.setdefault((kind, port), (broker_id, use))
             if port and other != broker_id:

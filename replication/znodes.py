@@ -15,6 +15,7 @@ from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.partitions.isr import isr_without_elr
 from kavka.replication.store.base import StoreError
+from kavka.runtime.addresses import split_address
 
 CLUSTER_ID: Final = "/cluster/id"
 BROKER_IDS: Final = "/brokers/ids"
@@ -284,8 +285,7 @@ def decode_registration(path: str, data: bytes) -> Registration:
         endpoints: list[Endpoint] = []
         for text in body["endpoints"]:
             name, _, address = text.partition("://")
-            host, _, port = address.rpartition(":")
-            host = host.removeprefix("[").removesuffix("]")
+            host, port = split_address(address)
             endpoints.append(Endpoint(name, protocols.get(name, name), host, int(port)))
         encrypts, adopts_isr = body.get("encryption") is True, body.get("adopts_isr") is True
         rack, machine = body.get("rack"), body.get("machine")

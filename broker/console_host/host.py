@@ -24,6 +24,7 @@ from kavka.config.option import ConfigError
 from kavka.config.options import base_name
 from kavka.protocol.errors import KafkaError
 from kavka.runtime import platform
+from kavka.runtime.addresses import split_address
 from kavka.runtime.backoff import backoff
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_essential, start_restarting
@@ -88,10 +89,10 @@ def address_of(config: "BrokerConfig", setting: str = SETTING) -> Endpoint | Non
     text = config.get_str(setting)
     if not text:
         return None
-    host, _, port = text.rpartition(":")
+    host, port = split_address(text)
     if int(port) > _PORT_MAX:
         raise ConfigError(setting, f"Port {port} in {setting}={text} is above {_PORT_MAX}")
-    return Endpoint(MANAGEMENT, "PLAINTEXT", host.strip("[]"), int(port))
+    return Endpoint(MANAGEMENT, "PLAINTEXT", host, int(port))
 
 
 async def hold_console(config: "BrokerConfig") -> list[socket.socket]:

@@ -10,6 +10,7 @@ from kavka.protocol.messages.k30008_describe_listeners import (
     DescribeListenersResponse,
     ListenerDescription,
 )
+from kavka.runtime.addresses import split_address
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -31,8 +32,8 @@ def handle(
     listeners = [_describe(broker, each, source) for each in broker.network.bound()]
     console = broker.config.get_str("management.listener")
     if console:
-        host, _, port = console.rpartition(":")
-        endpoint = Endpoint(MANAGEMENT, "", host.strip("[]"), int(port))
+        host, port = split_address(console)
+        endpoint = Endpoint(MANAGEMENT, "", host, int(port))
         listeners.append(_describe(broker, endpoint, source))
     return DescribeListenersResponse(listeners=listeners)
 

@@ -17,6 +17,7 @@ from kavka.config.options import SECURITY_PREFIXES
 from kavka.config.volumes import SIBLINGS_DIRECTORY, is_uploaded
 from kavka.replication.stale_disks.rollback import stored_cluster_id
 from kavka.replication.store.base import MetadataStore
+from kavka.runtime.addresses import split_port
 from kavka.runtime.loggers import get_logger
 from kavka.storage.directories.meta import LogDirectoryError, Meta, read_meta
 from kavka.storage.fs import FileSystem
@@ -90,11 +91,12 @@ def shift_listeners(first: Mapping[str, str], offset: int) -> dict[str, str]:
 
 def _shifted(entry: str, offset: int) -> str:
     port = _port(entry)
-    return f"{entry.rpartition(':')[0]}:{port + offset}" if port else entry
+    name_and_host, _ = split_port(entry)
+    return f"{name_and_host}:{port + offset}" if port else entry
 
 
 def _port(entry: str) -> int:
-    port = entry.rpartition(":")[2]
+    _, port = split_port(entry)
     return int(port) if port.isdecimal() else 0
 
 

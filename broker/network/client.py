@@ -7,6 +7,7 @@ from kavka.broker.network import lanes
 from kavka.broker.network.saturation import ClientName
 from kavka.broker.network.scheduler import Account
 from kavka.config.limits import CLIENT_ID_CHARACTERS_LOGGED
+from kavka.runtime.addresses import format_address
 
 if TYPE_CHECKING:
     from kavka.config.listeners import Endpoint
@@ -42,7 +43,7 @@ class ClientIdentity(Account):
     @property
     def peer(self) -> str:
         """The client's ``host:port``."""
-        return format_peer(*self.address)
+        return format_address(*self.address)
 
     @property
     def listener(self) -> str:
@@ -64,8 +65,3 @@ class ClientIdentity(Account):
         if self.client_id:
             fields += f" client_id={self.client_id[:CLIENT_ID_CHARACTERS_LOGGED]!r}"
         return fields
-
-
-def format_peer(host: str, port: int) -> str:
-    """Return ``host:port``, with an IPv6 address in brackets."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

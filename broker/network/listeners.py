@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 
 from kavka.broker.network import lanes
 from kavka.broker.network.admission import Admission, Rejection
-from kavka.broker.network.client import format_peer
 from kavka.broker.network.connection import Connection
 from kavka.broker.network.scheduler import Account
 from kavka.config.limits import (
@@ -18,6 +17,7 @@ from kavka.config.limits import (
     LISTEN_BACKLOG,
 )
 from kavka.runtime import platform
+from kavka.runtime.addresses import format_address
 from kavka.runtime.loggers import get_logger
 
 if TYPE_CHECKING:
@@ -255,7 +255,7 @@ class Listener:
         log.warning(
             "Rejected connection: %s peer=%s listener=%s",
             rejection.reason,
-            format_peer(ip, port),
+            format_address(ip, port),
             self.name,
             extra={"source": ip},
         )

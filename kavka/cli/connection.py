@@ -15,6 +15,7 @@ import click
 from kavka.cli.output import ignore_broken_pipe, sanitize
 from kavka.cli.script_mode import is_script
 from kavka.config.option import ConfigError
+from kavka.runtime.addresses import format_address
 
 if TYPE_CHECKING:
     from kavka.client.connection import ClusterClient
@@ -105,7 +106,6 @@ def _overrides_variable(settings: "ClientSettings") -> bool:
 
     Addresses decide, because the properties' credentials must not reach another cluster.
     """
-    from kavka.client.connection import format_address
 
     named = with_default_port(os.environ.get(BOOTSTRAP_SERVER_ENV, ""))
     used = ",".join(format_address(*each) for each in settings.servers)
@@ -168,7 +168,7 @@ def unknown_topic_error(message: str) -> click.ClickException:
 
 def _unreachable_message(settings: "ClientSettings", error: Exception) -> str:
     """Return the error message for a cluster that cannot be reached, with a hint for the user."""
-    from kavka.client.connection import ResponseLost, format_address
+    from kavka.client.connection import ResponseLost
 
     servers = ",".join(format_address(host, port) for host, port in settings.servers)
     reason = str(error).rstrip(".")

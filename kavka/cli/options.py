@@ -2,7 +2,6 @@
 
 import functools
 from collections.abc import Callable, Mapping
-from datetime import UTC, datetime
 from os import PathLike
 from typing import Any, Final, NamedTuple
 
@@ -11,6 +10,7 @@ import click
 from kavka.cli.script_mode import is_script
 from kavka.config.option import ConfigError
 from kavka.config.text_files import TextError, read_secret
+from kavka.runtime import times
 
 JSON: Final = click.option("--json", "as_json", is_flag=True, help="Print the output as JSON.")
 
@@ -75,13 +75,12 @@ def parse_time(text: str | None) -> int | None:
     The argument is either a number of milliseconds or an ISO 8601 time. A time without a time zone
     is taken as UTC.
     """
-    if text is None or text.isdecimal():
-        return None if text is None else int(text)
+    if text is None:
+        return None
     try:
-        time = datetime.fromisoformat(text)
+        return times.parse_time(text)
     except ValueError:
         raise click.UsageError(f"Invalid time {text}: use the format 2020-09-13T12:26:40") from None
-    return round((time if time.tzinfo else time.replace(tzinfo=UTC)).timestamp() * 1000)
 
 
 def read_password(path: str | PathLike[str]) -> str:

@@ -20,6 +20,7 @@ from kavka.protocol.messages.k03_metadata import MetadataRequest, MetadataRespon
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
 from kavka.protocol.schema import NEWEST, Message
 from kavka.protocol.topics import TopicPartition
+from kavka.runtime.addresses import format_address
 from kavka.runtime.backoff import backoff
 from kavka.runtime.texts import tr
 from kavka.wire_client import BrokerAddress, BrokerUnavailable
@@ -424,11 +425,6 @@ def describe_os_error(error: OSError) -> str:
         return tr("Connection refused") if refused else os.strerror(error.errno)
     # Typical of a TLS handshake with a plaintext listener.
     return str(error) or tr("the connection was closed immediately")
-
-
-def format_address(host: str, port: int) -> str:
-    """Return ``host:port``, with brackets around an IPv6 address."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 async def _exchange(

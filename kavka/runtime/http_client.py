@@ -119,6 +119,10 @@ def _is_listed(host: str, no_proxy: str) -> bool:
 
 
 def _is_loopback(host: str) -> bool:
+    """Return whether a proxy would take a host for itself.
+
+    That includes ``0.0.0.0`` and ``*.localhost``, which ``addresses.is_loopback`` must not admit.
+    """
     try:
         address = ipaddress.ip_address(host)
     except ValueError:

@@ -11,6 +11,7 @@ from email.utils import formatdate, make_msgid
 from typing import Final, NamedTuple
 
 from kavka.management.alarms.channels import Mail
+from kavka.runtime.addresses import split_address
 from kavka.runtime.texts import tr
 
 # Some mail clients hide a folded subject line, and not every server accepts 8-bit text.
@@ -91,8 +92,7 @@ def _replies(refused: dict[str, tuple[int, bytes]]) -> dict[str, Reply]:
 
 
 def _connect(target: Mail, timeout: float) -> smtplib.SMTP:
-    host, _, port = target.server.rpartition(":")
-    host = host.strip("[]")
+    host, port = split_address(target.server)
     if target.security == "tls":
         context = ssl.create_default_context()
         return smtplib.SMTP_SSL(host, int(port), timeout=timeout, context=context)

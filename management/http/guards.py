@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 
 from kavka.config.limits import CONSOLE_BODY_BYTES_MAX
 from kavka.management.problems import Problem, problem_response
+from kavka.runtime.addresses import split_port
 from kavka.runtime.host_name import full_host_name
 from kavka.runtime.texts import tr
 
@@ -49,7 +50,8 @@ def allowed_hosts(config: "BrokerConfig") -> frozenset[str]:
     names.update(each.host for each in (*config.listeners, *config.advertised_listeners))
     if not all(each.host for each in config.advertised_listeners):
         names.add(full_host_name())
-    names.add(config.get_str("management.listener").rpartition(":")[0])
+    console_host, _ = split_port(config.get_str("management.listener"))
+    names.add(console_host)
     return frozenset(name.lower().rstrip(".") for name in names if name)
 
 

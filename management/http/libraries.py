@@ -5,7 +5,6 @@ under test. So a library may be old and vulnerable, or so new that its internals
 """
 
 import asyncio
-import ipaddress
 import re
 import socket
 from collections.abc import Iterable
@@ -17,6 +16,7 @@ from typing import Any, Final, NamedTuple
 import uvicorn
 
 from kavka.config.option import ConfigError
+from kavka.runtime.addresses import is_loopback
 from kavka.runtime.loggers import get_logger
 
 log = get_logger("kavka.management")
@@ -81,7 +81,7 @@ _FIXES: Final = (
 
 def warn_of_vulnerabilities(listening: Iterable[socket.socket]) -> None:
     """Log a warning for each vulnerable library, if other hosts can connect to these sockets."""
-    if all(ipaddress.ip_address(each.getsockname()[0]).is_loopback for each in listening):
+    if all(is_loopback(each.getsockname()[0]) for each in listening):
         return
     for fix in _FIXES:
         installed = _version_of(fix.modules)

@@ -1,7 +1,6 @@
 """Application state that all console handlers share."""
 
 import hmac
-import ipaddress
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final
 
@@ -10,6 +9,7 @@ from kavka.management.forwarding import BrokerPool, cluster_for
 from kavka.management.http.logins import LoginManager
 from kavka.management.http.passwords import PasswordChecker
 from kavka.management.startup import LocalBroker
+from kavka.runtime.addresses import is_loopback, split_address
 
 if TYPE_CHECKING:
     from kavka.client.connection import ClusterClient
@@ -113,8 +113,5 @@ def is_open(config: "BrokerConfig") -> bool:
 
 def is_on_loopback(config: "BrokerConfig") -> bool:
     """Return whether the console listens on a loopback address."""
-    host = config.get_str("management.listener").rpartition(":")[0].strip("[]")
-    try:
-        return host == "localhost" or ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return False
+    host, _ = split_address(config.get_str("management.listener"))
+    return is_loopback(host)

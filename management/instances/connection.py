@@ -15,7 +15,7 @@ from kavka.client.admin.brokers import log_directories
 from kavka.client.admin.capacity import POLICY
 from kavka.client.admin.configs import ConfigResource, describe_configs
 from kavka.client.admin.topics import list_topics
-from kavka.client.connection import DEFAULT_TIMEOUT, ClusterClient, format_address
+from kavka.client.connection import DEFAULT_TIMEOUT, ClusterClient
 from kavka.client.errors import unwrap
 from kavka.client.settings import open_cluster, parse_settings
 from kavka.config.broker import BrokerConfig
@@ -24,6 +24,7 @@ from kavka.management.instances import security
 from kavka.management.instances.instance import Instance
 from kavka.management.instances.states import State
 from kavka.protocol.errors import KafkaError
+from kavka.runtime.addresses import format_address, split_address
 from kavka.wire_client import BrokerUnavailable
 
 AUTO_CREATE: Final = "auto.create.topics.enable"
@@ -93,8 +94,8 @@ async def external_addresses(cluster: ClusterClient, brokers: Sequence[int]) -> 
 
 def _console_url(config: BrokerConfig, host: str) -> str | None:
     """Return the URL of a broker's console at ``host``, or None if it does not listen there."""
-    bound, _, port = config.get_str("management.listener").rpartition(":")
-    if not port or bound.strip("[]") not in ("", "0.0.0.0", "::", host):
+    bound, port = split_address(config.get_str("management.listener"))
+    if not port or bound not in ("", "0.0.0.0", "::", host):
         return None
     secured = any(each.protocol.endswith("SSL") for each in config.listeners)
     return f"{'https' if secured else 'http'}://{format_address(host, int(port))}"

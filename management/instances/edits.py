@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from kavka.config.listeners import ALL_INTERFACES, SCHEMA_REGISTRY_SETTING, entries_by_name
+from kavka.runtime.addresses import split_port
 
 Settings = Mapping[str, str]
 
@@ -73,8 +74,10 @@ def _edited_listeners(generated: Settings, edited: Settings, original: Settings)
 
 
 def _host(entry: str) -> str:
-    return entry.partition("://")[2].rpartition(":")[0]
+    host, _ = split_port(entry.partition("://")[2])
+    return host
 
 
 def _port(entry: str) -> str:
-    return entry.rpartition(":")[2]
+    _, port = split_port(entry)
+    return port

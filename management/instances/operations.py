@@ -7,7 +7,6 @@ finish. To wait, use :func:`kavka.management.instances.supervisor_status.progres
 With ``dry_run``, a function validates the request and returns the same, but records nothing.
 """
 
-import ipaddress
 import os
 from collections.abc import Callable, Sequence
 from typing import Annotated, Final, Literal
@@ -45,6 +44,7 @@ from kavka.management.instances.states import Operation, State, check
 from kavka.management.instances.supervisor_status import wake
 from kavka.management.instances.views import own_folder
 from kavka.management.instances.zookeeper import ZooKeeperMissing, java_command
+from kavka.runtime.addresses import is_loopback
 from kavka.runtime.texts import tr
 
 INSTANCES_MAX: Final = "KAVKA_INSTANCES_MAX"
@@ -100,7 +100,7 @@ def create(
         raise InstanceError(tr("Specify the address that clients connect to, not 0.0.0.0"))
     if spec.login is not None:
         check_login(spec.login)
-    elif not _is_loopback(spec.host):
+    elif not is_loopback(spec.host):
         raise InstanceError(
             tr(
                 "%(host)s is reachable from other hosts, so a username and password are required",
@@ -189,13 +189,6 @@ def _require_below_limit(count: int) -> None:
                 limit=text,
             )
         )
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 def _require_unused_name(name: str, others: list[Instance]) -> None:

@@ -2,7 +2,6 @@
 
 import base64
 import hmac
-import ipaddress
 import secrets
 import time
 from collections.abc import Iterable
@@ -24,6 +23,7 @@ from kavka.protocol.messages.k30013_check_access import (
     CheckAccessRequest,
     CheckAccessResponse,
 )
+from kavka.runtime.addresses import is_loopback, split_address
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -178,14 +178,8 @@ def anonymous_access(config: "BrokerConfig") -> str:
 
 
 def listener_host(config: "BrokerConfig") -> str:
-    return config.get_str(SCHEMA_REGISTRY_SETTING).rpartition(":")[0].strip("[]")
-
-
-def is_loopback(host: str) -> bool:
-    try:
-        return host == "localhost" or ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return False
+    host, _ = split_address(config.get_str(SCHEMA_REGISTRY_SETTING))
+    return host
 
 
 def _unauthorized(message: str) -> Problem:

@@ -8,7 +8,6 @@ from kavka.management.registry.access import (
     Authenticator,
     BrokerUser,
     anonymous_access,
-    is_loopback,
     listener_host,
 )
 from kavka.management.registry.api import respond
@@ -16,6 +15,7 @@ from kavka.management.registry.application import application
 from kavka.management.registry.highest_ids import HighestIds
 from kavka.management.registry.service import Registry
 from kavka.management.registry.topic import TopicStore
+from kavka.runtime.addresses import is_loopback
 from kavka.runtime.loggers import get_logger
 
 if TYPE_CHECKING:

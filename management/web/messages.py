@@ -1,7 +1,6 @@
 """Message pages: search by time, offset, key or content; view; produce; and live tail."""
 
 import asyncio
-from datetime import UTC, datetime
 from typing import Annotated, Final, Literal, NamedTuple, TypeVar
 
 import msgspec
@@ -32,6 +31,7 @@ from kavka.management.web.message_display import detail_of, row_of
 from kavka.management.web.page import form_error, page, redirect
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.record import INT64_MAX
+from kavka.runtime import times
 from kavka.runtime.texts import tr
 
 _PAGE_SIZE: Final = 50
@@ -175,14 +175,13 @@ def parse_time(text: str, name: str) -> int | None:
     text = text.strip()
     if not text:
         return None
-    if text.isascii() and text.isdigit() and len(text) <= _DIGITS_MAX:
-        return int(text)
     try:
-        parsed = datetime.fromisoformat(text)
+        if len(text) > _DIGITS_MAX:  # as a number, it would not fit into a timestamp
+            return times.parse_iso_time(text)
+        return times.parse_time(text)
     except ValueError:
         message = tr("Invalid time %(value)s. Use the format 2026-03-01 12:00", value=repr(text))
         raise Problem(400, "INVALID_REQUEST", message, name) from None
-    return round((parsed if parsed.tzinfo else parsed.replace(tzinfo=UTC)).timestamp() * 1000)
 
 
 async def _partitions(call: Call, topic: str) -> list[int]:

@@ -13,6 +13,7 @@ from kazoo.hosts import collect_hosts
 
 from kavka.replication.store.zookeeper_client import ZooKeeperSettings
 from kavka.runtime import resolver
+from kavka.runtime.addresses import format_address
 from kavka.runtime.supervision import start_logged
 
 _TIMEOUT_SECONDS: Final = 3.0
@@ -47,7 +48,7 @@ class EnsembleCheck:
         context = None if self._tls is None else await asyncio.to_thread(self._tls)
         serving = await asyncio.gather(*(_serves(*each, context) for each in self._servers))
         self._down = [
-            f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+            format_address(host, port)
             for (host, port), serves in zip(self._servers, serving, strict=True)
             if not serves
         ]

@@ -1,6 +1,5 @@
 """``kavka backup``: the snapshots in a directory that ``kavka copy`` has written."""
 
-import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -10,28 +9,29 @@ import click
 
 from kavka.cli.options import JSON
 from kavka.cli.output import format_time, print_json, print_table, sanitize
+from kavka.runtime.times import DURATION_UNITS, parse_duration
 
 _DIRECTORY: Final = click.argument("directory", type=click.Path(file_okay=False, path_type=Path))
-# A month and a year are never shorter than in the calendar.
-_DAYS: Final = {"d": 1, "w": 7, "mo": 31, "y": 366}
-_SECONDS: Final = {"s": 1, "m": 60, "min": 60, "h": 3600} | {u: n * 86400 for u, n in _DAYS.items()}
-_UNITS: Final = "s, min, h, d, w, mo (31 days) or y (366 days)"
 
 
 def _duration(_context: click.Context, option: click.Parameter, text: str | None) -> int | None:
     if text is None:
         return None
-    match = re.fullmatch(r"([1-9][0-9]{0,9})([a-z]+)", text)
-    if not match or match[2] not in _SECONDS:
-        raise click.BadParameter(f"use a positive number and {_UNITS}, such as 30d")
-    number, unit = match.groups()
-    if unit == "m" and option.name == "keep_within":  # restic and borg take it for months
+    has_bare_m = text.endswith("m")
+    number = text.removesuffix("m")
+    try:
+        milliseconds = parse_duration(f"{number}min" if has_bare_m else text)
+    except ValueError:
+        raise click.BadParameter(
+            f"use a positive number and {DURATION_UNITS}, such as 30d"
+        ) from None
+    if has_bare_m and option.name == "keep_within":  # restic and borg take it for months
         click.echo(
             f"Warning: --keep-within {text} means minutes. Write {number}min for minutes, or "
             f"{number}mo for months",
             err=True,
         )
-    return int(number) * _SECONDS[unit] * 1000
+    return milliseconds
 
 
 @contextmanager
@@ -85,7 +85,8 @@ def list_snapshots(directory: Path, as_json: bool) -> int:
     "--max-age",
     callback=_duration,
     metavar="DURATION",
-    help=f"Fail unless a backup run has succeeded within this time, such as 26h. Units: {_UNITS}.",
+    help="Fail unless a backup run has succeeded within this time, such as 26h. "
+    f"Units: {DURATION_UNITS}.",
 )
 @JSON
 def check(directory: Path, max_age: int | None, as_json: bool) -> int:
@@ -121,7 +122,7 @@ def check(directory: Path, max_age: int | None, as_json: bool) -> int:
     callback=_duration,
     metavar="DURATION",
     help="Keep all that the source held within this time before the latest snapshot, such as 30d. "
-    f"Units: {_UNITS}.",
+    f"Units: {DURATION_UNITS}.",
 )
 @click.option("--dry-run", is_flag=True, help="Show what would be removed, and change nothing.")
 @JSON

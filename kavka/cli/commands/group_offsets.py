@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Mapping, Sequence
-from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 import click
@@ -10,6 +9,7 @@ import click
 from kavka.cli.output import column_width, format_row, sanitize
 from kavka.cli.script_mode import error_text, is_script, item_exit_code
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.runtime import times
 
 if TYPE_CHECKING:
     from kavka.client.admin.offset_resets import Move, ResetStrategy, Target
@@ -19,11 +19,6 @@ if TYPE_CHECKING:
 _SCENARIOS: Final = (
     "--to-offset, --shift-by, --to-datetime, --by-duration, --to-earliest, --to-latest, "
     "--to-current, --from-file, --from-group"
-)
-_DURATION: Final = re.compile(
-    r"(?P<sign>-)?P(?:(?P<days>\d+)D)?"
-    r"(?:T(?=\d)(?:(?P<hours>\d+)H)?(?:(?P<minutes>\d+)M)?(?:(?P<seconds>\d+(?:\.\d+)?)S)?)?",
-    re.IGNORECASE,
 )
 # Kafka quotes a CSV value with more than 24 characters, a backslash, or any character up to ``,``.
 _UNQUOTED: Final = re.compile(r"[^\x00-,\\]{0,24}")
@@ -89,21 +84,20 @@ def _milliseconds(text: str) -> int:
     try:
         if "T" not in text:
             raise ValueError
-        time = datetime.fromisoformat(text)
+        return times.parse_time(text)
     except ValueError:
         raise click.UsageError(
             f"--to-datetime {text} must have the form 2020-09-13T12:26:40.000"
         ) from None
-    return round((time if time.tzinfo else time.replace(tzinfo=UTC)).timestamp() * 1000)
 
 
 def _duration(text: str) -> int:
-    match = _DURATION.fullmatch(text.strip())
-    if match is None or not any(match.group("days", "hours", "minutes", "seconds")):
-        raise click.UsageError(f"--by-duration {text} must have the form PnDTnHnMnS, as in PT1H30M")
-    parts = {unit: float(match[unit] or 0) for unit in ("days", "hours", "minutes", "seconds")}
-    milliseconds = round(timedelta(**parts).total_seconds() * 1000)
-    return -milliseconds if match["sign"] else milliseconds
+    try:
+        return times.parse_iso_duration(text.strip())
+    except ValueError:
+        raise click.UsageError(
+            f"--by-duration {text} must have the form PnDTnHnMnS, as in PT1H30M"
+        ) from None
 
 
 def _topics(texts: Sequence[str]) -> dict[str, list[int] | None]:

@@ -11,6 +11,7 @@ import click
 
 from kavka.config import images, load, variables, volumes
 from kavka.config.listeners import SCHEMA_REGISTRY_SETTING, SECURITY_PROTOCOLS
+from kavka.runtime.addresses import split_port
 
 if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
@@ -162,7 +163,7 @@ def serve(
         raise click.UsageError("--port cannot be used with the listeners setting")
     if schema_registry and not loaded.config.get_str(SCHEMA_REGISTRY_SETTING):
         console = "" if ephemeral else loaded.config.get_str("management.listener")
-        host = console.rpartition(":")[0] if console else "127.0.0.1"
+        host = split_port(console)[0] if console else "127.0.0.1"
         assignments += (f"{SCHEMA_REGISTRY_SETTING}={host}:{0 if ephemeral else _REGISTRY_PORT}",)
         loaded = load.read(path, os.environ, assignments, kafka_env=kafka_env)
     if loaded.config.get_str(SCHEMA_REGISTRY_SETTING):

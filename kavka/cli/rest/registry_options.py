@@ -1,6 +1,5 @@
 """Schema registry discovery and authentication for the commands."""
 
-import ipaddress
 import os
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
@@ -9,6 +8,7 @@ from urllib.parse import urlsplit
 import click
 
 from kavka.cli.connection import ConnectionOptions
+from kavka.runtime.addresses import is_loopback
 
 if TYPE_CHECKING:
     from kavka.client.registry.client import RegistryClient
@@ -108,9 +108,4 @@ def _transport(
 def _is_private(url: str) -> bool:
     """Return whether requests to a URL are encrypted or stay on this machine."""
     parts = urlsplit(url)
-    if parts.scheme == "https" or parts.hostname == "localhost":
-        return True
-    try:
-        return ipaddress.ip_address(parts.hostname or "").is_loopback
-    except ValueError:
-        return False
+    return parts.scheme == "https" or is_loopback(parts.hostname or "")

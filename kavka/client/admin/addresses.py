@@ -13,7 +13,7 @@ from typing import Annotated, Final
 import msgspec
 
 from kavka.client.admin.configs import ConfigResource, describe_configs
-from kavka.client.connection import ClusterClient, format_address
+from kavka.client.connection import ClusterClient
 from kavka.client.errors import unwrap
 from kavka.config.broker import BrokerConfig
 from kavka.config.listeners import LISTENER_SETTINGS, Endpoint, parse_endpoints
@@ -30,6 +30,7 @@ from kavka.config.profiles import (
 )
 from kavka.config.volumes import is_uploaded
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.runtime.addresses import format_address
 from kavka.runtime.texts import tr
 
 PUBLIC_BANDWIDTH: Final = "public.bandwidth.mbits"

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from kavka.client.connection import format_address
 from kavka.client.errors import raise_on_error
 from kavka.config.listeners import MANAGEMENT
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -16,6 +15,7 @@ from kavka.protocol.messages.k30008_describe_listeners import (
     ListenerDescription,
 )
 from kavka.runtime import resolver
+from kavka.runtime.addresses import format_address, split_address
 from kavka.runtime.texts import tr
 from kavka.wire_client import BrokerUnavailable
 
@@ -145,7 +145,8 @@ async def host_lines(listener: Listener) -> str:
         try:
             found = await resolver.resolve(host)
         except OSError:
-            bound = _ip_address(each.listens.rpartition(":")[0].strip("[]"))
+            bound_host, _ = split_address(each.listens)
+            bound = _ip_address(bound_host)
             if bound is None or bound.is_unspecified:
                 lines[host] = f"# the console cannot resolve {host}"
             else:

@@ -3,9 +3,10 @@
 from typing import Final
 
 from kavka.client.admin.configs import ConfigResource, describe_configs
-from kavka.client.connection import ClusterClient, format_address
+from kavka.client.connection import ClusterClient
 from kavka.config.listeners import ALL_INTERFACES, SCHEMA_REGISTRY_SETTING
 from kavka.protocol.errors import KafkaError
+from kavka.runtime.addresses import format_address, split_address
 
 _LISTENERS: Final = "listeners"
 _PROTOCOLS: Final = "listener.security.protocol.map"
@@ -29,9 +30,8 @@ async def registry_urls(cluster: ClusterClient) -> list[str]:
         if isinstance(settings, KafkaError):
             continue
         values = {each.name: each.value or "" for each in settings}
-        host, _, port = values.get(SCHEMA_REGISTRY_SETTING, "").rpartition(":")
+        host, port = split_address(values.get(SCHEMA_REGISTRY_SETTING, ""))
         if port and int(port):
-            host = host.strip("[]")
             if host in ("", *ALL_INTERFACES):
                 host = brokers[int(broker_id)].host
             scheme = "https" if _has_tls(values) else "http"

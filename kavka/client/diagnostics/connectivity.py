@@ -16,7 +16,6 @@ from kavka.client.connection import (
     ClusterClient,
     describe_connection_error,
     describe_os_error,
-    format_address,
 )
 from kavka.client.diagnostics.clocks import check_clocks
 from kavka.client.diagnostics.differences import check_differences
@@ -48,6 +47,7 @@ from kavka.protocol.headers import API_VERSIONS, encode_request
 from kavka.protocol.messages.k03_metadata import MetadataRequest, MetadataResponse
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest
 from kavka.runtime import resolver
+from kavka.runtime.addresses import format_address
 from kavka.wire_client import BrokerAddress, BrokerUnavailable
 
 SECONDS: Final = 5.0

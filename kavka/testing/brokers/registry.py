@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.broker.controlled_time import ControlledClock
 from kavka.config.listeners import ALL_INTERFACES, SCHEMA_REGISTRY_SETTING
+from kavka.runtime.addresses import format_address, split_address
 
 if TYPE_CHECKING:
     from kavka.management.registry.store import MemoryStore
@@ -39,9 +40,9 @@ class FixtureRegistry:
         and the registry has no fixed port, the registry listens on all network interfaces.
         """
         address = settings.get(SCHEMA_REGISTRY_SETTING)
-        host, _, port = (address or f"{_LOOPBACK}:0").rpartition(":")
+        host, port = split_address(address or f"{_LOOPBACK}:0")
         self._port = int(port)
-        self._host = "" if also_at and not self._port else host.strip("[]")
+        self._host = "" if also_at and not self._port else host
         names = ("localhost", self._host, also_at, *settings.get("management.hosts", "").split(","))
         self._names = {each.strip().lower() for each in names} - {""}
         self._cluster_id = cluster_id
@@ -129,7 +130,6 @@ class FixtureRegistry:
     async def _serve(self, listener: socket.socket, started: "Future[_Running]") -> None:
         import uvicorn.config
 
-        from kavka.client.connection import format_address
         from kavka.management.registry.application import application
         from kavka.management.registry.calls import Caller
         from kavka.management.registry.service import Registry

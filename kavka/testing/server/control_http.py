@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 
 from kavka.broker.server import StartupError
 from kavka.protocol.errors import KafkaError
+from kavka.runtime.addresses import split_port
 from kavka.runtime.exact_json import as_written
 from kavka.testing.records import (
     bytes_to_json,
@@ -76,7 +77,7 @@ class _Handler(BaseHTTPRequestHandler):
         self.wfile.write(data)
 
     def _check_origin(self) -> None:
-        host = (self.headers.get("Host") or "").rpartition(":")[0]
+        host, _ = split_port(self.headers.get("Host") or "")
         if host not in _LOCAL_HOSTS or self.headers.get("Origin"):
             self.close_connection = True  # the body has not been read
             raise HttpError(403, "the control API accepts only local, non-browser requests")
