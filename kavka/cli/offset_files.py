@@ -55,29 +55,16 @@ def read_offsets(path: str, groups: Sequence[str]) -> OffsetsByGroup:
 
 
 def _parse(path: str, table: list[Row], groups: Sequence[str]) -> OffsetsByGroup:
-    # A row with a single cell may be from the space-aligned table that a dry run prints.
-    table = [Row(line, cells if cells[1:] else cells[0].split()) for line, cells in table]
-    table = [row for row in table if _is_data(row) or not row.cells[0].startswith("#")]
-    columns, table = _split_header(table)
+    columns, table = _split_header(_cleaned(table))
     if not table:
         return {}
-    if not columns:
-        has_group = len(groups) != 1 or len(table[0].cells) >= len(_COLUMNS)
-        columns = list(_COLUMNS if has_group else _COLUMNS[1:])
-    elif "group" not in columns and len(groups) != 1:
+    columns = columns or _kafkas_columns(table[0], groups)
+    if "group" not in columns and len(groups) != 1:
         raise click.ClickException(f"{path} needs a GROUP column to reset several groups")
-    required = 1 + max(columns.index(name) for name in _COLUMNS if name in columns)
     offsets: OffsetsByGroup = {}
     for line, cells in table:
         where = f"Line {line} of {path}"
-        if not required <= len(cells) <= len(columns):
-            raise click.ClickException(
-                f"{where} must have the form {','.join(columns).upper()}, but has {len(cells)} "
-                f"value{'s' * (len(cells) != 1)}"
-            )
-        values = dict(zip(columns, cells, strict=False))
-        if not values["topic"]:
-            raise click.ClickException(f"{where} has no topic")
+        values = _values_by_column(cells, columns, where)
         tp = TopicPartition(values["topic"], _number(values, "partition", where))
         offset = _number(values, "offset", where)
         group = values["group"] if "group" in values else groups[0]
@@ -87,6 +74,37 @@ def _parse(path: str, table: list[Row], groups: Sequence[str]) -> OffsetsByGroup
         if of_group.setdefault(tp, offset) != offset:
             raise click.ClickException(f"{where} gives {sanitize(str(tp))} a second offset")
     return offsets
+
+
+def _cleaned(table: list[Row]) -> list[Row]:
+    """Drop comments, and split the rows of the space-aligned table that a dry run prints."""
+    cleaned = []
+    for line, cells in table:
+        row = Row(line, cells if len(cells) > 1 else cells[0].split())
+        is_comment = row.cells[0].startswith("#") and not _is_data(row)
+        if not is_comment:
+            cleaned.append(row)
+    return cleaned
+
+
+def _kafkas_columns(first: Row, groups: Sequence[str]) -> list[str]:
+    """Return the columns of a file without a header row."""
+    has_group = len(groups) != 1 or len(first.cells) >= len(_COLUMNS)
+    return list(_COLUMNS if has_group else _COLUMNS[1:])
+
+
+def _values_by_column(cells: Sequence[str], columns: list[str], where: str) -> dict[str, str]:
+    """Name a row's cells. Only unknown columns at its end may be missing."""
+    required = 1 + max(columns.index(name) for name in _COLUMNS if name in columns)
+    if not required <= len(cells) <= len(columns):
+        raise click.ClickException(
+            f"{where} must have the form {','.join(columns).upper()}, but has {len(cells)} "
+            f"value{'s' * (len(cells) != 1)}"
+        )
+    values = dict(zip(columns, cells, strict=False))
+    if not values["topic"]:
+        raise click.ClickException(f"{where} has no topic")
+    return values
 
 
 def _split_header(table: list[Row]) -> tuple[list[str], list[Row]]:

@@ -350,19 +350,9 @@ def _options(
     """Combine the options with the client's properties. Raises UsageError and ConfigError."""
     from kavka.cli.records.console_consumer import ConsumeOptions
     from kavka.client.consumer.subscription import Subscription
-    from kavka.client.properties import consumer_properties, offset_reset
+    from kavka.client.properties import consumer_properties
 
-    values = dict(settings)
-    if selection.from_beginning or (selection.offset or "").lower() == "earliest":
-        reset = offset_reset(values.setdefault("auto.offset.reset", "earliest"))
-        if selection.from_beginning and reset != "earliest":
-            raise click.UsageError(
-                f"Can't simultaneously specify --from-beginning and 'auto.offset.reset={reset}'"
-            )
-    if selection.isolation_level is not None:
-        values["isolation.level"] = selection.isolation_level
-    if selection.group:
-        values["group.id"] = selection.group
+    values = _with_selection(settings, selection)
     group = values.get("group.id") if selection.partition is None else None
     essential = ["auto.offset.reset", "isolation.level"]
     if group is not None:
@@ -389,6 +379,24 @@ def _options(
         idle_timeout=None if timeout_ms is None or timeout_ms < 0 else timeout_ms / 1000,
         outcomes=outcomes,
     )
+
+
+def _with_selection(settings: Mapping[str, str], selection: _Selection) -> dict[str, str]:
+    """Return the client's properties, with those that the options stand for."""
+    from kavka.client.properties import offset_reset
+
+    values = dict(settings)
+    if selection.from_beginning or (selection.offset or "").lower() == "earliest":
+        reset = offset_reset(values.setdefault("auto.offset.reset", "earliest"))
+        if selection.from_beginning and reset != "earliest":
+            raise click.UsageError(
+                f"Can't simultaneously specify --from-beginning and 'auto.offset.reset={reset}'"
+            )
+    if selection.isolation_level is not None:
+        values["isolation.level"] = selection.isolation_level
+    if selection.group:
+        values["group.id"] = selection.group
+    return values
 
 
 def _start(text: str) -> int:

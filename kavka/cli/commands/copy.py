@@ -175,24 +175,18 @@ def copy(
     from kavka.client.copy.copier import Options
     from kavka.client.copy.model import FAILURES
     from kavka.protocol.errors import MalformedFrame
-    from kavka.protocol.topics import INTERNAL_TOPICS, topic_name_problem
     from kavka.runtime.regexes import TooSlow
 
     if verify:
         reject_options("verify", {"dry-run": dry_run, "follow": follow, "max-rate": max_rate})
     if follow:
         reject_options("follow", {"dry-run": dry_run, "until": selection.until})
-    if _is_directory(sides.source):
-        reject_options("from DIRECTORY", {"from-config": sides.from_config, "follow": follow})
-    if _is_directory(sides.target):
-        unused = {"to-config": sides.to_config, "replication-factor": sides.replication_factor}
-        reject_options("to DIRECTORY", unused)
+    _validate_sides(sides, follow)
     _validate_restore(restore, sides, selection)
     if max_rate is not None and not math.isfinite(max_rate * _MB):
         raise click.UsageError(f"--max-rate {max_rate} is out of range")
-    name = selection.new_name
-    if name is not None and (topic_name_problem(name) or name in INTERNAL_TOPICS):
-        raise click.UsageError(f"--as {name}: {topic_name_problem(name) or 'an internal topic'}")
+    if selection.new_name is not None:
+        _validate_new_name(selection.new_name)
     until_ms = parse_time(selection.until)
     if until_ms is not None and not 0 <= until_ms < 2**63:
         raise click.UsageError(f"--until {selection.until} is out of range")
@@ -202,7 +196,7 @@ def copy(
         groups=_selector(selection.group, selection.exclude_group),
         topic_patterns={each: _selector((each,), ()) for each in selection.topic},
         group_patterns={each: _selector((each,), ()) for each in selection.group},
-        new_name=name,
+        new_name=selection.new_name,
         until_ms=until_ms,
         with_access=selection.acls,
         allow_unencrypted=selection.allow_unencrypted,
@@ -219,6 +213,23 @@ def copy(
     elif not follow:
         print_json(report)
     return 1 if report.errors else 0
+
+
+def _validate_sides(sides: Sides, follow: bool) -> None:
+    if _is_directory(sides.source):
+        reject_options("from DIRECTORY", {"from-config": sides.from_config, "follow": follow})
+    if _is_directory(sides.target):
+        unused = {"to-config": sides.to_config, "replication-factor": sides.replication_factor}
+        reject_options("to DIRECTORY", unused)
+
+
+def _validate_new_name(name: str) -> None:
+    from kavka.protocol.topics import INTERNAL_TOPICS, topic_name_problem
+
+    if problem := topic_name_problem(name):
+        raise click.UsageError(f"--as {name}: {problem}")
+    if name in INTERNAL_TOPICS:
+        raise click.UsageError(f"--as {name}: an internal topic")
 
 
 def _validate_restore(restore: Restore, sides: Sides, selection: Selection) -> None:

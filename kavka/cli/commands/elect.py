@@ -1,6 +1,7 @@
 """The ``kavka elect`` command, a replacement for kafka-leader-election.sh."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
@@ -10,7 +11,16 @@ from kavka.cli.output import print_json
 from kavka.cli.script_mode import error_text, is_script
 
 if TYPE_CHECKING:
+    from kavka.protocol.errors import KafkaError
     from kavka.protocol.topics import TopicPartition
+
+
+class _Outcome(NamedTuple):
+    """The partitions of an election, by their result."""
+
+    elected: "list[TopicPartition]"
+    not_needed: "list[TopicPartition]"
+    failed: "dict[TopicPartition, KafkaError]"
 
 
 @click.command()
@@ -58,9 +68,34 @@ def elect(
     \fkafka-leader-election
     preferred --all-topic-partitions  # Elect the preferred leaders; rebalance
     """
-    from kavka.cli.json_files import PartitionEntry, read_partitions
     from kavka.client.admin.elections import Election, elect_leaders
-    from kavka.protocol.errors import ErrorCode
+
+    tps = _select_partitions(topic, partition, all_topic_partitions, path)
+    kind = Election[election_type.upper()]
+    if old_config is not None:
+        connection = connection._replace(file=connection.file or old_config)
+    outcome = _outcome(connection.run(lambda cluster: elect_leaders(cluster, kind, tps)))
+    if as_json:
+        _print_as_json(outcome)
+    else:
+        _print_successes(outcome, kind.name)
+    for tp, error in outcome.failed.items():
+        click.echo(
+            f"Error completing leader election ({kind.name}) for partition: {tp}: "
+            f"{error_text(error)}",
+            err=as_json or not is_script(),
+        )
+    if outcome.failed:
+        message = f"{len(outcome.failed)} replica(s) could not be elected"
+        raise click.ClickException(message) from next(iter(outcome.failed.values()))
+    return 0
+
+
+def _select_partitions(
+    topic: str | None, partition: int | None, all_topic_partitions: bool, path: str | None
+) -> "list[TopicPartition] | None":
+    """Return the partitions that the options name, or None for all. Raises ClickException."""
+    from kavka.cli.json_files import PartitionEntry, read_partitions
     from kavka.protocol.topics import TopicPartition
 
     if sum((topic is not None, all_topic_partitions, path is not None)) != 1:
@@ -68,54 +103,52 @@ def elect(
             "One and only one of the following options is required: topic, all-topic-partitions, "
             "path-to-json-file"
         )
-    if topic is not None and partition is None:
-        raise click.UsageError("Missing required option(s): partition")
-    if topic is None and partition is not None:
+    if topic is not None:
+        if partition is None:
+            raise click.UsageError("Missing required option(s): partition")
+        return [TopicPartition(topic, partition)]
+    if partition is not None:
         raise click.UsageError("Option partition is only allowed if topic is used")
-    tps: list[TopicPartition] | None = None
     if path is not None:
-        tps = [each.topic_partition for each in read_partitions(path, PartitionEntry)]
-    elif topic is not None and partition is not None:
-        tps = [TopicPartition(topic, partition)]
-    kind = Election[election_type.upper()]
-    if old_config is not None:
-        connection = connection._replace(file=connection.file or old_config)
-    results = connection.run(lambda cluster: elect_leaders(cluster, kind, tps))
-    unneeded = [
-        tp
-        for tp, error in results.items()
-        if error is not None and error.code is ErrorCode.ELECTION_NOT_NEEDED
-    ]
-    failed = {p: e for p, e in results.items() if e is not None and p not in unneeded}
-    elected = [tp for tp, error in results.items() if error is None]
-    if as_json:
-        print_json(
-            {
-                "elected": [tp._asdict() for tp in elected],
-                "not_needed": [tp._asdict() for tp in unneeded],
-                "failed": [
-                    {**tp._asdict(), "code": error.code.name, "message": str(error)}
-                    for tp, error in failed.items()
-                ],
-            }
-        )
-    if elected and not as_json:
+        return [each.topic_partition for each in read_partitions(path, PartitionEntry)]
+    return None
+
+
+def _outcome(results: "Mapping[TopicPartition, KafkaError | None]") -> _Outcome:
+    from kavka.protocol.errors import ErrorCode
+
+    outcome = _Outcome(elected=[], not_needed=[], failed={})
+    for tp, error in results.items():
+        if error is None:
+            outcome.elected.append(tp)
+        elif error.code is ErrorCode.ELECTION_NOT_NEEDED:
+            outcome.not_needed.append(tp)
+        else:
+            outcome.failed[tp] = error
+    return outcome
+
+
+def _print_as_json(outcome: _Outcome) -> None:
+    print_json(
+        {
+            "elected": [tp._asdict() for tp in outcome.elected],
+            "not_needed": [tp._asdict() for tp in outcome.not_needed],
+            "failed": [
+                {**tp._asdict(), "code": error.code.name, "message": str(error)}
+                for tp, error in outcome.failed.items()
+            ],
+        }
+    )
+
+
+def _print_successes(outcome: _Outcome, kind: str) -> None:
+    if outcome.elected:
         click.echo(
-            f"Successfully completed leader election ({kind.name}) for partitions "
-            f"{_listed(elected)}"
+            f"Successfully completed leader election ({kind}) for partitions "
+            f"{_listed(outcome.elected)}"
         )
-    if unneeded and not as_json:
-        click.echo(f"Valid replica already elected for partitions {_listed(unneeded)}")
-    for tp, error in failed.items():
-        click.echo(
-            f"Error completing leader election ({kind.name}) for partition: {tp}: "
-            f"{error_text(error)}",
-            err=as_json or not is_script(),
-        )
-    if failed:
-        message = f"{len(failed)} replica(s) could not be elected"
-        raise click.ClickException(message) from next(iter(failed.values()))
-    return 0
+    if outcome.not_needed:
+        click.echo(f"Valid replica already elected for partitions {_listed(outcome.not_needed)}")
 
 
 def _listed(tps: "list[TopicPartition]") -> str:

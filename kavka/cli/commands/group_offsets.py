@@ -44,40 +44,54 @@ def parse(
     export: bool,
 ) -> ResetOptions:
     """Parse the options of ``--reset-offsets``. Raises UsageError if they are invalid."""
-    given = {
-        name: value for name, value in options.items() if value is not None and value is not False
-    }
-    if len(given) != 1:
-        if given:
-            names = ", ".join(f"--{name.replace('_', '-')}" for name in given)
-            raise click.UsageError(f"Options {names} can't be used together")
-        raise click.UsageError(
-            f"Option --reset-offsets requires one of the following scenarios: {_SCENARIOS}"
-        )
-    ((name, given_value),) = given.items()
-    file = str(given_value) if name == "from_file" else None
-    source = str(given_value) if name == "from_group" else None
-    if file is None and source is None and not topics and not all_topics:
+    scenario, argument = _only_scenario(options)
+    file = str(argument) if scenario == "from_file" else None
+    source = str(argument) if scenario == "from_group" else None
+    needs_scope = file is None and source is None
+    if needs_scope and not (topics or all_topics):
         raise click.UsageError("One of the reset scopes should be defined: --all-topics, --topic.")
     if topics and all_topics:
         raise click.UsageError('Option "--topic" can\'t be used with option "--all-topics"')
-    how, value = None, 0
-    match name:
-        case "to_offset":
-            how, value = "offset", cast(int, given_value)
-        case "shift_by":
-            how, value = "shift", cast(int, given_value)
-        case "to_datetime":
-            how, value = "time", _milliseconds(str(given_value))
-        case "by_duration":
-            how, value = "duration", _duration(str(given_value))
-        case "from_group":
-            how = "group"
-        case "to_earliest" | "to_latest" | "to_current":
-            how = name.removeprefix("to_")
+    strategy, value = _strategy(scenario, argument)
     named = _topics(topics) if topics else None
-    strategy = cast("ResetStrategy | None", how)
     return ResetOptions(strategy, value, file, source, named, execute, export)
+
+
+def _only_scenario(options: Mapping[str, object]) -> tuple[str, object]:
+    """Return the name and the argument of the one option that says where to reset to."""
+    given = {
+        name: value for name, value in options.items() if value is not None and value is not False
+    }
+    if not given:
+        raise click.UsageError(
+            f"Option --reset-offsets requires one of the following scenarios: {_SCENARIOS}"
+        )
+    if len(given) > 1:
+        names = ", ".join(f"--{name.replace('_', '-')}" for name in given)
+        raise click.UsageError(f"Options {names} can't be used together")
+    return given.popitem()
+
+
+def _strategy(scenario: str, argument: object) -> "tuple[ResetStrategy | None, int]":
+    """Return ``how`` and ``value`` of the :class:`ResetOptions`."""
+    match scenario:
+        case "to_offset":
+            return "offset", cast(int, argument)
+        case "shift_by":
+            return "shift", cast(int, argument)
+        case "to_datetime":
+            return "time", _milliseconds(str(argument))
+        case "by_duration":
+            return "duration", _duration(str(argument))
+        case "from_group":
+            return "group", 0
+        case "to_earliest":
+            return "earliest", 0
+        case "to_latest":
+            return "latest", 0
+        case "to_current":
+            return "current", 0
+    return None, 0
 
 
 def _milliseconds(text: str) -> int:
@@ -129,15 +143,36 @@ async def reset(
     All groups are planned first, so no offsets change if one group cannot be reset. Like Kafka's
     tool, the script instead skips consumer groups that have members.
     """
-    from kavka.cli.offset_files import read_offsets
-    from kavka.client.admin.offset_resets import (
-        plan_reset,
-        require_partitions,
-        reset_offsets,
-    )
+    plans = await _plan(cluster, names, options, share)
+    has_skipped = len(plans) < len(names)
+    if not any(plans.values()) and not has_skipped:
+        message = "There is nothing to reset, because no offsets are committed. Specify --topic"
+        if options.execute and not is_script():
+            raise click.ClickException(message)
+        click.echo(f"WARN: {message}", err=True)
+    for moves in plans.values():
+        for move in moves:
+            if move.note:
+                click.echo(f"WARN: {move.note}", err=True)
+    if options.execute:
+        await _execute(cluster, plans, share)
+    # Skipped groups count for the layout, as in Kafka's tool.
+    shown = {name: plans.get(name, []) for name in names}
+    if options.export:
+        _print_csv(shown)
+    else:
+        _print_plans(shown)
+    return 0
 
-    plans: dict[str, list[Move]] = {}
-    skipped = set()
+
+async def _plan(
+    cluster: "ClusterClient", names: Sequence[str], options: ResetOptions, share: bool
+) -> "dict[str, list[Move]]":
+    """Return the new offsets of each group, without the groups that the script skips."""
+    from kavka.cli.offset_files import read_offsets
+    from kavka.client.admin.offset_resets import plan_reset, require_partitions
+
+    plans = {}
     from_file = None if options.file is None else read_offsets(options.file, names)
     for name in names:
         target: Target | Mapping[TopicPartition, int]
@@ -154,34 +189,20 @@ async def reset(
             if share:  # Kafka's tool for share groups exits with 1 here
                 raise click.ClickException(str(error)) from None
             click.echo(f"\nError: {sanitize(str(error))}")
-            plans[name] = []
-            skipped.add(name)
-    if not any(plans.values()) and not skipped:
-        message = "There is nothing to reset, because no offsets are committed. Specify --topic"
-        if options.execute and not is_script():
-            raise click.ClickException(message)
-        click.echo(f"WARN: {message}", err=True)
-    for moves in plans.values():
-        for move in moves:
-            if move.note:
-                click.echo(f"WARN: {move.note}", err=True)
-    if options.execute:
-        for name, moves in plans.items():
-            if name in skipped:
-                continue
-            results = await reset_offsets(cluster, name, moves, share=share)
-            failed = [f"{tp}: {error}" for tp, error in results.items() if error is not None]
-            if failed:
-                raise click.ClickException("; ".join(failed)) from next(
-                    filter(None, results.values())
-                )
-    if options.export:
-        _print_csv(plans)
-        if is_script():
-            click.echo()
-    else:
-        _print_plans(plans)
-    return 0
+    return plans
+
+
+async def _execute(
+    cluster: "ClusterClient", plans: "Mapping[str, list[Move]]", share: bool
+) -> None:
+    from kavka.client.admin.offset_resets import reset_offsets
+
+    for name, moves in plans.items():
+        results = await reset_offsets(cluster, name, moves, share=share)
+        failed = {tp: error for tp, error in results.items() if error is not None}
+        if failed:
+            message = "; ".join(f"{tp}: {error}" for tp, error in failed.items())
+            raise click.ClickException(message) from next(iter(failed.values()))
 
 
 async def _target(
@@ -213,6 +234,8 @@ def _print_csv(plans: "Mapping[str, list[Move]]") -> None:
         prefix = "" if len(plans) == 1 else f"{_csv_value(name)},"
         for move in moves:
             click.echo(f"{prefix}{_csv_value(move.topic)},{move.partition},{move.after}")
+    if is_script():
+        click.echo()
 
 
 def _csv_value(text: str) -> str:

@@ -1,29 +1,58 @@
 """``kavka groups``, a replacement for kafka-consumer-groups.sh and kafka-share-groups.sh."""
 
-from typing import TYPE_CHECKING, Final
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
 from kavka.cli.commands import group_offsets, group_tables
 from kavka.cli.connection import ConnectionOptions, connection_options
-from kavka.cli.options import JSON, reject_options, select_action
+from kavka.cli.options import JSON, grouped_options, reject_options, select_action
 from kavka.cli.output import print_json, sanitize
 from kavka.cli.script_mode import error_text, is_cluster_unusable, is_script, item_exit_code
 from kavka.protocol.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
+    from kavka.client.admin.groups import Group, GroupLag
     from kavka.client.connection import ClusterClient
+    from kavka.wire_client import BrokerAddress
 
 _ACTIONS: Final = (
     "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, "
     "--delete-offsets, --validate-regex"
 )
-_CONSUMER_PROTOCOL_TYPES: Final = (
-    "",
-    "consumer",
-)  # protocol types; excludes Kafka Connect workers, for example
+_CONSUMER_PROTOCOL_TYPES: Final = ("", "consumer")  # excludes Kafka Connect workers, for example
+
+
+class _Targets(NamedTuple):
+    """The options that select groups and topics."""
+
+    names: tuple[str, ...]
+    all_groups: bool
+    share: bool
+    topics: tuple[str, ...]
+    all_topics: bool
+
+
+class _Display(NamedTuple):
+    """The options that select what ``--list`` and ``--describe`` show."""
+
+    offsets: bool
+    members: bool
+    state: str | None
+    type_: str | None
+    verbose: bool
+    as_json: bool
+
+
+class _ResetMode(NamedTuple):
+    """The options that say what ``--reset-offsets`` does with the new offsets."""
+
+    execute: bool
+    dry_run: bool
+    export: bool
 
 
 @click.command()
@@ -126,30 +155,20 @@ _CONSUMER_PROTOCOL_TYPES: Final = (
 )
 @JSON
 @connection_options
+@grouped_options(targets=_Targets, display=_Display, mode=_ResetMode)
 def groups(
     connection: ConnectionOptions,
     list_: bool,
-    share: bool,
     describe: bool,
     delete: bool,
     reset_offsets: bool,
     delete_offsets: bool,
     validate_regex: str | None,
-    names: tuple[str, ...],
-    all_groups: bool,
-    topics: tuple[str, ...],
-    all_topics: bool,
-    offsets: bool,
-    members: bool,
-    state: str | None,
-    type_: str | None,
-    verbose: bool,
-    dry_run: bool,
-    execute: bool,
-    export: bool,
+    targets: _Targets,
+    display: _Display,
+    mode: _ResetMode,
     timeout: int,
-    as_json: bool,
-    **how: object,
+    **scenarios: object,
 ) -> int:
     """Manage consumer groups and share groups, show their lag and reset offsets.
 
@@ -177,73 +196,92 @@ def groups(
     )
     if validate_regex is not None:
         return _validate_regex(validate_regex)
-    if names and all_groups:
+    _check_targets(action, targets)
+    if action != "reset-offsets":
+        of_reset = scenarios | mode._asdict()
+        reject_options(action, {name.replace("_", "-"): value for name, value in of_reset.items()})
+    _check_display(action, display, targets.share)
+
+    run = partial(connection.run, timeout=timeout / 1000)
+    match action:
+        case "list":
+            return run(lambda cluster: _list(cluster, targets.share, display))
+        case "describe":
+            return run(lambda cluster: _describe(cluster, targets, display))
+        case "delete":
+            if targets.topics:
+                raise click.UsageError(
+                    "The consumer does not support topic-specific offset deletion from a consumer "
+                    "group."
+                )
+            return run(lambda cluster: _delete(cluster, targets))
+        case "delete-offsets":
+            return run(lambda cluster: _delete_offsets(cluster, targets))
+        case _:
+            options = _reset_options(scenarios, targets, mode)
+            return run(lambda cluster: _reset(cluster, targets, options))
+
+
+def _check_targets(action: str, targets: _Targets) -> None:
+    if targets.names and targets.all_groups:
         raise click.UsageError('Option "--group" can\'t be used with option "--all-groups"')
     if action == "list":
-        reject_options(action, {"group": names, "topic": topics})
-    elif action == "delete-offsets" and not (len(names) == 1 and topics):
+        reject_options(action, {"group": targets.names, "topic": targets.topics})
+    elif action == "delete-offsets" and not (len(targets.names) == 1 and targets.topics):
         raise click.UsageError(
             "Option --delete-offsets takes the following options: --group, --topic"
         )
-    elif not names and not all_groups:
+    elif not targets.names and not targets.all_groups:
         raise click.UsageError(
             f"Option --{action} takes one of these options: --group, --all-groups"
         )
-    if action != "reset-offsets":
-        given = {name.replace("_", "-"): value for name, value in how.items()}
-        reject_options(action, {**given, "execute": execute, "dry-run": dry_run, "export": export})
-    if action != "describe":
-        reject_options(action, {"members": members, "offsets": offsets, "verbose": verbose})
-    if action not in ("describe", "list"):
-        reject_options(action, {"state": state})
-    if action != "list":
-        reject_options(action, {"type": type_})
-    if share:
-        reject_options("share", {"type": type_})
-    if action == "delete" and topics:
-        raise click.UsageError(
-            "The consumer does not support topic-specific offset deletion from a consumer group."
-        )
-    seconds = timeout / 1000
 
-    if action == "list":
-        return connection.run(
-            lambda cluster: _list(cluster, state, type_, share, as_json), timeout=seconds
+
+def _check_display(action: str, display: _Display, share: bool) -> None:
+    if action != "describe":
+        reject_options(
+            action,
+            {"members": display.members, "offsets": display.offsets, "verbose": display.verbose},
         )
-    if action == "describe":
-        if sum((members, offsets, state is not None)) > 1:
-            raise click.UsageError(
-                "Option --describe takes at most one of these options: "
-                "--members, --offsets, --state"
-            )
-        if state:
-            raise click.UsageError("Option --describe does not take a value for --state")
-        view = "members" if members else "state" if state is not None else "offsets"
-        return connection.run(
-            lambda cluster: _describe(cluster, names, share, view, verbose, as_json),
-            timeout=seconds,
+    if action not in ("describe", "list"):
+        reject_options(action, {"state": display.state})
+    if action != "list":
+        reject_options(action, {"type": display.type_})
+    if share:
+        reject_options("share", {"type": display.type_})
+    if sum((display.members, display.offsets, display.state is not None)) > 1:
+        raise click.UsageError(
+            "Option --describe takes at most one of these options: --members, --offsets, --state"
         )
-    if action == "delete":
-        return connection.run(lambda cluster: _delete(cluster, names, share), timeout=seconds)
-    if action == "delete-offsets":
-        return connection.run(
-            lambda cluster: group_offsets.delete_offsets(cluster, names[0], topics, share),
-            timeout=seconds,
-        )
-    if dry_run and execute:
+    if action == "describe" and display.state:
+        raise click.UsageError("Option --describe does not take a value for --state")
+
+
+def _reset_options(
+    scenarios: "Mapping[str, object]", targets: _Targets, mode: _ResetMode
+) -> group_offsets.ResetOptions:
+    if mode.dry_run and mode.execute:
         raise click.UsageError("Option --reset-offsets only accepts one of --execute and --dry-run")
-    request = group_offsets.parse(how, topics, all_topics, execute, export)
-    if not dry_run and not execute:
+    options = group_offsets.parse(
+        scenarios, targets.topics, targets.all_topics, mode.execute, mode.export
+    )
+    if not mode.dry_run and not mode.execute:
         click.echo(
             "WARN: No action will be performed as the --execute option is missing.", err=True
         )
+    return options
 
-    async def reset(cluster: "ClusterClient") -> int:
-        return await group_offsets.reset(
-            cluster, await _names(cluster, names, share), request, share
-        )
 
-    return connection.run(reset, timeout=seconds)
+async def _reset(
+    cluster: "ClusterClient", targets: _Targets, options: group_offsets.ResetOptions
+) -> int:
+    names = await _names(cluster, targets)
+    return await group_offsets.reset(cluster, names, options, targets.share)
+
+
+async def _delete_offsets(cluster: "ClusterClient", targets: _Targets) -> int:
+    (name,) = targets.names
+    return await group_offsets.delete_offsets(cluster, name, targets.topics, targets.share)
 
 
 def _validate_regex(expression: str) -> int:
@@ -258,27 +296,22 @@ def _validate_regex(expression: str) -> int:
     return 0
 
 
-async def _names(cluster: "ClusterClient", names: "Sequence[str]", share: bool) -> list[str]:
-    """Return the names of the groups to act on: ``names``, without duplicates.
-
-    If ``names`` is empty, return all consumer groups, or all share groups if ``share`` is set.
-    """
+async def _names(cluster: "ClusterClient", targets: _Targets) -> list[str]:
+    """Return the named groups without duplicates, or else all consumer or all share groups."""
     from kavka.client.admin.groups import SHARE, list_groups
 
-    if names:
-        return list(dict.fromkeys(names))
-    return [
-        each.name
-        for each in await list_groups(cluster)
-        if (each.type == SHARE if share else each.protocol_type in _CONSUMER_PROTOCOL_TYPES)
-    ]
+    if targets.names:
+        return list(dict.fromkeys(targets.names))
+    listings = await list_groups(cluster)
+    if targets.share:
+        return [each.name for each in listings if each.type == SHARE]
+    return [each.name for each in listings if each.protocol_type in _CONSUMER_PROTOCOL_TYPES]
 
 
-async def _list(
-    cluster: "ClusterClient", state: str | None, type_: str | None, share: bool, as_json: bool
-) -> int:
+async def _list(cluster: "ClusterClient", share: bool, display: _Display) -> int:
     from kavka.client.admin.groups import SHARE, SHARE_STATES, STATES, TYPES, list_groups
 
+    state, type_ = display.state, display.type_
     states = _parse_choices(state, SHARE_STATES if share else STATES, "state")
     types = [SHARE] if share else _parse_choices(type_, TYPES, "types")
     listings = [
@@ -288,7 +321,7 @@ async def _list(
             SHARE in types if each.type == SHARE else each.protocol_type in _CONSUMER_PROTOCOL_TYPES
         )
     ]
-    if as_json:
+    if display.as_json:
         print_json(listings)
     elif state is None and type_ is None:
         for each in listings:
@@ -312,75 +345,95 @@ def _parse_choices(text: str | None, known: "Sequence[str]", kind: str) -> list[
     return [by_lower[each] for each in choices]
 
 
-async def _describe(
-    cluster: "ClusterClient",
-    names: "Sequence[str]",
-    share: bool,
-    view: str,
-    verbose: bool,
-    as_json: bool,
-) -> int:
-    from kavka.client.admin.groups import DEAD, SHARE, describe_groups, lag
+async def _describe(cluster: "ClusterClient", targets: _Targets, display: _Display) -> int:
+    from kavka.client.admin.groups import DEAD
     from kavka.client.admin.offset_resets import require_share_group
-    from kavka.client.errors import unwrap
 
-    requested = sorted(await _names(cluster, names, share))
-    if view == "offsets":
-        lags = await lag(cluster, requested)
-        by_name = {name: unwrap(lags, name).group for name in requested}
-    else:
-        lags = {}
-        described = await describe_groups(cluster, requested)
-        by_name = {name: unwrap(described, name) for name in requested}
-    if share:
-        for group in by_name.values():
+    names = sorted(await _names(cluster, targets))
+    shows_offsets = not display.members and display.state is None
+    described = await _read_groups(cluster, names, with_lag=shows_offsets)
+    if targets.share:
+        for group, _ in described:
             require_share_group(group)
-    missing = [name for name in requested if by_name[name].state == DEAD]
-    existing = [name for name in requested if name not in missing]
-    if as_json:
-        print_json([unwrap(lags, name) if lags else by_name[name] for name in existing])
+    existing = [(group, lag) for group, lag in described if group.state != DEAD]
+    if display.as_json:
+        print_json([lag or group for group, lag in existing])
     else:
         brokers = await cluster.brokers()
-        for name in existing:
-            group = by_name[name]
-            is_share = group.type == SHARE
-            if not is_share:
-                group_tables.print_notice(group)
-            if view == "offsets":
-                offsets = (
-                    group_tables.print_share_offsets if is_share else group_tables.print_offsets
-                )
-                offsets(unwrap(lags, name), verbose)
-            elif view == "members":
-                members = (
-                    group_tables.print_share_members if is_share else group_tables.print_members
-                )
-                members(group, verbose)
-            else:
-                state = group_tables.print_share_state if is_share else group_tables.print_state
-                state(group, brokers.get(group.coordinator), verbose)
+        for group, lag in existing:
+            _print_group(group, lag, brokers.get(group.coordinator), display)
+    missing = [group.name for group, _ in described if group.state == DEAD]
+    return _report_missing(missing, targets.share)
+
+
+async def _read_groups(
+    cluster: "ClusterClient", names: list[str], *, with_lag: bool
+) -> "list[tuple[Group, GroupLag | None]]":
+    """Return each group and, if requested, its lag. Raises KafkaError."""
+    from kavka.client.admin.groups import describe_groups, lag
+    from kavka.client.errors import unwrap
+
+    if with_lag:
+        results = await lag(cluster, names)
+        lags = [unwrap(results, name) for name in names]
+        return [(each.group, each) for each in lags]
+    described = await describe_groups(cluster, names)
+    return [(unwrap(described, name), None) for name in names]
+
+
+def _print_group(
+    group: "Group", lag: "GroupLag | None", coordinator: "BrokerAddress | None", display: _Display
+) -> None:
+    from kavka.client.admin.groups import SHARE
+
+    if group.type == SHARE:
+        print_offsets = group_tables.print_share_offsets
+        print_members = group_tables.print_share_members
+        print_state = group_tables.print_share_state
+    else:
+        group_tables.print_notice(group)
+        print_offsets = group_tables.print_offsets
+        print_members = group_tables.print_members
+        print_state = group_tables.print_state
+    if lag is not None:
+        print_offsets(lag, display.verbose)
+    elif display.members:
+        print_members(group, display.verbose)
+    else:
+        print_state(group, coordinator, display.verbose)
+
+
+def _report_missing(names: list[str], share: bool) -> int:
+    """Print the groups that do not exist, and return the exit code."""
     kind = "Share" if share else "Consumer"
-    for name in missing:
+    for name in names:
         click.echo(f"\nError: {kind} group '{sanitize(name)}' does not exist.", err=True)
-    if missing and is_script():
-        raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {missing[0]} not found.")
-    return 1 if missing else 0
+    if names and is_script():
+        raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {names[0]} not found.")
+    return 1 if names else 0
 
 
-async def _delete(cluster: "ClusterClient", names: "Sequence[str]", share: bool) -> int:
+async def _delete(cluster: "ClusterClient", targets: _Targets) -> int:
     from kavka.client.admin.groups import SHARE, Group, delete_groups, describe_groups
 
-    requested = await _names(cluster, names, share)
-    described = await describe_groups(cluster, requested)
-    shared = {n for n, each in described.items() if isinstance(each, Group) and each.type == SHARE}
-    failed: dict[str, object] = {
-        name: f"Group '{sanitize(name)}' is not a share group." if isinstance(each, Group) else each
-        for name, each in described.items()
-        if share and name not in shared
-    }
-    kind = "share" if share or (shared and len(shared) == len(requested)) else "consumer"
-    results = await delete_groups(cluster, [name for name in requested if name not in failed])
-    failed |= {name: error for name, error in results.items() if error is not None}
+    names = await _names(cluster, targets)
+    share_groups = set()
+    rejected: dict[str, KafkaError | str] = {}
+    for name, found in (await describe_groups(cluster, names)).items():
+        if isinstance(found, Group) and found.type == SHARE:
+            share_groups.add(name)
+        elif targets.share:
+            wrong_type = f"Group '{sanitize(name)}' is not a share group."
+            rejected[name] = wrong_type if isinstance(found, Group) else found
+    results = await delete_groups(cluster, [name for name in names if name not in rejected])
+    are_all_share_groups = bool(names) and share_groups == set(names)
+    kind = "share" if targets.share or are_all_share_groups else "consumer"
+    return _report_deletion(kind, {**rejected, **results})
+
+
+def _report_deletion(kind: str, results: "Mapping[str, KafkaError | str | None]") -> int:
+    """Print which groups were deleted and why others were not, and return the exit code."""
+    failed = {name: error for name, error in results.items() if error is not None}
     deleted = ", ".join(f"'{sanitize(name)}'" for name in results if name not in failed)
     if not failed:
         click.echo(f"Deletion of requested {kind} groups ({deleted}) was successful.")

@@ -5,10 +5,11 @@ import os
 import sys
 from collections.abc import Iterable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
+from kavka.cli.options import grouped_options
 from kavka.config import images, load, variables, volumes
 from kavka.config.listeners import SCHEMA_REGISTRY_SETTING, SECURITY_PROTOCOLS
 from kavka.runtime.addresses import split_port
@@ -20,6 +21,46 @@ if TYPE_CHECKING:
 _REGISTRY_PORT: Final = 8081
 _ABBREVIABLE: Final = ("config", "set", "security", "also-at")
 """Options that may be abbreviated. An ambiguous abbreviation selects the first match."""
+
+
+class _SettingOptions(NamedTuple):
+    """The options that make up the broker's settings."""
+
+    path: str | None
+    assignments: tuple[str, ...]
+    kafka_env: bool
+    schema_registry: bool
+    port: int | None
+    data_dir: str | None
+
+
+class _TestOptions(NamedTuple):
+    """The options that require ``--ephemeral``."""
+
+    security: str | None
+    mechanisms: str | None
+    also_at: str | None
+    chaos: bool
+    chaos_seed: int | None
+    chaos_events: tuple[str, ...]
+    chaos_exclude: tuple[str, ...]
+    chaos_clients: tuple[str, ...]
+    chaos_exclude_clients: tuple[str, ...]
+
+    @property
+    def chaos_lists(self) -> dict[str, str]:
+        """The given lists of events and clients, as arguments of ``Selection.parse``."""
+        lists = {
+            "events": self.chaos_events,
+            "exclude": self.chaos_exclude,
+            "clients": self.chaos_clients,
+            "exclude_clients": self.chaos_exclude_clients,
+        }
+        return {name: ",".join(values) for name, values in lists.items() if values}
+
+    @property
+    def wants_chaos(self) -> bool:
+        return self.chaos or self.chaos_seed is not None or bool(self.chaos_lists)
 
 
 def _expand_abbreviation(token: str) -> str:
@@ -108,21 +149,8 @@ def _expand_abbreviation(token: str) -> str:
     metavar="ID,...",
     help="Run --chaos, but spare these client ids.",
 )
-def serve(
-    path: str | None,
-    assignments: tuple[str, ...],
-    kafka_env: bool,
-    schema_registry: bool,
-    ephemeral: bool,
-    security: str | None,
-    mechanisms: str | None,
-    also_at: str | None,
-    chaos: bool,
-    chaos_seed: int | None,
-    port: int | None,
-    data_dir: str | None,
-    **chaos_lists: tuple[str, ...],
-) -> int:
+@grouped_options(settings=_SettingOptions, for_tests=_TestOptions)
+def serve(settings: _SettingOptions, for_tests: _TestOptions, ephemeral: bool) -> int:
     """Run a broker until it receives SIGTERM or SIGINT.
 
     By default the broker listens on 127.0.0.1:9092 and stores its data in ./kavka-data. Settings
@@ -136,72 +164,98 @@ def serve(
     --set listeners=PLAINTEXT://HOST:9092  # Run with a setting; host bind advertise env -e
     --set management.listener=127.0.0.1:9999  # Serve the console here; web ui dashboard metrics
     """
-    for assignment in assignments:
+    for assignment in settings.assignments:
         if "=" not in assignment:
             raise click.UsageError(f"--set {assignment} must have the form KEY=VALUE")
-    for_tests = {"--security": security, "--mechanisms": mechanisms, "--also-at": also_at}
-    for option, value in for_tests.items():
-        if value is not None and not ephemeral:
+    if not ephemeral:
+        _reject_test_options(for_tests)
+    selection = _chaos_selection(for_tests)
+    loaded = _load(settings, ephemeral)
+    _print_warnings(loaded, settings.assignments, ephemeral)
+    uses_kafka_env = settings.kafka_env or variables.kafka_env_enabled(os.environ)
+    topics = images.initial_topics(os.environ) if uses_kafka_env else []
+    ready_file = os.environ.get(variables.READY_FILE) or None
+
+    gc.disable()  # startup creates only long-lived objects; the broker re-enables collection
+    if not ephemeral:
+        return _serve_machine(loaded.config, topics, ready_file)
+    if topics:
+        _print_errors(["Ignoring KAFKA_CREATE_TOPICS, which does not apply to --ephemeral"])
+    return _serve_ephemeral(loaded.config.static, for_tests, selection, ready_file)
+
+
+def _reject_test_options(options: _TestOptions) -> None:
+    of_listeners = {
+        "--security": options.security,
+        "--mechanisms": options.mechanisms,
+        "--also-at": options.also_at,
+    }
+    for option, value in of_listeners.items():
+        if value is not None:
             raise click.UsageError(
                 f"{option} requires --ephemeral. For a regular broker, "
                 "configure the listeners setting instead"
             )
-    selection = _chaos_selection(chaos_lists, ephemeral)
-    chaos = chaos or chaos_seed is not None or selection is not None
-    if chaos and not ephemeral:
+    if options.chaos_lists:
+        raise click.UsageError("The --chaos options require --ephemeral")
+    if options.wants_chaos:
         raise click.UsageError("--chaos and --chaos-seed require --ephemeral")
-    if data_dir is not None:
+
+
+def _load(options: _SettingOptions, ephemeral: bool) -> load.LoadedConfig:
+    """Read the file, the environment and the options. Raises UsageError and ConfigError."""
+    assignments = list(options.assignments)
+    if options.data_dir is not None:
         if ephemeral:
             raise click.UsageError("--data-dir cannot be used with --ephemeral")
-        if not data_dir.strip():
+        if not options.data_dir.strip():
             raise click.UsageError("--data-dir must not be empty")
-        assignments += (f"log.dirs={data_dir}",)
-    if port is not None:
-        assignments += (f"port={port}",)
-    loaded = load.read(path, os.environ, assignments, kafka_env=kafka_env)
-    if port is not None and loaded.config.get_optional_str("listeners"):
+        assignments.append(f"log.dirs={options.data_dir}")
+    if options.port is not None:
+        assignments.append(f"port={options.port}")
+
+    read = partial(load.read, options.path, os.environ, kafka_env=options.kafka_env)
+    loaded = read(assignments)
+    if options.port is not None and loaded.config.get_optional_str("listeners"):
         raise click.UsageError("--port cannot be used with the listeners setting")
-    if schema_registry and not loaded.config.get_str(SCHEMA_REGISTRY_SETTING):
-        console = "" if ephemeral else loaded.config.get_str("management.listener")
-        host = split_port(console)[0] if console else "127.0.0.1"
-        assignments += (f"{SCHEMA_REGISTRY_SETTING}={host}:{0 if ephemeral else _REGISTRY_PORT}",)
-        loaded = load.read(path, os.environ, assignments, kafka_env=kafka_env)
+    if options.schema_registry and not loaded.config.get_str(SCHEMA_REGISTRY_SETTING):
+        address = _default_registry_address(loaded.config, ephemeral)
+        return read([*assignments, f"{SCHEMA_REGISTRY_SETTING}={address}"])
+    return loaded
+
+
+def _default_registry_address(config: "BrokerConfig", ephemeral: bool) -> str:
+    if ephemeral:
+        return "127.0.0.1:0"
+    console = config.get_str("management.listener")
+    host = split_port(console)[0] if console else "127.0.0.1"
+    return f"{host}:{_REGISTRY_PORT}"
+
+
+def _print_warnings(loaded: load.LoadedConfig, assignments: Iterable[str], ephemeral: bool) -> None:
     if loaded.config.get_str(SCHEMA_REGISTRY_SETTING):
         _warn_of_missing_libraries()
     if secrets := load.secret_names(assignments):
-        _print_errors(
-            [
-                "Command-line arguments are visible to every user of this machine. Move "
-                f"{', '.join(secrets)} to the --config file"
-            ]
+        warning = (
+            "Command-line arguments are visible to every user of this machine. Move "
+            f"{', '.join(secrets)} to the --config file"
         )
+        _print_errors([warning])
     # An ephemeral broker gets its listeners later, and reports unused settings at that point.
     _print_errors(loaded.source_warnings if ephemeral else loaded.warnings)
-    kafka_env = kafka_env or variables.kafka_env_enabled(os.environ)
-    topics = images.initial_topics(os.environ) if kafka_env else []
-    if topics and ephemeral:
-        _print_errors(["Ignoring KAFKA_CREATE_TOPICS, which does not apply to --ephemeral"])
-    gc.disable()  # startup creates only long-lived objects; the broker re-enables collection
-    ready_file = os.environ.get(variables.READY_FILE) or None
-    if ephemeral:
-        settings = loaded.config.static
-        return _serve_ephemeral(
-            settings,
-            security or "PLAINTEXT",
-            mechanisms,
-            also_at or "",
-            ready_file,
-            chaos,
-            chaos_seed,
-            selection,
-        )
-    config = loaded.config
+
+
+def _serve_machine(
+    config: "BrokerConfig", topics: list[images.InitialTopic], ready_file: str | None
+) -> int:
+    """Run this machine's only broker in this process, or several under a supervisor."""
     if _has_siblings(config):
         from kavka.cli.machine import machine_plan, supervisor
         from kavka.runtime import log_format
 
         log_format.set_up(config.get_str("log.level"))
-        config, *others = (configs := machine_plan.plan(config)).values()
+        configs = machine_plan.plan(config)
+        config, *others = configs.values()
         if others:
             gc.enable()
             return supervisor.run(configs, {"topics": topics, "ready_file": ready_file})
@@ -222,36 +276,30 @@ def _has_siblings(config: "BrokerConfig") -> bool:
     )
 
 
-def _chaos_selection(lists: dict[str, tuple[str, ...]], ephemeral: bool) -> "Selection | None":
-    given = {name.removeprefix("chaos_"): ",".join(each) for name, each in lists.items() if each}
-    if not given:
+def _chaos_selection(options: _TestOptions) -> "Selection | None":
+    if not options.chaos_lists:
         return None
-    if not ephemeral:
-        raise click.UsageError("The --chaos options require --ephemeral")
     from kavka.testing.chaos.plan import Selection
 
     try:
-        return Selection.parse(**given)
+        return Selection.parse(**options.chaos_lists)
     except ValueError as error:
         raise click.UsageError(str(error)) from None
 
 
 def _serve_ephemeral(
     settings: Mapping[str, str],
-    security: str,
-    mechanisms: str | None,
-    also_at: str,
-    ready_file: str | None,
-    chaos: bool,
-    seed: int | None,
+    options: _TestOptions,
     selection: "Selection | None",
+    ready_file: str | None,
 ) -> int:
     from kavka.broker.server import StartupError
     from kavka.testing.fixtures.security import parse_mechanisms
     from kavka.testing.server import ephemeral
 
+    security = options.security or "PLAINTEXT"
     try:
-        names = parse_mechanisms(security, () if mechanisms is None else mechanisms)
+        names = parse_mechanisms(security, () if options.mechanisms is None else options.mechanisms)
     except ValueError as error:
         raise click.UsageError(str(error)) from None
     readiness = None
@@ -263,11 +311,11 @@ def _serve_ephemeral(
         return ephemeral.serve(
             settings,
             security,
-            also_at,
+            options.also_at or "",
             readiness,
             mechanisms=names,
-            chaos=chaos,
-            seed=seed,
+            chaos=options.wants_chaos,
+            seed=options.chaos_seed,
             selection=selection,
         )
     except StartupError as error:

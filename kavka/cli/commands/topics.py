@@ -1,13 +1,13 @@
 """The ``kavka topics`` command, a replacement for kafka-topics.sh."""
 
 import re
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
 from kavka.cli.commands import topic_tables
 from kavka.cli.connection import ConnectionOptions, connection_options
-from kavka.cli.options import JSON, parse_pairs, reject_options, select_action
+from kavka.cli.options import JSON, grouped_options, parse_pairs, reject_options, select_action
 from kavka.cli.output import ProgressLine, print_json
 from kavka.cli.script_mode import is_script
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -25,6 +25,24 @@ _COLLISION: Final = (
 )
 
 _DELETE_BATCH_SIZE: Final = 100  # topics per DeleteTopics request
+
+
+class _Layout(NamedTuple):
+    """The options that give a topic its partitions and replicas."""
+
+    partitions: int | None
+    replication_factor: int | None
+    replica_assignment: str | None
+
+
+class _Filters(NamedTuple):
+    """The options that limit what ``--describe`` shows."""
+
+    under_replicated_partitions: bool
+    unavailable_partitions: bool
+    under_min_isr_partitions: bool
+    at_min_isr_partitions: bool
+    topics_with_overrides: bool
 
 
 @click.command()
@@ -94,6 +112,7 @@ _DELETE_BATCH_SIZE: Final = 100  # topics per DeleteTopics request
 @click.option("--partition-size-limit-per-response", type=int, hidden=True, expose_value=False)
 @JSON
 @connection_options
+@grouped_options(layout=_Layout, filters=_Filters)
 def topics(
     connection: ConnectionOptions,
     list_: bool,
@@ -103,18 +122,12 @@ def topics(
     delete: bool,
     topic: str | None,
     topic_id: str | None,
-    partitions: int | None,
-    replication_factor: int | None,
-    replica_assignment: str | None,
+    layout: _Layout,
     configs: tuple[str, ...],
     if_exists: bool,
     if_not_exists: bool,
     exclude_internal: bool,
-    topics_with_overrides: bool,
-    under_replicated_partitions: bool,
-    unavailable_partitions: bool,
-    under_min_isr_partitions: bool,
-    at_min_isr_partitions: bool,
+    filters: _Filters,
     as_json: bool,
 ) -> int:
     """List, describe, create, alter and delete topics.
@@ -139,50 +152,43 @@ def topics(
         raise click.UsageError("Missing required argument --topic")
     if action != "create":
         by_verb = click.get_current_context().meta.get("verb") == "alter"  # not Kafka's --alter
-        only = {"replication-factor": replication_factor, "if-not-exists": if_not_exists}
+        only = {"replication-factor": layout.replication_factor, "if-not-exists": if_not_exists}
         reject_options(action, {"config": () if by_verb else configs, **only})
     settings = parse_pairs(configs, "config")
     if action not in ("create", "alter"):
-        reject_options(action, {"partitions": partitions, "replica-assignment": replica_assignment})
-    filters = {
-        "under-replicated": under_replicated_partitions,
-        "unavailable": unavailable_partitions,
-        "under-min-isr": under_min_isr_partitions,
-        "at-min-isr": at_min_isr_partitions,
-    }
-    shown = {name for name, enabled in filters.items() if enabled}
-    if action != "describe":
-        others = {f"{name}-partitions": name in shown for name in filters}
-        reject_options(action, {**others, "topics-with-overrides": topics_with_overrides})
-    elif shown and topics_with_overrides:
-        raise click.UsageError("--topics-with-overrides cannot be used with a partition filter")
-    assignment = None if replica_assignment is None else _assignment(replica_assignment)
-    if action == "create":
-        assert topic is not None
-        if assignment is not None:
-            other = {"partitions": partitions, "replication-factor": replication_factor}
-            reject_options("replica-assignment", other)
-        _check_counts(partitions, replication_factor)
-        return _create(
-            connection, topic, partitions, replication_factor, assignment, settings, if_not_exists
+        reject_options(
+            action,
+            {"partitions": layout.partitions, "replica-assignment": layout.replica_assignment},
         )
-    if action == "alter":
-        assert topic is not None
-        if partitions is None and (assignment or not settings):
-            raise click.UsageError("Missing required argument --partitions")
-        _check_counts(partitions, None)
+    if action == "describe":
+        options = _describe_options(filters, as_json)
         return connection.run(
-            lambda cluster: _alter(cluster, topic, partitions, assignment, settings, if_exists)
+            lambda cluster: _describe(
+                cluster, topic, topic_id, exclude_internal, if_exists, options
+            )
         )
-    if action == "delete":
-        assert topic is not None
-        return connection.run(lambda cluster: _delete(cluster, topic, if_exists))
+    reject_options(action, {name.replace("_", "-"): on for name, on in filters._asdict().items()})
     if action == "list":
         return connection.run(lambda cluster: _list(cluster, topic, exclude_internal, as_json))
-    options = topic_tables.DescribeOptions(shown, topics_with_overrides, as_json)
-    return connection.run(
-        lambda cluster: _describe(cluster, topic, topic_id, exclude_internal, if_exists, options)
-    )
+    assert topic is not None
+    if action == "create":
+        return _create(connection, topic, layout, settings, if_not_exists)
+    if action == "alter":
+        return _alter(connection, topic, layout, settings, if_exists)
+    return connection.run(lambda cluster: _delete(cluster, topic, if_exists))
+
+
+def _describe_options(filters: _Filters, as_json: bool) -> topic_tables.DescribeOptions:
+    of_partitions = {
+        "under-replicated": filters.under_replicated_partitions,
+        "unavailable": filters.unavailable_partitions,
+        "under-min-isr": filters.under_min_isr_partitions,
+        "at-min-isr": filters.at_min_isr_partitions,
+    }
+    shown = {name for name, enabled in of_partitions.items() if enabled}
+    if shown and filters.topics_with_overrides:
+        raise click.UsageError("--topics-with-overrides cannot be used with a partition filter")
+    return topic_tables.DescribeOptions(shown, filters.topics_with_overrides, as_json)
 
 
 def _check_counts(partitions: int | None, factor: int | None) -> None:
@@ -192,7 +198,9 @@ def _check_counts(partitions: int | None, factor: int | None) -> None:
         raise click.UsageError("The replication factor must be between 1 and 32767 inclusive")
 
 
-def _assignment(text: str) -> list[list[int]]:
+def _assignment(text: str | None) -> list[list[int]] | None:
+    if text is None:
+        return None
     try:
         assignment = [[int(each) for each in part.split(":")] for part in text.split(",")]
     except ValueError:
@@ -271,14 +279,19 @@ async def _list(
 def _create(
     connection: ConnectionOptions,
     name: str,
-    partitions: int | None,
-    factor: int | None,
-    assignment: list[list[int]] | None,
+    layout: _Layout,
     settings: dict[str, str],
     if_not_exists: bool,
 ) -> int:
     from kavka.client.admin.topics import NewTopic, create_topics
 
+    partitions, factor = layout.partitions, layout.replication_factor
+    assignment = _assignment(layout.replica_assignment)
+    if assignment is not None:
+        reject_options(
+            "replica-assignment", {"partitions": partitions, "replication-factor": factor}
+        )
+    _check_counts(partitions, factor)
     if "." in name or "_" in name:
         click.echo(_COLLISION, err=not is_script())
     new_topic = NewTopic(name, partitions, factor, settings, assignment)
@@ -290,18 +303,35 @@ def _create(
     return 0
 
 
-async def _alter(
-    cluster: "ClusterClient",
+def _alter(
+    connection: ConnectionOptions,
     selector: str,
+    layout: _Layout,
+    settings: dict[str, str],
+    if_exists: bool,
+) -> int:
+    assignment = _assignment(layout.replica_assignment)
+    if layout.partitions is None and (assignment or not settings):
+        raise click.UsageError("Missing required argument --partitions")
+    _check_counts(layout.partitions, None)
+
+    async def alter(cluster: "ClusterClient") -> int:
+        matches = await _matching_topics(cluster, selector, required=not if_exists)
+        return await _alter_topics(cluster, matches, layout.partitions, assignment, settings)
+
+    return connection.run(alter)
+
+
+async def _alter_topics(
+    cluster: "ClusterClient",
+    matches: "list[Topic]",
     partitions: int | None,
     assignment: list[list[int]] | None,
     settings: dict[str, str],
-    if_exists: bool,
 ) -> int:
     from kavka.cli.commands.config_entities import ConfigChanges, ConfigEntity, alter
     from kavka.client.admin.topics import add_partitions
 
-    matches = await _matching_topics(cluster, selector, required=not if_exists)
     for topic in matches if settings else ():
         await alter(cluster, ConfigEntity(("topics",), (topic.name,)), ConfigChanges(settings, ()))
     if partitions is None:

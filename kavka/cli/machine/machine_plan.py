@@ -4,8 +4,9 @@ import asyncio
 import os
 import socket
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from contextlib import suppress
+from typing import NamedTuple
 
 from kavka.broker.cluster.zookeeper import open_store
 from kavka.broker.network.listeners import bind_addresses
@@ -26,6 +27,20 @@ from kavka.storage.directories.meta import LogDirectoryError, read_meta
 from kavka.storage.fs import FileSystem
 
 log = get_logger("kavka.supervisor")
+
+
+class _Cluster(NamedTuple):
+    """The brokers in the metadata store, by id."""
+
+    addresses: dict[int, tuple[str, int]]  # of the inter-broker listener
+    replicas: Counter[int]
+
+
+class _Directories(NamedTuple):
+    """The ids of the further brokers that have a log directory on this machine."""
+
+    found: set[int]
+    with_logs: set[int]
 
 
 def plan(config: BrokerConfig) -> dict[int, BrokerConfig]:
@@ -51,6 +66,25 @@ def plan(config: BrokerConfig) -> dict[int, BrokerConfig]:
 async def _plan(
     config: BrokerConfig, first_id: int, store: MetadataStore
 ) -> dict[int, BrokerConfig]:
+    cluster = await _read_cluster(store, config.inter_broker_listener)
+    possible = siblings.broker_ids(config, first_id, siblings.COUNT_MAX)
+    directories = _read_directories(config)
+    own = _own_further_ids(possible, directories, cluster)
+    has_replicas = [node in own and node in cluster.replicas for node in possible]
+    ids = possible[: _count(config, has_replicas)]
+    surplus = sorted(own.difference(ids))
+    new = [node for node in ids[1:] if node not in own]
+
+    _require_no_replicas(config, surplus, cluster)
+    _require_unused_ids(new, cluster)
+    configs = dict(zip(ids, siblings.derive(config, first_id, len(ids)), strict=True))
+    for node, derived in configs.items():  # also shows that the previous service has stopped
+        _require_free_ports(node, derived)
+    await _retire(store, surplus, directories.with_logs)
+    return configs
+
+
+async def _read_cluster(store: MetadataStore, inter_broker_listener: str) -> _Cluster:
     addresses: dict[int, tuple[str, int]] = {}
     replicas: Counter[int] = Counter()
     with suppress(NoNode):  # the cluster is new
@@ -58,38 +92,52 @@ async def _plan(
             replicas.update(node for each in topic.partitions.values() for node in each)
         for node, registration in (await known_brokers.read(store)).items():
             for each in registration.endpoints:
-                if each.name == config.inter_broker_listener:
+                if each.name == inter_broker_listener:
                     addresses[node] = each.host, each.port
-    possible = siblings.broker_ids(config, first_id, siblings.COUNT_MAX)
-    own, with_logs = _stored_ids(config)
-    if first_id in addresses:  # these are the machine's even if its disk has been replaced
-        host, port = addresses[first_id]
-        own |= {n for n in possible[1:] if addresses.get(n) == (host, port + n - first_id)}
-        # A retired broker's directory stays, although its id may go to another machine.
-        own -= {n for n, (other, _) in addresses.items() if other != host} - with_logs
+    return _Cluster(addresses, replicas)
 
-    ids = possible[: _count(config, [n in own and n in replicas for n in possible])]
-    surplus = sorted(own.difference(ids))
-    if held := [f"broker {n} has {replicas[n]}" for n in surplus if replicas[n]]:
+
+def _own_further_ids(
+    possible: Sequence[int], directories: _Directories, cluster: _Cluster
+) -> set[int]:
+    """Return the brokers after the first that have run on this machine, and still belong to it."""
+    first_id, *further_ids = possible
+    if first_id not in cluster.addresses:
+        return directories.found
+    host, port = cluster.addresses[first_id]
+    # These are the machine's even if its disk has been replaced.
+    registered_here = {
+        node
+        for node in further_ids
+        if cluster.addresses.get(node) == (host, port + node - first_id)
+    }
+    # A retired broker's directory stays, although its id may go to another machine.
+    registered_elsewhere = {node for node, (other, _) in cluster.addresses.items() if other != host}
+    given_away = registered_elsewhere - directories.with_logs
+    return (directories.found | registered_here) - given_away
+
+
+def _require_no_replicas(config: BrokerConfig, surplus: list[int], cluster: _Cluster) -> None:
+    replicas = cluster.replicas
+    if held := [f"broker {node} has {replicas[node]}" for node in surplus if replicas[node]]:
         raise ConfigError(
             COUNT,
             f"{COUNT}={config.get_str(COUNT)} with {STEP}={config.get_int(STEP)} leaves out "
             f"brokers that have replicas ({', '.join(held)}): start with the previous values, and "
             "move those replicas with kavka reassign first",
         )
-    for node in ids[1:]:
-        if node in addresses and node not in own:
+
+
+def _require_unused_ids(new: list[int], cluster: _Cluster) -> None:
+    for node in new:
+        if node in cluster.addresses:
+            host, port = cluster.addresses[node]
             raise ConfigError(
                 STEP,
                 f"{COUNT} needs the id {node}, which belongs to the broker at "
-                f"{addresses[node][0]}:{addresses[node][1]}: choose another {STEP}, or if that "
+                f"{host}:{port}: choose another {STEP}, or if that "
                 f"broker is gone for good, run kavka cluster unregister --id {node}",
             )
-    configs = dict(zip(ids, siblings.derive(config, first_id, len(ids)), strict=True))
-    for node, derived in configs.items():  # also shows that the previous service has stopped
-        _require_free_ports(node, derived)
-    await _retire(store, surplus, with_logs)
-    return configs
 
 
 def _count(config: BrokerConfig, has_replicas: list[bool]) -> int:
@@ -111,8 +159,7 @@ def _first_id(config: BrokerConfig) -> int:
     raise ConfigError("broker.id", f"{COUNT} derives the ids from broker.id, so set that too")
 
 
-def _stored_ids(config: BrokerConfig) -> tuple[set[int], set[int]]:
-    """Return the further brokers that have a log directory on this machine, and those with logs."""
+def _read_directories(config: BrokerConfig) -> _Directories:
     found: set[int] = set()
     with_logs: set[int] = set()
     for directory in config.log_dirs:
@@ -120,7 +167,7 @@ def _stored_ids(config: BrokerConfig) -> tuple[set[int], set[int]]:
             names = FileSystem().listdir(os.path.join(directory, SIBLINGS_DIRECTORY))
             found.update(map(int, filter(str.isdecimal, names)))
             with_logs.update(further_with_logs(FileSystem(), [directory]).values())
-    return found, with_logs
+    return _Directories(found, with_logs)
 
 
 def _require_free_ports(broker_id: int, config: BrokerConfig) -> None:
