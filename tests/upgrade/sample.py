@@ -71,6 +71,18 @@ SCHEMAS = [  # in the order of their ids, which start at 1
     ),
 ]
 
+# Format 7 adds a dead letter for the rejected job, and a log that the cleaner has compacted.
+DEAD_LETTERS = "dlq.jobs"
+STOCK = [
+    (b"tea", b"1"),
+    (b"jam", b"2"),
+    (b"tea", b"3"),
+    (b"jam", None),
+    (b"oat", b"4"),
+    (b"rye", b"5"),
+]
+STOCK_OFFSETS = [2, 4, 5]  # of the records that compaction has left
+
 
 def archive(storage_format: int) -> Path:
     return HERE / f"format-{storage_format}.tar.gz"
@@ -121,6 +133,20 @@ def worker(bootstrap: str) -> ShareConsumer:
     consumer = ShareConsumer({"bootstrap.servers": bootstrap, **config})
     consumer.subscribe(["jobs"])
     return consumer
+
+
+def read(config, topic):
+    """Return all committed records of the topic's only partition."""
+    consumer = Consumer(
+        {**config, "group.id": "reader", "enable.auto.commit": False, "enable.partition.eof": True}
+    )
+    start, _ = consumer.get_watermark_offsets(TopicPartition(topic, 0), timeout=60)
+    consumer.assign([TopicPartition(topic, 0, start)])
+    records = []
+    while (record := consumer.poll(60)).error() is None:
+        records.append(record)
+    consumer.close()
+    return records
 
 
 def fill(bootstrap: str) -> None:
@@ -182,6 +208,43 @@ def fill_share_group(bootstrap: str) -> None:
         consumer.commit_sync()
 
 
+def enable_dead_letters(bootstrap: str) -> None:
+    client = admin.AdminClient({"bootstrap.servers": bootstrap})
+    config = {"retention.ms": "-1", "errors.deadletterqueue.group.enable": "true"}
+    _wait(client.create_topics([admin.NewTopic(DEAD_LETTERS, 1, 1, config=config)]))
+    entry = admin.ConfigEntry(
+        "errors.deadletterqueue.topic.name",
+        DEAD_LETTERS,
+        incremental_operation=admin.AlterConfigOpType.SET,
+    )
+    group = admin.ConfigResource("group", "workers", incremental_configs=[entry])
+    _wait(client.incremental_alter_configs([group]))
+
+
+def fill_compacted(bootstrap: str) -> None:
+    """Store a segment for each record, and wait until the cleaner has purged the tombstone."""
+    address = {"bootstrap.servers": bootstrap}
+    client = admin.AdminClient(address)
+    config = {
+        "cleanup.policy": "compact",
+        "segment.ms": "1",
+        "delete.retention.ms": "0",
+        "min.cleanable.dirty.ratio": "0",
+    }
+    _wait(client.create_topics([admin.NewTopic("stock", 1, 1, config=config)]))
+    producer = Producer(address)
+
+    def offsets() -> list[int]:
+        return [record.offset() for record in read(address, "stock")]
+
+    for number, (key, value) in enumerate(STOCK):
+        if number == len(STOCK) - 1:  # only a second pass purges a tombstone
+            wait_for("the first pass", lambda: 1 not in offsets())
+        producer.produce("stock", value, key, timestamp=FIRST_TIMESTAMP + 1000 * number)
+        assert producer.flush(30) == 0
+    wait_for("compaction", lambda: offsets() == STOCK_OFFSETS)
+
+
 def fill_registry(client: SchemaRegistryClient) -> None:
     """Store schemas of each type, with a reference, a second version and a subject's config."""
     client.set_compatibility("notes-value", "NONE")
@@ -208,12 +271,16 @@ def record(storage_format: int, kavka: str) -> None:
         if storage_format > 1:
             values["management.listener"] = ""
             values["log.encryption.key.location"] = "sample.keys"
+        values["log.cleaner.backoff.ms"] = "200"
         values["log.dirs"] = "data"  # relative, so that no path of this machine is stored
         command = [kavka, "serve", *(f"--set={key}={value}" for key, value in values.items())]
         with subprocess.Popen(command, cwd=directory, stdout=subprocess.PIPE, text=True) as broker:
             try:
                 assert "is ready" in broker.stdout.readline()
                 fill(bootstrap)
+                if storage_format > 6:
+                    enable_dead_letters(bootstrap)
+                    fill_compacted(bootstrap)
                 if storage_format > 2:
                     fill_share_group(bootstrap)
                     fill_registry(registry(values))

@@ -1,7 +1,8 @@
 """Data directories of released versions open completely and accept new writes.
 
 Format 1 was recorded with commit b6e476d, format 2 (encrypted) with commit 2136333, format 3
-(with a share group and schemas) with commit c9b578b, and format 5 with commit e754636.
+(with a share group and schemas) with commit c9b578b, and format 5 with commit e754636. Formats 7
+and 8 (with a dead letter and a compacted log) are those of 0.7.0 and 0.8.0.
 """
 
 import pytest
@@ -10,9 +11,10 @@ from confluent_kafka.schema_registry import Schema
 
 from tests.support.broker_process import free_port, running_broker, wait_for
 from tests.upgrade import sample
+from tests.upgrade.sample import read
 
 
-@pytest.fixture(scope="module", params=[1, 2, 3, 5], ids=lambda number: f"format-{number}")
+@pytest.fixture(scope="module", params=[1, 2, 3, 5, 7, 8], ids=lambda number: f"format-{number}")
 def upgraded(request, tmp_path_factory):
     """Yield the client settings of a broker on a sample: anonymous, and as the sample's user."""
     directory = tmp_path_factory.mktemp("upgrade")
@@ -28,20 +30,6 @@ def upgraded(request, tmp_path_factory):
             "sasl.password": sample.PASSWORD,
         }
         yield {"bootstrap.servers": broker.bootstrap}, user
-
-
-def read(config, topic):
-    """Return all committed records of the topic's only partition."""
-    consumer = Consumer(
-        {**config, "group.id": "reader", "enable.auto.commit": False, "enable.partition.eof": True}
-    )
-    start, _ = consumer.get_watermark_offsets(TopicPartition(topic, 0), timeout=60)
-    consumer.assign([TopicPartition(topic, 0, start)])
-    records = []
-    while (record := consumer.poll(60)).error() is None:
-        records.append(record)
-    consumer.close()
-    return records
 
 
 def test_records_keep_their_offsets_and_timestamps(upgraded):
@@ -80,7 +68,7 @@ def test_transactions_continue_and_the_stored_user_reads_them(upgraded):
     assert set(admin.AdminClient(user).list_topics(timeout=60).topics) == {"payments"}
 
 
-@pytest.fixture(scope="module", params=[3, 5], ids=lambda number: f"format-{number}")
+@pytest.fixture(scope="module", params=[3, 5, 7, 8], ids=lambda number: f"format-{number}")
 def since_3(request, tmp_path_factory):
     """Yield a broker on a sample that has a share group and schemas."""
     directory = tmp_path_factory.mktemp("upgrade")
@@ -118,3 +106,13 @@ def test_schemas_keep_their_ids_and_new_ones_get_the_next(since_3):
     assert client.get_versions("notes-value") == [1, 2]
     assert client.get_compatibility("notes-value") == "NONE"
     assert client.register_schema("new", Schema('"long"', "AVRO")) == len(sample.SCHEMAS) + 1
+
+
+@pytest.mark.parametrize("storage_format", [7, 8])
+def test_the_gaps_of_compaction_and_the_dead_letter_are_kept(storage_format, tmp_path):
+    with running_broker(tmp_path / "data", sample.unpack(storage_format, tmp_path)) as broker:
+        address = {"bootstrap.servers": broker.bootstrap}
+        stock = {each.offset(): (each.key(), each.value()) for each in read(address, "stock")}
+        (letter,) = read(address, sample.DEAD_LETTERS)
+    assert stock == {offset: sample.STOCK[offset] for offset in sample.STOCK_OFFSETS}
+    assert int(dict(letter.headers())["__dlq.errors.offset"]) == sample.REJECTED_JOB
