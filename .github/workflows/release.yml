@@ -12,6 +12,9 @@ defaults:
     shell: bash # with pipefail
 
 jobs:
+  tests:
+    uses: ./.github/workflows/test.yml
+
   packages:
     runs-on: ubuntu-latest
     timeout-minutes: 20
@@ -26,13 +29,22 @@ jobs:
       - run: python -m build
       - run: bash .github/check-package dist/*.whl
       - run: bash .github/check-package dist/*.tar.gz
+      - name: Run the unit tests of the unpacked sdist
+        run: |
+          tar -xf dist/*.tar.gz -C "$RUNNER_TEMP"
+          bash "$RUNNER_TEMP"/kavka-*/tests/run --quick
       - uses: actions/upload-artifact@v6
         with:
           name: packages
           path: dist/
 
   image:
-    runs-on: ubuntu-latest
+    strategy:
+      matrix:
+        include:
+          - { architecture: amd64, runner: ubuntu-latest }
+          - { architecture: arm64, runner: ubuntu-24.04-arm }
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 20
     steps:
       - uses: actions/checkout@v5
@@ -48,11 +60,11 @@ jobs:
           kcat -b 127.0.0.1:9092 -C -t greetings -e | grep -x hello
       - if: failure()
         run: docker logs kavka
-      - run: docker save "$IMAGE" | gzip >"kavka-${GITHUB_REF_NAME#v}-image-amd64.tar.gz"
+      - run: docker save "$IMAGE" | gzip >"kavka-${GITHUB_REF_NAME#v}-image-${{ matrix.architecture }}.tar.gz"
       - uses: actions/upload-artifact@v6
         with:
-          name: image
-          path: kavka-*-image-amd64.tar.gz
+          name: image-${{ matrix.architecture }}
+          path: kavka-*-image-*.tar.gz
 
   upgrade:
     runs-on: ubuntu-latest
@@ -64,7 +76,7 @@ jobs:
       - run: bash .ci/run --long --part=upgrade
 
   release:
-    needs: [packages, image, upgrade]
+    needs: [tests, packages, image, upgrade]
     runs-on: ubuntu-latest
     timeout-minutes: 10
     permissions:
