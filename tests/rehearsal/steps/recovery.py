@@ -105,7 +105,7 @@ def restore_files(site, load):
 
 
 def _recover(site: Cluster) -> list[str]:
-    """Stop all brokers and rebuild ZooKeeper. Return the commands that undo its broker settings."""
+    """Stop all brokers and rebuild ZooKeeper. Return the commands that undo its safeguards."""
     brokers = ",".join(str(each.id) for each in site.brokers)
     site.stop(*site.machines)
     printed = [
@@ -113,7 +113,18 @@ def _recover(site: Cluster) -> list[str]:
         for machine in site.machines
         for broker_id in machine.broker_ids
     ]
-    return re.findall(r"kavka (configs alter --(?:broker|entity-type brokers) .*)", printed[-1])
+    report = printed[-1]
+    undo_commands = re.findall(r"kavka (configs alter --(?:broker|entity-type brokers) .*)", report)
+    encryption = site.features.get("encryption")
+    if encryption and encryption.home == "topic":
+        # kavka encrypt has also rewritten the topics that are not set to be encrypted.
+        for name in re.findall(r"topic (\S+): .*\n(?:  .*\n)*?  It was encrypted", report):
+            topic = site.topics.get(name)
+            if topic is None or "encryption.enable" not in site.config_of(topic):
+                undo_commands.append(
+                    f"configs alter --topic {name} --delete-config encryption.enable"
+                )
+    return undo_commands
 
 
 def _surviving(site: Cluster) -> list[Feature]:
