@@ -24,6 +24,7 @@ _SHORT_TEXT: Final = 1_000
 # The library compiles in Python, recursively, and makes a copy of an item for each repetition.
 _LIBRARY_MAX_SIZE: Final = 5_000
 _LIBRARY_MAX_DEPTH: Final = 30
+_CACHED_MAX_SIZE: Final = 100  # subscriptions are compiled again for each new topic
 
 
 class TooSlow(ValueError):
@@ -43,7 +44,8 @@ class Regex:
     def __init__(self, expression: str, *, extended: bool = False) -> None:
         self._tree = parse(expression, extended=extended)
         small = self._tree.size <= _LIBRARY_MAX_SIZE and self._tree.depth <= _LIBRARY_MAX_DEPTH
-        self._compiled = _compile(source_of(self._tree)) if small else None
+        compile_source = _compile_cached if self._tree.size <= _CACHED_MAX_SIZE else _compile
+        self._compiled = compile_source(source_of(self._tree)) if small else None
         self._has_stalled = False
 
     def fullmatch(self, text: str, seconds: float = MAX_SECONDS) -> bool:
@@ -95,7 +97,7 @@ def _compile(source: str) -> Any:
     return regex.compile(f"(?V1)(?-f:{source})", cache_pattern=False)
 
 
-_compile_atom: Final = lru_cache(maxsize=256)(_compile)
+_compile_cached: Final = lru_cache(maxsize=256)(_compile)
 
 
 class _Scan:
@@ -139,7 +141,7 @@ class _Scan:
         if source not in self._positions:
             bits = bytearray(len(self._text) // 8 + 1)
             try:
-                for found in _compile_atom(source).finditer(
+                for found in _compile_cached(source).finditer(
                     self._text, timeout=self._seconds_left()
                 ):
                     bits[found.start() // 8] |= 1 << found.start() % 8

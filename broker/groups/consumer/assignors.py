@@ -4,10 +4,11 @@ Both are deterministic pure functions. They take each member's subscription and 
 assignment, and the partition count of each topic. Subscribed topics that do not exist are ignored.
 """
 
-from collections.abc import Callable, Mapping
-from heapq import heapify, heappop, heappush, heapreplace
+from collections.abc import Callable, Mapping, Sequence
+from itertools import islice
 from typing import Final, NamedTuple
 
+from kavka.broker.groups.consumer.loads import MemberLoads, MemberSet
 from kavka.broker.groups.consumer.member import NO_PARTITIONS, PartitionSet, TopicIdPartition
 
 
@@ -30,6 +31,8 @@ Subscriptions = Mapping[str, MemberSubscription]
 Topics = Mapping[str, AssignableTopic]
 Targets = dict[str, PartitionSet]
 
+_UNASSIGNED: Final = -1
+
 
 def assign_range(subscriptions: Subscriptions, topics: Topics) -> Targets:
     """Split each topic into one contiguous range per subscriber (Kafka's ``RangeAssignor``).
@@ -42,10 +45,10 @@ def assign_range(subscriptions: Subscriptions, topics: Topics) -> Targets:
     in_order = sorted(
         subscriptions, key=lambda member_id: _static_first(member_id, subscriptions[member_id])
     )
+    members = [(member_id, subscriptions[member_id].topics) for member_id in in_order]
     for name, topic in topics.items():
-        subscribers = [
-            member_id for member_id in in_order if name in subscriptions[member_id].topics
-        ]
+        all_subscribers = (member_id for member_id, names in members if name in names)
+        subscribers = list(islice(all_subscribers, topic.partitions))  # any others get nothing
         if not subscribers:
             continue
         size, longer = divmod(topic.partitions, len(subscribers))
@@ -118,90 +121,111 @@ def _assign_homogeneous(subscriptions: Subscriptions, topics: Topics) -> Targets
     return {member_id: frozenset(targets[member_id]) for member_id in subscriptions}
 
 
+class _TopicPlan:
+    """The assignment of one topic while it is computed. Members are numbered in order of id."""
+
+    __slots__ = ("holders", "owners", "subscribers", "topic_id")
+
+    def __init__(self, topic: AssignableTopic, subscribers: MemberSet) -> None:
+        self.topic_id = topic.topic_id
+        self.subscribers = subscribers
+        self.owners = [_UNASSIGNED] * topic.partitions  # by partition
+        self.holders: MemberSet = 0  # the members in ``owners``
+
+    def give(self, partition: int, member: int) -> None:
+        self.owners[partition] = member
+        self.holders |= 1 << member
+
+    def assign_rest(self, loads: MemberLoads) -> None:
+        """Give each unassigned partition to the least loaded subscriber."""
+        for partition, owner in enumerate(self.owners):
+            if owner == _UNASSIGNED:
+                taker = loads.least_loaded(self.subscribers)
+                self.give(partition, taker)
+                loads.add(taker, 1)
+
+    def balance(self, loads: MemberLoads) -> bool:
+        """Move partitions from the most loaded subscribers to the least loaded ones.
+
+        Moving stops when the loads differ by less than two. Returns whether any partition was
+        moved. The loop always ends, because each move reduces the sum of the squared loads.
+        """
+        held: dict[int, list[int]] = {}  # built at the first move, since most topics need none
+        while True:
+            giver = loads.most_loaded(self.holders)
+            taker = loads.least_loaded(self.subscribers)
+            if loads.counts[giver] - loads.counts[taker] < 2:
+                return bool(held)
+            held = held or self._partitions_by_owner()
+            # A taker never gets far enough ahead to become a giver, so its list needs no update.
+            self.give(held[giver].pop(), taker)
+            if not held[giver]:
+                self.holders ^= 1 << giver
+            loads.add(giver, -1)
+            loads.add(taker, 1)
+
+    def _partitions_by_owner(self) -> dict[int, list[int]]:
+        held: dict[int, list[int]] = {}
+        for partition, owner in enumerate(self.owners):
+            held.setdefault(owner, []).append(partition)
+        return held
+
+
 def _assign_heterogeneous(subscriptions: Subscriptions, topics: Topics) -> Targets:
     """Assign partitions to members whose subscriptions differ.
 
     Valid assignments are kept, the remaining partitions are assigned, and the result is balanced.
     """
-    names = {topic.topic_id: name for name, topic in topics.items()}
-    subscribers: dict[str, list[str]] = {
-        name: sorted(m for m, subscription in subscriptions.items() if name in subscription.topics)
-        for name in topics
-    }
-    targets: dict[str, set[TopicIdPartition]] = {member_id: set() for member_id in subscriptions}
-    taken: set[TopicIdPartition] = set()
-    for member_id in sorted(subscriptions):
-        for topic_partition in sorted(subscriptions[member_id].before):
-            name = names.get(topic_partition.topic_id)
-            if (
-                name is not None
-                and topic_partition.partition < topics[name].partitions
-                and name in subscriptions[member_id].topics
-                and topic_partition not in taken
-            ):
-                taken.add(topic_partition)
-                targets[member_id].add(topic_partition)
+    member_ids = sorted(subscriptions)
+    members = [subscriptions[member_id] for member_id in member_ids]
+    plans = _empty_plans(members, topics)
+    loads = _keep_valid(members, plans)
     # Assign the topics with the fewest subscribers first, because they leave the least choice.
-    for name in sorted(topics, key=lambda name: (len(subscribers[name]), name)):
-        if not subscribers[name]:
-            continue
-        heap = [(len(targets[member_id]), member_id) for member_id in subscribers[name]]
-        heapify(heap)
-        for partition in range(topics[name].partitions):
-            topic_partition = TopicIdPartition(topics[name].topic_id, partition)
-            if topic_partition not in taken:
-                count, member_id = heappop(heap)
-                targets[member_id].add(topic_partition)
-                heappush(heap, (count + 1, member_id))
+    for plan in sorted(plans, key=lambda plan: plan.subscribers.bit_count()):
+        plan.assign_rest(loads)
     moved = True
     while moved:
         moved = False
-        for name in sorted(topics):
-            moved |= _balance_topic(topics[name], subscribers[name], targets)
+        for plan in plans:
+            moved |= plan.balance(loads)
+    targets: dict[str, list[TopicIdPartition]] = {member_id: [] for member_id in subscriptions}
+    for plan in plans:
+        for partition, owner in enumerate(plan.owners):
+            targets[member_ids[owner]].append(TopicIdPartition(plan.topic_id, partition))
     return {member_id: frozenset(partitions) for member_id, partitions in targets.items()}
 
 
-def _balance_topic(
-    topic: AssignableTopic, subscribers: list[str], targets: dict[str, set[TopicIdPartition]]
-) -> bool:
-    """Move a topic's partitions from its most loaded subscribers to its least loaded ones.
-
-    A member's load is its number of partitions over all topics. Moving stops when the loads differ
-    by less than two. Returns whether any partition was moved. The loop always ends, because each
-    move reduces the sum of the squared loads.
-    """
-    counts = [len(targets[member_id]) for member_id in subscribers]
-    if not counts or max(counts) - min(counts) < 2:
-        return False
-    held: dict[str, list[TopicIdPartition]] = {}
-    for member_id in subscribers:
-        held[member_id] = sorted(s for s in targets[member_id] if s.topic_id == topic.topic_id)
-    least_loaded = [(len(targets[member_id]), member_id) for member_id in subscribers]
-    most_loaded = [
-        (-len(targets[member_id]), member_id) for member_id in subscribers if held[member_id]
+def _empty_plans(members: Sequence[MemberSubscription], topics: Topics) -> list[_TopicPlan]:
+    """Return a plan for each topic that has partitions and subscribers, in order of name."""
+    by_subscription: dict[frozenset[str], MemberSet] = {}
+    for number, member in enumerate(members):
+        by_subscription[member.topics] = by_subscription.get(member.topics, 0) | 1 << number
+    subscribers = dict.fromkeys(sorted(topics), 0)
+    for names, alike in by_subscription.items():
+        for name in names:
+            if name in subscribers:
+                subscribers[name] |= alike
+    return [
+        _TopicPlan(topics[name], found)
+        for name, found in subscribers.items()
+        if found and topics[name].partitions
     ]
-    heapify(least_loaded)
-    heapify(most_loaded)
-    moved = False
-    while most_loaded:
-        most, giver = most_loaded[0]
-        if -most != len(targets[giver]) or not held[giver]:
-            heappop(most_loaded)  # stale heap entry
-            if held[giver]:
-                heappush(most_loaded, (-len(targets[giver]), giver))
-            continue
-        least, taker = least_loaded[0]
-        if least != len(targets[taker]):
-            heapreplace(least_loaded, (len(targets[taker]), taker))
-            continue
-        if -most - least < 2:
-            break
-        topic_partition = held[giver].pop()
-        targets[giver].discard(topic_partition)
-        targets[taker].add(topic_partition)
-        held[taker].append(topic_partition)
-        moved = True
-    return moved
+
+
+def _keep_valid(members: Sequence[MemberSubscription], plans: Sequence[_TopicPlan]) -> MemberLoads:
+    """Give members those previous partitions that they may still have, and return their loads."""
+    by_id = {plan.topic_id: plan for plan in plans}
+    counts = [0] * len(members)
+    for number, member in enumerate(members):
+        for topic_id, partition in member.before:
+            plan = by_id.get(topic_id)
+            if plan is None or not 0 <= partition < len(plan.owners):
+                continue
+            is_subscribed = plan.subscribers >> number & 1
+            if is_subscribed and plan.owners[partition] == _UNASSIGNED:
+                plan.give(partition, number)
+                counts[number] += 1
+    return MemberLoads(counts)
 
 
 ASSIGNORS: Final[dict[str, Callable[[Subscriptions, Topics], Targets]]] = {

@@ -1,15 +1,13 @@
 """Topic metadata lookups for consumer groups."""
 
-from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Final, Protocol
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Protocol
 
 from kavka.broker.groups.consumer.assignors import AssignableTopic
-from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.broker.groups.consumer.regex_cache import RegexCache
 
 if TYPE_CHECKING:
     from kavka.replication.metadata import MetadataCache
-
-_CACHED_REGEXES_MAX: Final = 1_000
 
 
 class TopicSource(Protocol):
@@ -49,9 +47,7 @@ class MetadataTopics:
 
     def __init__(self, metadata: "MetadataCache") -> None:
         self._metadata = metadata
-        self._matches: dict[str, frozenset[str]] = {}
-        self._matched_version = -1
-        self._failures: dict[str, str] = {}  # error messages by regex
+        self._regexes = RegexCache(metadata)
 
     @property
     def version(self) -> int:
@@ -73,25 +69,7 @@ class MetadataTopics:
 
         Raises INVALID_REGULAR_EXPRESSION, also if matching reaches its time limit.
         """
-        if (
-            self._matched_version != self.version
-            or len(self._matches) + len(self._failures) > _CACHED_REGEXES_MAX
-        ):
-            self._matches.clear()
-            self._failures.clear()
-            self._matched_version = self._metadata.version
-        if regex not in self._matches and regex not in self._failures:
-            try:
-                self._matches[regex] = _matching(regex, self._metadata.topics)
-            except ValueError as error:  # every heartbeat would reach the time limit again
-                self._failures[regex] = str(error)
-        if regex in self._failures:
-            raise KafkaError(
-                ErrorCode.INVALID_REGULAR_EXPRESSION,
-                f"SubscribedTopicRegex `{regex}` is not a valid regular expression: "
-                f"{self._failures[regex]}.",
-            )
-        return self._matches[regex]
+        return self._regexes.matching(regex)
 
 
 def hash_of(topics: Mapping[str, AssignableTopic]) -> int:
@@ -100,9 +78,3 @@ def hash_of(topics: Mapping[str, AssignableTopic]) -> int:
 
     text = repr(sorted((name, *topic) for name, topic in topics.items()))
     return int.from_bytes(blake2b(text.encode(), digest_size=8).digest(), signed=True)
-
-
-def _matching(regex: str, names: Iterable[str]) -> frozenset[str]:
-    from kavka.runtime.regexes import name_filter  # slow to import
-
-    return frozenset(filter(name_filter(regex), names))

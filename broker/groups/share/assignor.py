@@ -28,7 +28,10 @@ def assign(subscriptions: Subscriptions, partitions: Mapping[str, PartitionSet])
         pools = [(members, list(partitions[name])) for name, members in subscribers.items()]
     targets: dict[str, list[TopicIdPartition]] = {member_id: [] for member_id in subscriptions}
     for members, pool in pools:
-        if pool:
+        if len(pool) == 1:  # all subscribers share it, so there is nothing to balance
+            for member_id in members:
+                targets[member_id].extend(pool)
+        elif pool:
             before = {member_id: subscriptions[member_id].before for member_id in members}
             for member_id, assigned in _balance(before, sorted(pool)).items():
                 targets[member_id].extend(assigned)
