@@ -59,73 +59,96 @@ from kavka.runtime.loggers import get_logger
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.requests.request import Request
-    from kavka.replication.metadata import MetadataCache
+    from kavka.replication.metadata import MetadataCache, TopicMetadata
 
 KEY: Final = 3
 _NULL_MEANS_ALL_SINCE: Final = 1
 _TOPIC_IDS_SINCE: Final = 12
+_TOPICS_PER_STEP: Final = 50
 
 log = get_logger("kavka.metadata")
 
 _response_caches: "WeakKeyDictionary[MetadataCache, MetadataResponseCache]" = WeakKeyDictionary()
 
 
+class _Requested:
+    """The topics that a request lists, without repetitions and sorted by their outcome."""
+
+    __slots__ = ("_broker", "_request", "denied", "failed_ids", "known", "missing")
+
+    def __init__(self, broker: "Broker", request: "Request") -> None:
+        self._broker = broker
+        self._request = request
+        self.known: dict[str, TopicMetadata] = {}
+        self.missing: dict[str, None] = {}
+        self.denied: dict[str, None] = {}
+        self.failed_ids: dict[bytes, ErrorCode] = {}
+
+    def add_name(self, name: str) -> None:
+        if name in self.known or name in self.missing or name in self.denied:
+            return
+        if not _may_describe(self._broker, self._request, name):
+            self.denied[name] = None
+        elif (topic := self._broker.metadata.topics.get(name)) is None:
+            self.missing[name] = None
+        else:
+            self.known[name] = topic
+
+    def add_id(self, topic_id: bytes) -> None:
+        if topic_id in self.failed_ids:
+            return
+        name = self._broker.metadata.topic_name(topic_id)
+        if name is None:
+            self.failed_ids[topic_id] = ErrorCode.UNKNOWN_TOPIC_ID
+        elif not _may_describe(self._broker, self._request, name):
+            self.failed_ids[topic_id] = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+        else:
+            self.add_name(name)
+
+    def take_creatable(self, body: MetadataRequest) -> list[str]:
+        """Remove and return the missing topics that are to be auto-created."""
+        names = [name for name in self.missing if _may_create(self._broker, body, name)]
+        for name in names:
+            del self.missing[name]
+        for name in _denied_creation(self._broker, self._request, names):
+            self.denied[name] = None
+        return [name for name in names if name not in self.denied]
+
+    def failures(self) -> list[MetadataResponseTopic]:
+        """Return the response's entries for the topics that cannot be described."""
+        by_id = [_failed_id(code, topic_id) for topic_id, code in self.failed_ids.items()]
+        return [*by_id, *map(_unknown, self.missing), *map(_denied, self.denied)]
+
+
 def handle(
     broker: "Broker", request: "Request", body: MetadataRequest
 ) -> "SlicedWork[bytes | Pending]":
-    metadata = broker.metadata
     if body.topics is None or (not body.topics and request.version < _NULL_MEANS_ALL_SINCE):
-        return (yield from _encode(broker, request, body, _describable(broker, request), ()))
-    known: dict[str, None] = {}
-    missing: dict[str, None] = {}
-    denied: dict[str, None] = {}
-    failed: list[MetadataResponseTopic] = []
-    ids: set[bytes] = set()
-    for topic in body.topics:
-        name = topic.name
-        if topic.topic_id != ZERO_UUID or name is None:
-            if request.version < _TOPIC_IDS_SINCE:
-                # The fields exist from v10 on, but may be used only from v12 on.
-                return _invalid_request(body, request.version)
-            if topic.topic_id in ids:
-                continue
-            ids.add(topic.topic_id)
-            name = metadata.topic_name(topic.topic_id)
-            if name is None:
-                failed.append(_failed_id(ErrorCode.UNKNOWN_TOPIC_ID, topic.topic_id))
-                continue
-            if not _may_describe(broker, request, name):
-                failed.append(_failed_id(ErrorCode.TOPIC_AUTHORIZATION_FAILED, topic.topic_id))
-                continue
-        elif broker.authorizer is not None and (
-            name in denied or not _may_describe(broker, request, name)
-        ):
-            denied[name] = None
-            continue
-        if name in metadata.topics:
-            known[name] = None
-        else:
-            missing[name] = None
-    if missing:
-        to_create = {name: None for name in missing if _may_create(broker, body, name)}
-        for name in _denied_creation(broker, request, to_create):
-            denied[name] = None
-            del to_create[name], missing[name]
-        failed.extend(_unknown(name) for name in missing if name not in to_create)
-        if to_create:
-            failed.extend(map(_denied, denied))
-            return _auto_create_and_respond(
-                broker, request, body, list(known), list(to_create), failed
-            )
-    failed.extend(map(_denied, denied))
-    return (yield from _encode(broker, request, body, list(known), failed))
+        visible = yield from _describable(broker, request)
+        return (yield from _encode(broker, request, body, visible, ()))
+    requested = _Requested(broker, request)
+    for number, topic in enumerate(body.topics, 1):
+        if topic.topic_id == ZERO_UUID and topic.name is not None:
+            requested.add_name(topic.name)
+        elif request.version >= _TOPIC_IDS_SINCE:
+            requested.add_id(topic.topic_id)
+        else:  # the fields exist from v10 on, but may be used only from v12 on
+            return _invalid_request(body, request.version)
+        if number % _TOPICS_PER_STEP == 0:
+            yield
+    to_create = requested.take_creatable(body) if requested.missing else []
+    failed = requested.failures()
+    if to_create:
+        known = list(requested.known)
+        return _auto_create_and_respond(broker, request, body, known, to_create, failed)
+    return (yield from _encode(broker, request, body, requested.known.values(), failed))
 
 
 def _encode(
     broker: "Broker",
     request: "Request",
     body: MetadataRequest,
-    names: Sequence[str] | None,
+    topics: "Iterable[TopicMetadata] | None",
     failed: Sequence[MetadataResponseTopic],
 ) -> SlicedWork[bytes]:
     if failed:
@@ -153,7 +176,7 @@ def _encode(
             broker.metadata,
             request.version,
             request.listener,
-            names,
+            topics,
             failed,
             topic_operations=topic_operations,
             cluster_operations=cluster_mask,
@@ -166,15 +189,17 @@ def _may_describe(broker: "Broker", request: "Request", name: str) -> bool:
     return is_allowed(broker, request, Operation.DESCRIBE, Resource.TOPIC, name)
 
 
-def _describable(broker: "Broker", request: "Request") -> list[str] | None:
+def _describable(broker: "Broker", request: "Request") -> "SlicedWork[list[TopicMetadata] | None]":
     """Return the topics that the client may describe, or None if there is no authorizer."""
     if broker.authorizer is None:
         return None
-    return [
-        name
-        for name in broker.metadata.topics
-        if would_allow(broker, request, Operation.DESCRIBE, Resource.TOPIC, name)
-    ]
+    visible = []
+    for number, topic in enumerate(broker.metadata.topics.values(), 1):
+        if would_allow(broker, request, Operation.DESCRIBE, Resource.TOPIC, topic.name):
+            visible.append(topic)
+        if number % _TOPICS_PER_STEP == 0:
+            yield
+    return visible
 
 
 def _denied_creation(broker: "Broker", request: "Request", names: Iterable[str]) -> list[str]:
@@ -222,7 +247,7 @@ def _auto_create_and_respond(
         failed.extend(await _create(broker, request, to_create))
         # The metadata may have changed while the topics were being created.
         topics = broker.metadata.topics
-        existing = [name for name in known if name in topics]
+        existing = [topics[name] for name in known if name in topics]
         failed.extend(_unknown(name) for name in known if name not in topics)
         encoding = _encode(broker, request, body, existing, failed)
         return await broker.scheduler.complete(encoding)

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.config_changes import ConfigResourceType
+from kavka.broker.requests.time_slicing import SlicedWork
 from kavka.broker.security.authorization import CLUSTER_NAME, Operation, Resource, is_allowed
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k74_list_config_resources import (
@@ -36,7 +37,7 @@ _TYPES: Final = (  # in the order of Kafka's response
 
 def handle(
     broker: "Broker", request: "Request", body: ListConfigResourcesRequest
-) -> ListConfigResourcesResponse:
+) -> SlicedWork[ListConfigResourcesResponse]:
     """List the resources of the requested types, or of all types if none is given."""
     if not is_allowed(broker, request, Operation.DESCRIBE_CONFIGS, Resource.CLUSTER, CLUSTER_NAME):
         return ListConfigResourcesResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
@@ -44,14 +45,13 @@ def handle(
     requested = set(body.resource_types or supported)
     if not requested.issubset(supported):
         return ListConfigResourcesResponse(error_code=ErrorCode.UNSUPPORTED_VERSION)
-    return ListConfigResourcesResponse(
-        config_resources=[
-            ConfigResource(resource_name=name, resource_type=kind)
-            for kind in supported
-            if kind in requested
-            for name in _names(broker, request, kind)
-        ]
-    )
+    resources = []
+    for kind in supported:
+        if kind in requested:
+            for name in list(_names(broker, request, kind)):
+                resources.append(ConfigResource(resource_name=name, resource_type=kind))
+                yield
+    return ListConfigResourcesResponse(config_resources=resources)
 
 
 def _names(broker: "Broker", request: "Request", kind: ConfigResourceType) -> Iterable[str]:

@@ -5,6 +5,7 @@ client may not describe gets TOPIC_AUTHORIZATION_FAILED if it was requested by n
 from a request for all topics.
 """
 
+from bisect import bisect_left
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.handlers.metadata_cache import offline_replicas, reachable_brokers
@@ -38,30 +39,46 @@ PARTITIONS_MAX: Final = 2_000  # per response; Kafka's max.request.partition.siz
 def handle(
     broker: "Broker", request: "Request", body: DescribeTopicPartitionsRequest
 ) -> SlicedWork[DescribeTopicPartitionsResponse]:
-    topics, cursor = broker.metadata.topics, body.cursor
-    requested = {topic.name for topic in body.topics}
-    if cursor is not None:
-        if requested and cursor.topic_name not in requested:
-            _reject(f"the cursor's topic {cursor.topic_name} is not among the requested topics")
-        if cursor.partition_index < 0:
-            _reject(f"the cursor's partition index {cursor.partition_index} is negative")
-    names = sorted(requested or topics)
-    if cursor is not None:
-        names = [name for name in names if name >= cursor.topic_name]
-    if requested:
+    names = _names_from_cursor(broker, body)
+    denied: frozenset[str] = frozenset()
+    if body.topics:
         denied = denied_among(broker, request, Operation.DESCRIBE, Resource.TOPIC, names)
         names = [name for name in names if name not in denied]
-    else:
-        denied = frozenset()
-        names = [
-            name
-            for name in names
-            if would_allow(broker, request, Operation.DESCRIBE, Resource.TOPIC, name)
-        ]
+    response = yield from _page(broker, request, body, names)
+    response.topics.extend(
+        _failed(name, ErrorCode.TOPIC_AUTHORIZATION_FAILED) for name in sorted(denied)
+    )
+    return response
+
+
+def _names_from_cursor(broker: "Broker", body: DescribeTopicPartitionsRequest) -> list[str]:
+    """Return the sorted names of the topics still to describe. Raises INVALID_REQUEST."""
+    requested = {topic.name for topic in body.topics}
+    names = sorted(requested or broker.metadata.topics)
+    cursor = body.cursor
+    if cursor is None:
+        return names
+    if requested and cursor.topic_name not in requested:
+        _reject(f"the cursor's topic {cursor.topic_name} is not among the requested topics")
+    if cursor.partition_index < 0:
+        _reject(f"the cursor's partition index {cursor.partition_index} is negative")
+    return names[bisect_left(names, cursor.topic_name) :]
+
+
+def _page(
+    broker: "Broker", request: "Request", body: DescribeTopicPartitionsRequest, names: list[str]
+) -> SlicedWork[DescribeTopicPartitionsResponse]:
+    """Describe the first of ``names`` that the client may see, until the page is full."""
+    topics = broker.metadata.topics
+    cursor = body.cursor
+    lists_all = not body.topics
     response = DescribeTopicPartitionsResponse()
     reachable = reachable_brokers(broker.metadata, request.listener)
     remaining = max(min(PARTITIONS_MAX, body.response_partition_limit), 1)
     for name in names:
+        yield
+        if lists_all and not would_allow(broker, request, Operation.DESCRIBE, Resource.TOPIC, name):
+            continue
         if not remaining:
             response.next_cursor = Cursor(topic_name=name)
             break
@@ -92,9 +109,6 @@ def handle(
             response.next_cursor = Cursor(topic_name=name, partition_index=indexes[remaining])
             break
         remaining -= len(indexes)
-    response.topics.extend(
-        _failed(name, ErrorCode.TOPIC_AUTHORIZATION_FAILED) for name in sorted(denied)
-    )
     return response
 
 

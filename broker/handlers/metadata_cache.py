@@ -72,7 +72,7 @@ class MetadataResponseCache:
         metadata: MetadataCache,
         version: int,
         listener: str,
-        names: Sequence[str] | None,
+        topics: Iterable[TopicMetadata] | None,
         failed: Iterable[MetadataResponseTopic] = (),
         *,
         topic_operations: int = AUTHORIZED_OPERATIONS_OMITTED,
@@ -81,7 +81,7 @@ class MetadataResponseCache:
     ) -> SlicedWork[bytes]:
         """Encode the body of a Metadata response.
 
-        ``names`` lists the existing topics to describe, or is None for all topics. ``failed`` holds
+        ``topics`` lists the topics to describe, or is None for all topics. ``failed`` holds
         further topics, which are returned with an error. If the client's authorized operations
         differ by topic, ``operations_of`` is a function that returns the operations for a topic
         name.
@@ -97,18 +97,18 @@ class MetadataResponseCache:
             encoded = self._encoded[cache_key] = self._encode_head_and_tail(
                 metadata, version, listener, cluster_operations
             )
-        if names is None:
+        if topics is None:
             metadata_version = metadata.version
             if encoded.all_topics_version != metadata_version:
                 whole = yield from self._join(
-                    metadata, encoded, cache_key, list(metadata.topics), ()
+                    metadata, encoded, cache_key, metadata.topics.values(), ()
                 )
                 if metadata.version != metadata_version:
                     return whole  # the metadata changed while encoding, so do not cache the result
                 encoded.all_topics = whole
                 encoded.all_topics_version = metadata_version
             return encoded.all_topics
-        return (yield from self._join(metadata, encoded, cache_key, names, failed, operations_of))
+        return (yield from self._join(metadata, encoded, cache_key, topics, failed, operations_of))
 
     def _forget(self, deleted: Sequence[TopicPartition]) -> None:
         names = {partition.topic for partition in deleted}
@@ -150,15 +150,15 @@ class MetadataResponseCache:
         metadata: MetadataCache,
         encoded: _Fragments,
         cache_key: tuple[int, str, int, int],
-        names: Sequence[str],
+        topics: Iterable[TopicMetadata],
         failed: Iterable[MetadataResponseTopic],
         operations_of: Callable[[str], int] | None = None,
     ) -> SlicedWork[bytes]:
         version, listener, topic_operations, _ = cache_key
-        topics, topic_fragments = metadata.topics, encoded.topic_fragments
+        topic_fragments = encoded.topic_fragments
         parts = [encoded.head, b""]
-        for name in names:
-            topic = topics[name]
+        for topic in topics:
+            name = topic.name
             if operations_of is not None:
                 operations = operations_of(name)
                 response = yield from topic_response(topic, metadata, version, listener, operations)

@@ -23,6 +23,7 @@ from kavka.replication.controller.context import Replica
 from kavka.replication.controller.request_batch import RequestBatch
 from kavka.replication.controller.stale_replicas import StaleReplicas
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.time_slicing import iterate_timed
 
 logger = get_logger("kavka.controller")
 
@@ -66,7 +67,8 @@ class TopicDeletion:
         """Advance every deletion as far as the live brokers allow."""
         batch = self._controller.batch()
         due = set(self._stale.on_live_brokers())
-        for topic in sorted(self._cluster.deleting):
+        clock = self._controller.clock.monotonic
+        async for topic in iterate_timed(sorted(self._cluster.deleting), clock):
             partitions = self._cluster.topics[topic].partitions
             if topic not in self._left:
                 self._left[topic] = {
@@ -83,7 +85,7 @@ class TopicDeletion:
         now = sorted(due - self._in_flight)
         # Stop all replicas before deleting any, so that no follower fetches from a leader without a
         # log.
-        for broker, tp in now:
+        async for broker, tp in iterate_timed(now, clock):
             batch.add_stop_replica([broker], tp, delete=False)
         await self._send(batch)
         self._in_flight.update(now)

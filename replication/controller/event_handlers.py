@@ -397,7 +397,7 @@ class EventHandlers:
                 [Delete(znodes.delete_topic_path(n)) for n in new]
             )
             return False
-        for name in new:
+        async for name in iterate_timed(new, self._controller.clock.monotonic):
             self.deletion.mark(name)
         return bool(new)
 

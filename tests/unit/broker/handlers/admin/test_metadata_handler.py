@@ -390,8 +390,9 @@ def test_responses_from_cached_parts_equal_fully_encoded_ones(steps: list[Step])
             ]
             + failed,
         )
+        listed = None if names is None else [cache.topics[name] for name in names]
         for _ in range(2):  # the second response uses the cache
-            joined = result_of(cached.encode(cache, step.version, "IN", names, failed))
+            joined = result_of(cached.encode(cache, step.version, "IN", listed, failed))
             assert joined == codec.encode(whole, step.version)
 
 
@@ -399,7 +400,10 @@ def test_responses_from_cached_parts_equal_fully_encoded_ones(steps: list[Step])
 def test_a_deleted_topic_leaves_the_response_cache(while_encoding: bool) -> None:
     cache = cache_of(UpdateMetadataPartitionState(leader=1, isr=[1], replicas=[1]))
     cached = MetadataResponseCache()
-    encodings = [cached.encode(cache, 7, "IN", ["t"]), cached.encode(cache, 12, "IN", None)]
+    encodings = [
+        cached.encode(cache, 7, "IN", [cache.topics["t"]]),
+        cached.encode(cache, 12, "IN", None),
+    ]
     for encoding in encodings:
         next(encoding) if while_encoding else list(encoding)
     cache.remove([cache.topics["t"]])
