@@ -173,6 +173,7 @@ class Startup:
             raise LogDirectoryError(directories.offline_reasons())
         self._teardown.push_async_callback(_stop_serving, broker)
         self._teardown.push_async_callback(membership.leave)
+        self._teardown.callback(_finish_topic_deletions, broker)
         broker.dispatcher.hold_clients()
         await membership.join(partial(self._listen, broker))
         await _start_coordinators(broker, inbox)
@@ -199,6 +200,12 @@ async def _start_coordinators(broker: Broker, inbox: DeletionSyncChannel) -> Non
     await inbox.settled()  # a large number of replicas is opened in batches
     broker.transactions_on_demand.start(broker.replicas, TRANSACTION_STATE_TOPIC)
     broker.share_state_on_demand.start(broker.replicas, SHARE_GROUP_STATE_TOPIC)
+
+
+def _finish_topic_deletions(broker: Broker) -> None:
+    """Remove the offsets of deleted topics while this broker still coordinates their groups."""
+    if (groups := broker.groups_on_demand.if_created) is not None:
+        groups.cleanup.finish_purges()
 
 
 async def _stop_serving(broker: Broker) -> None:

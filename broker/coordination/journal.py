@@ -90,6 +90,10 @@ class Journal:
         except KafkaError as error:
             done(error.code)  # the partition was removed after the append
 
+    def end_offset(self, partition: int) -> int:
+        """Return the offset that the partition's next record will get. Raises KafkaError."""
+        return self._log.bounds(partition)[1]
+
     def when_all_replicated(self, partition: int, respond: Callable[[ErrorCode], None]) -> None:
         """Call ``respond`` when the partition is replicated up to its current end, or on error."""
 

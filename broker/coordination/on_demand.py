@@ -42,6 +42,11 @@ class OnDemandCoordinator(Generic[C]):
         self._coordinator: C | None = None
         self._started = False
 
+    @property
+    def if_created(self) -> C | None:
+        """The coordinator, or None if it has not been used yet."""
+        return self._coordinator
+
     def get(self) -> C:
         """Return the coordinator, creating it on first use.
 

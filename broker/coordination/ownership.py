@@ -13,6 +13,7 @@ import logging
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import lru_cache, partial
+from struct import unpack
 from typing import Final, Generic, TypeAlias, TypeVar
 
 from kavka.broker.coordination.replay import StateReplay
@@ -32,10 +33,10 @@ The callback runs on the event loop.
 
 def string_hash(text: str) -> int:
     """Return Java's ``String.hashCode``, a signed 32-bit hash of the UTF-16 code units."""
+    encoded = text.encode("utf-16-be", "surrogatepass")
     value = 0
-    units = text.encode("utf-16-be", "surrogatepass")
-    for index in range(0, len(units), 2):
-        value = (31 * value + (units[index] << 8 | units[index + 1])) & 0xFFFFFFFF
+    for unit in unpack(f">{len(encoded) // 2}H", encoded):
+        value = (31 * value + unit) & 0xFFFFFFFF
     return value - (1 << 32) if value & 0x80000000 else value
 
 

@@ -8,11 +8,15 @@ nothing is due yet.
 
 import asyncio
 import heapq
-from collections.abc import Callable
-from typing import Protocol
+from collections.abc import Callable, KeysView
+from typing import Final, Protocol
 
 from kavka.broker.coordination.ownership import Offload
 from kavka.runtime.clock import Clock
+
+_DUE_AT_ONCE: Final = (
+    100  # per iteration of the event loop; sessions restored together end together
+)
 
 
 class TimerHandle(Protocol):
@@ -39,6 +43,10 @@ class DeadlineTimer:
 
     def __len__(self) -> int:
         return len(self._due_at)
+
+    def keys(self) -> KeysView[str]:
+        """Return the keys that have a deadline."""
+        return self._due_at.keys()
 
     def set(self, key: str, deadline: float) -> None:
         """Schedule ``key`` for ``deadline``, unless it already has an earlier deadline.
@@ -82,7 +90,7 @@ class DeadlineTimer:
         self._timer = None
         now = self._clock.monotonic()
         try:
-            for _ in range(len(self._heap)):
+            for _ in range(min(len(self._heap), _DUE_AT_ONCE)):
                 if not self._heap or self._heap[0][0] > now:
                     break
                 deadline, key = heapq.heappop(self._heap)

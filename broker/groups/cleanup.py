@@ -11,15 +11,20 @@ the expiration time that an old client set for it. These offsets do not expire:
 Kavka thus checks both the time of the commit and the time at which the last member left. Kafka
 checks only the first for groups that use the consumer protocol, and only the second for classic
 groups. Either check alone can delete offsets that are still in use.
+
+Expiration and topic deletion visit all groups, so they run in slices. Meanwhile,
+``GroupPartition.deletions`` hides a deleted topic's offsets, and tells them from a new topic's.
 """
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from itertools import islice
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kavka.broker.coordination.journal import Journal, KeyValue
 from kavka.broker.coordination.state_log import commit_error
 from kavka.broker.coordination.timers import CallLater, TimerHandle
+from kavka.broker.coordination.work_queue import RECORD_COST, Job, WorkQueue
 from kavka.broker.groups import records
 from kavka.broker.groups.classic.group import ClassicGroup
 from kavka.broker.groups.consumer import records as consumer_records
@@ -27,7 +32,7 @@ from kavka.broker.groups.loading import AnyGroup, GroupPartition
 from kavka.broker.groups.model import GroupState
 from kavka.broker.groups.offset_manager import PartitionErrors
 from kavka.broker.groups.offsets.committed import NO_EXPIRY, CommittedOffset
-from kavka.protocol.errors import ErrorCode
+from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
 from kavka.runtime.clock_jumps import expiry_time_ms
@@ -35,21 +40,19 @@ from kavka.runtime.loggers import get_logger
 
 if TYPE_CHECKING:
     from kavka.broker.groups.registry import GroupRegistry
+    from kavka.broker.groups.share.group import ShareGroup
 
 
 def expired_offsets(group: AnyGroup, now_ms: int, retention_ms: int) -> list[TopicPartition]:
     """Return the partitions whose offsets have expired."""
-    subscribed: frozenset[str] | None = None
-    recently_active = False
-    if group.state is GroupState.STABLE:
-        subscribed = group.subscribed_topics()
-    elif group.state is GroupState.EMPTY and not (
-        isinstance(group, ClassicGroup) and group.members.pending
-    ):
-        subscribed = frozenset()
+    state = group.state
+    has_pending_members = isinstance(group, ClassicGroup) and bool(group.members.pending)
+    if state is GroupState.STABLE:
+        recently_active = False
+    elif state is GroupState.EMPTY and not has_pending_members:
         since_ms = group.empty_since_ms
         recently_active = since_ms is not None and now_ms - since_ms < retention_ms
-    if subscribed is None:
+    else:
         return []
 
     def is_expired(value: CommittedOffset) -> bool:
@@ -57,20 +60,23 @@ def expired_offsets(group: AnyGroup, now_ms: int, retention_ms: int) -> list[Top
             return now_ms >= value.expire_timestamp
         return not recently_active and now_ms - value.commit_timestamp >= retention_ms
 
-    offsets = group.offsets
-    return [
-        partition
-        for partition, value in offsets
-        if partition.topic not in subscribed
-        and is_expired(value)
-        and not offsets.is_unstable(partition)
-    ]
+    old = [partition for partition, value in group.offsets if is_expired(value)]
+    if not old:
+        return []  # without parsing every member's subscription
+    subscribed = group.subscribed_topics() if state is GroupState.STABLE else frozenset()
+    if subscribed is None:
+        return []
+    unstable = group.offsets.unstable()
+    return [each for each in old if each.topic not in subscribed and each not in unstable]
 
 
 log = get_logger("kavka.groups")
 
 _TOMBSTONES_PER_BATCH: Final = 1_000
 _RETRY_SECONDS: Final = 1.0
+_ITEMS_PER_STEP: Final = 200  # groups plus offsets
+
+_Selected: TypeAlias = tuple[AnyGroup, Collection[TopicPartition]]
 
 
 class _Removal(NamedTuple):
@@ -79,8 +85,22 @@ class _Removal(NamedTuple):
     deletes_group: bool  # the group itself is deleted too
 
 
+class _SweepResult:
+    """The number of offsets that a pass over the groups selected, and whether a write failed."""
+
+    def __init__(self) -> None:
+        self.offsets = 0
+        self.has_failed = False
+
+    def note_write(self, code: ErrorCode) -> None:
+        self.has_failed |= code is not ErrorCode.NONE
+
+
 class GroupCleanup:
-    """Deletion and periodic expiration of the groups and offsets in ``registry``."""
+    """Deletion and periodic expiration of the groups and offsets in ``registry``.
+
+    ``forget_shared`` removes the named topics from a share group, if they were deleted.
+    """
 
     def __init__(
         self,
@@ -88,13 +108,18 @@ class GroupCleanup:
         journal: Journal,
         clock: Clock,
         call_later: CallLater,
+        forget_shared: "Callable[[ShareGroup, Collection[str]], None]",
     ) -> None:
         self._registry = registry
         self._journal = journal
         self._clock = clock
         self._call_later = call_later
         self._settings = registry.settings
+        self._forget_shared = forget_shared
         self._timer: TimerHandle | None = None
+        self._expiry = WorkQueue(call_later)
+        self._purges = WorkQueue(call_later)
+        self._queued_purges: set[GroupPartition] = set()  # those that have not begun
 
     def start(self) -> None:
         """Start the periodic offset expiration check."""
@@ -102,6 +127,9 @@ class GroupCleanup:
             self._schedule_expiry()
 
     def stop(self) -> None:
+        """Stop expiring offsets, and finish removing those of deleted topics."""
+        self.finish_purges()
+        self._expiry.clear()
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -177,52 +205,107 @@ class GroupCleanup:
         index = self._registry.owner_of(group_id).index
         self._remove(index, [(group, present)], finished)
 
+    # -- purging deleted topics -------------------------------------------------------------
+
     def forget_partitions(self, partitions: Iterable[TopicPartition]) -> None:
-        """Delete all groups' offsets for the partitions of a deleted topic."""
+        """Remove the partitions of a deleted topic from all groups."""
         gone = frozenset(partitions)
         for owned in self._registry.partitions():
-            if owned.loading:
-                owned.deleted_while_loading |= gone
-            else:
-                self._forget_partitions_in(owned, gone)
+            if not (owned.loading or owned.groups or owned.share_groups):
+                continue
+            try:
+                end_offset = self._journal.end_offset(owned.index)
+            except KafkaError:
+                continue  # the log is offline or has another leader, so it is being unloaded
+            owned.deletions.update(dict.fromkeys(gone, end_offset))
+            if not owned.loading:
+                self._queue_purge(owned)
+        self._purges.run_slice()
 
     def on_loaded(self, owned: GroupPartition) -> None:
         """Delete the offsets for topics that were deleted while ``owned`` was loading."""
-        if owned.deleted_while_loading:
-            self._forget_partitions_in(owned, frozenset(owned.deleted_while_loading))
-            owned.deleted_while_loading.clear()
+        if owned.deletions:
+            self._queue_purge(owned)
+            self._purges.run_slice()
 
-    def _forget_partitions_in(
-        self, owned: GroupPartition, gone: frozenset[TopicPartition], deleted_ms: int | None = None
-    ) -> None:
-        """Delete all groups' offsets for the deleted partitions in ``gone``, retrying on failure.
+    def finish_purges(self) -> None:
+        """Remove deleted topics from all groups now, since the next coordinator would not."""
+        self._purges.finish()
 
-        If the offsets remained, a new topic of the same name would inherit them. On a retry,
-        ``deleted_ms`` is the time of the topic deletion. Commits after that time belong to a new
-        topic and are kept.
+    def purge_group(self, owned: GroupPartition, group: AnyGroup) -> None:
+        """Delete one group's offsets of deleted topics now, because it is about to commit.
+
+        A later tombstone would delete the new commit too. Without one, the old offset would return
+        if that commit is aborted.
         """
-        if self._registry.partition(owned.index) is not owned:
-            return
-        first_ms = self._clock.wall_ms() if deleted_ms is None else deleted_ms
-        removals = []
-        for group in owned.groups.values():
-            stale = group.offsets.partitions() & gone
-            if stale and deleted_ms is not None:
-                stale -= group.offsets.committed_after(deleted_ms)
-            if stale:
-                removals.append((group, stale))
+        self._remove(owned.index, [(group, owned.stale_offsets(group))], _ignore_result)
 
-        def written(code: ErrorCode) -> None:
-            if code is not ErrorCode.NONE:
-                retry = partial(self._forget_partitions_in, owned, gone, first_ms)
-                self._call_later(_RETRY_SECONDS, retry)
+    def _queue_purge(self, owned: GroupPartition) -> None:
+        if owned.deletions and owned not in self._queued_purges:
+            self._queued_purges.add(owned)
+            self._purges.add(self._purge(owned))
 
-        self._remove(owned.index, removals, written)
+    def _purge(self, owned: GroupPartition) -> Job:
+        """Remove deleted topics from the groups in ``owned``, and retry later if a write fails.
+
+        If the offsets remained, a new topic of the same name would inherit them.
+        """
+        self._queued_purges.remove(owned)
+        covered = owned.deletions.copy()  # a later deletion queues another purge
+        yield from self._purge_share_groups(owned, {partition.topic for partition in covered})
+        result = yield from self._sweep(owned, owned.stale_offsets, with_groups=False)
+        if result.has_failed:
+            self._call_later(_RETRY_SECONDS, partial(self._queue_purge, owned))
+        else:
+            owned.deletions = dict(owned.deletions.items() - covered.items())
+        yield len(covered)
+
+    def _purge_share_groups(self, owned: GroupPartition, names: Collection[str]) -> Job:
+        for group_id in list(owned.share_groups):
+            group = owned.share_groups.get(group_id)
+            if group is None or group_id in owned.groups:
+                continue  # deleted, unloaded or hidden
+            before = group.data
+            self._forget_shared(group, names)
+            size = 1 + before.partitions.size
+            yield size if group.data is before else size * RECORD_COST
+
+    # -- removing offsets -------------------------------------------------------------------
+
+    def _sweep(
+        self,
+        owned: GroupPartition,
+        select: Callable[[AnyGroup], Collection[TopicPartition]],
+        *,
+        with_groups: bool,
+    ) -> Generator[int, None, _SweepResult]:
+        """Delete the offsets that ``select`` returns for each group, and yield each step's cost.
+
+        A step deletes what it has selected before it yields, so no commit comes in between.
+        """
+        result = _SweepResult()
+        remaining = list(reversed(owned.groups))
+        while remaining:
+            groups, cost = _take_groups(owned, remaining)
+            removals: list[_Selected] = []
+            for group in groups:
+                selected = select(group)
+                if len(selected) > _TOMBSTONES_PER_BATCH and not result.has_failed:
+                    selected = list(islice(selected, _TOMBSTONES_PER_BATCH))
+                    remaining.append(group.group_id)
+                if selected or (with_groups and group.is_deletable):
+                    removals.append((group, selected))
+                    result.offsets += len(selected)
+                    cost += (1 + len(selected)) * RECORD_COST
+            for batch in _batches(removals, with_groups):
+                self._write(owned.index, batch, result.note_write)
+            yield cost
+        return result
 
     def _remove(
         self,
         index: int,
-        removals: Sequence[tuple[AnyGroup, Collection[TopicPartition]]],
+        removals: Sequence[_Selected],
         done: Callable[[ErrorCode], None],
         *,
         with_groups: bool = False,
@@ -243,18 +326,24 @@ class GroupCleanup:
         if not batches:
             done(ErrorCode.NONE)
         for batch in batches:
-            tombstones = _tombstones(batch)
-            if tombstones:
-                self._journal.write(
-                    index,
-                    tombstones,
-                    respond,
-                    subject=batch[0].group.group_id,
-                    apply=partial(self._forget, batch),
-                )
-            else:
-                self._forget(batch)
-                respond(ErrorCode.NONE)
+            self._write(index, batch, respond)
+
+    def _write(
+        self, index: int, batch: Sequence[_Removal], respond: Callable[[ErrorCode], None]
+    ) -> None:
+        """Write and apply one batch of tombstones. A failed append calls ``respond`` at once."""
+        tombstones = _tombstones(batch)
+        if tombstones:
+            self._journal.write(
+                index,
+                tombstones,
+                respond,
+                subject=batch[0].group.group_id,
+                apply=partial(self._forget, batch),
+            )
+        else:
+            self._forget(batch)
+            respond(ErrorCode.NONE)
 
     def _forget(self, removals: Sequence[_Removal], _: int = 0) -> None:
         for removal in removals:
@@ -272,46 +361,39 @@ class GroupCleanup:
     # -- expiring ---------------------------------------------------------------------------
 
     def expire(self) -> None:
-        """Delete expired offsets, and groups that have no members and no offsets left."""
-        for owned in self._registry.partitions():
-            self._expire_in(owned)
+        """Start deleting expired offsets, and groups that have no members and no offsets left."""
+        if not self._expiry:
+            for owned in self._registry.partitions():
+                self._expiry.add(self._expire_in(owned))
+        self._expiry.run_slice()
 
-    def _expire_in(self, owned: GroupPartition) -> None:
+    def _expire_in(self, owned: GroupPartition) -> Job:
         retention_ms = self._settings.offsets_retention_minutes * 60_000
         now_ms = expiry_time_ms(self._clock)
-        removals: list[tuple[AnyGroup, Collection[TopicPartition]]] = []
-        count = 0
-        for group in owned.groups.values():
-            expired = expired_offsets(group, now_ms, retention_ms)
-            if expired or group.is_deletable:
-                removals.append((group, expired))
-                count += len(expired)
-        if removals:
-            self._remove(owned.index, removals, _ignore_result, with_groups=True)
-        if count:
-            log.info("Offsets expired partition=%d offsets=%d", owned.index, count)
+        select = partial(expired_offsets, now_ms=now_ms, retention_ms=retention_ms)
+        result = yield from self._sweep(owned, select, with_groups=True)
+        if result.offsets:
+            log.info("Offsets expired partition=%d offsets=%d", owned.index, result.offsets)
 
     def _schedule_expiry(self) -> None:
         interval = self._settings.retention_check_interval_ms / 1000
-        self._timer = self._call_later(interval, self._begin_expiry)
+        self._timer = self._call_later(interval, self._on_expiry_due)
 
-    def _begin_expiry(self) -> None:
-        self._expire_next(list(self._registry.partitions()))
+    def _on_expiry_due(self) -> None:
+        self._schedule_expiry()
+        self.expire()
 
-    def _expire_next(self, owned: list[GroupPartition]) -> None:
-        """Expire the offsets in one partition from ``owned``, and schedule the other partitions.
 
-        Only one ``__consumer_offsets`` partition is checked per event loop iteration, so that a
-        large number of groups does not block the loop.
-        """
-        try:
-            if owned:
-                self._expire_in(owned.pop())
-        finally:
-            if owned:
-                self._timer = self._call_later(0.0, partial(self._expire_next, owned))
-            else:
-                self._schedule_expiry()
+def _take_groups(owned: GroupPartition, group_ids: list[str]) -> tuple[list[AnyGroup], int]:
+    """Pop the ids for one step. Return the groups that still exist, and the cost to read them."""
+    groups = []
+    cost = 0
+    while group_ids and cost < _ITEMS_PER_STEP:
+        cost += 1
+        if (group := owned.groups.get(group_ids.pop())) is not None:
+            groups.append(group)
+            cost += len(group.offsets)
+    return groups, cost
 
 
 def _tombstones(removals: Iterable[_Removal]) -> list[KeyValue]:
@@ -334,15 +416,10 @@ def _own_keys(group: AnyGroup) -> Iterable[bytes]:
 
 
 def _ignore_result(code: ErrorCode) -> None:
-    """Ignore the result of deleting expired offsets.
-
-    A failure has already been logged, and the next periodic check tries again.
-    """
+    """Ignore a write's result. A failure has been logged, and the queued purge tries again."""
 
 
-def _batches(
-    removals: Iterable[tuple[AnyGroup, Collection[TopicPartition]]], with_groups: bool
-) -> Iterator[list[_Removal]]:
+def _batches(removals: Iterable[_Selected], with_groups: bool) -> Iterator[list[_Removal]]:
     """Split the offsets and groups to delete into batches with a limited number of tombstones."""
     batch: list[_Removal] = []
     capacity = _TOMBSTONES_PER_BATCH

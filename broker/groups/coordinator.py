@@ -8,7 +8,7 @@ All methods run on the event loop and never block.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import cached_property, partial
 from itertools import chain
 from typing import TYPE_CHECKING, Final
@@ -18,6 +18,7 @@ from kavka.broker.coordination.journal import Journal
 from kavka.broker.coordination.ownership import Offload, PartitionOwnership
 from kavka.broker.coordination.state_log import ReplicaStateLog, StateLog, write_error
 from kavka.broker.coordination.timers import CallLater, DeadlineTimer, call_later_on, offload_from
+from kavka.broker.coordination.work_queue import Job, WorkQueue
 from kavka.broker.groups import records, stray_groups
 from kavka.broker.groups.classic.effects import GroupEffect, RespondToJoin, StoreGroup
 from kavka.broker.groups.classic.group import ClassicGroup
@@ -133,8 +134,11 @@ class GroupCoordinator:
             random_id=random_id,
         )
         topics = self._topics = topics or NoTopics()
-        self.offsets = OffsetManager(self.registry, self._journal, topics)
-        self.cleanup = GroupCleanup(self.registry, self._journal, clock, call_later)
+        self.cleanup = GroupCleanup(
+            self.registry, self._journal, clock, call_later, self._forget_shared
+        )
+        self.offsets = OffsetManager(self.registry, self._journal, topics, self.cleanup.purge_group)
+        self._unloaded = WorkQueue(call_later)
         self.consumers = ConsumerGroupManager(
             self.registry,
             self._journal,
@@ -144,9 +148,7 @@ class GroupCoordinator:
             self.admits_member,
             self.run,
         )
-        self._budget = MemberBudget(
-            self.registry, limits.GROUP_MEMBERS_BYTES_MAX, self.registry.share_groups
-        )
+        self._budget = MemberBudget(self.registry.with_deadlines, limits.GROUP_MEMBERS_BYTES_MAX)
 
     @cached_property
     def shares(self) -> "ShareGroupManager":
@@ -202,6 +204,7 @@ class GroupCoordinator:
         self.cleanup.stop()
         for owned in self._owned:
             self.on_resigned(owned.index)
+        self._unloaded.clear()
         self._deadlines.close()
 
     async def loaded(self) -> None:
@@ -218,11 +221,16 @@ class GroupCoordinator:
 
     def on_resigned(self, partition: int) -> None:
         """Unload a partition's groups, and fail their waiting requests with NOT_COORDINATOR."""
-        for group in self.registry.unload(partition):
-            if isinstance(group, ClassicGroup):
-                self.run(group, group.unload())
-            else:
+        groups = self.registry.unload(partition)
+        for group in groups:
+            if isinstance(group, ConsumerGroup):
                 group.dead = True
+            elif group.state is GroupState.EMPTY:
+                group.mark_dead()
+            else:
+                self.run(group, group.unload())
+        if groups:
+            self._unloaded.add(_free(groups))
 
     def _build_groups(self, owned: GroupPartition, replay: GroupReplay) -> int:
         now = self.registry.now()
@@ -249,7 +257,6 @@ class GroupCoordinator:
                 self.run(group, group.rebalance(now, "protocol switched to classic", None))
         if replay.share_groups:
             self.shares.restore(owned, replay.share_groups)
-            self._forget_shared(owned.share_groups.values(), owned.deleted_while_loading)
         self.cleanup.on_loaded(owned)
         if owned.strays:
             log.warning(
@@ -274,14 +281,9 @@ class GroupCoordinator:
     def on_partitions_deleted(self, partitions: Sequence[TopicPartition]) -> None:
         """Remove a deleted topic's partitions from all groups."""
         self.cleanup.forget_partitions(partitions)
-        self._forget_shared(self.registry.share_groups(), partitions)
 
-    def _forget_shared(
-        self, groups: Iterable["ShareGroup"], deleted: Iterable[TopicPartition]
-    ) -> None:
-        names = {partition.topic for partition in deleted}
-        for group in list(groups):
-            self.shares.partitions.forget_topics(group, names)
+    def _forget_shared(self, group: "ShareGroup", names: Collection[str]) -> None:
+        self.shares.partitions.forget_topics(group, names)
 
     def delete_groups(
         self, group_ids: Iterable[str], done: Callable[[dict[str, ErrorCode]], None]
@@ -462,10 +464,8 @@ class GroupCoordinator:
         group = self.registry.find(group_id)
         return () if group is None else group.awaited()
 
-    def list_groups(
-        self, states: Iterable[str] = (), types: Iterable[str] = ()
-    ) -> tuple[ErrorCode, Iterable[GroupListing]]:
-        """Handle ListGroups, with optional case-insensitive filters on state and type.
+    def list_groups(self) -> tuple[ErrorCode, Iterable[GroupListing]]:
+        """Handle ListGroups.
 
         The set of groups is fixed by this call, but each group's state is read lazily, as the
         caller iterates.
@@ -473,16 +473,8 @@ class GroupCoordinator:
         if not self.registry.active:
             return ErrorCode.COORDINATOR_NOT_AVAILABLE, []
         error = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if self._owned.loading else ErrorCode.NONE
-        state_filter = {state.strip().lower() for state in states}
-        type_filter = {name.lower() for name in types}
-        listings = chain(
-            map(_listing, [*self.registry]), map(_share_listing, [*self.registry.share_groups()])
-        )
-        return error, (
-            listing
-            for listing in listings
-            if (not state_filter or listing.state.lower() in state_filter)
-            and (not type_filter or listing.type in type_filter)
+        return error, chain(
+            map(_listing, self.registry), map(_share_listing, [*self.registry.share_groups()])
         )
 
     # -- executing effects ------------------------------------------------------------------
@@ -520,6 +512,12 @@ class GroupCoordinator:
             self.consumers.on_due(group)
         elif (share_group := self.registry.find_share(group_id)) is not None:
             self.shares.on_due(share_group)
+
+
+def _free(groups: list[AnyGroup]) -> Job:
+    """Drop unloaded groups one by one, because freeing their memory takes long."""
+    while groups:
+        yield 1 + len(groups.pop().offsets)
 
 
 def _share_listing(group: "ShareGroup") -> GroupListing:

@@ -113,15 +113,31 @@ AnyGroup: TypeAlias = ClassicGroup | ConsumerGroup
 class GroupPartition(OwnedPartition):
     """A ``__consumer_offsets`` partition that this broker leads, with its loaded groups."""
 
-    __slots__ = ("_in_transactions", "deleted_while_loading", "groups", "share_groups", "strays")
+    __slots__ = (
+        "_in_transactions",
+        "deletions",
+        "groups",
+        "share_groups",
+        "share_partitions",
+        "strays",
+    )
 
     def __init__(self, index: int, leader_epoch: int) -> None:
         super().__init__(index, leader_epoch)
         self.groups: dict[str, AnyGroup] = {}
         self.share_groups: dict[str, ShareGroup] = {}  # these have no committed offsets
         self.strays: dict[str, LoadedGroup] = {}  # stored here, but hashed to another partition
-        self.deleted_while_loading: set[TopicPartition] = set()  # cleaned up after the load
+        self.share_partitions = 0  # the total of all share groups
+        self.deletions: dict[TopicPartition, int] = {}
+        """The partitions of deleted topics that groups may still have offsets for.
+
+        Each maps to this log's end offset at the deletion. Later commits are for a new topic.
+        """
         self._in_transactions: dict[int, set[str]] = {}  # producer id → groups
+
+    def stale_offsets(self, group: AnyGroup) -> set[TopicPartition]:
+        """Return the partitions for which the group still has the offset of a deleted topic."""
+        return group.offsets.written_before(self.deletions) if self.deletions else set()
 
     def note_transaction(self, producer_id: int, group_id: str) -> None:
         """Record that a producer's open transaction contains offsets of this group."""

@@ -2,7 +2,7 @@
 
 Clients control both the size of a subscription and the number of groups, so the size of each
 joining member is added to a running total. Nothing is subtracted when a member leaves. Instead, the
-total is recomputed from all groups when it reaches the limit, at most once per second.
+total is recomputed from the groups when it reaches the limit, at most once per second.
 """
 
 from collections.abc import Callable, Iterable
@@ -20,15 +20,12 @@ _RECOUNT_SECONDS: Final = 1.0
 
 
 class MemberBudget:
-    """Admission control that keeps the total size of all members within ``limit`` bytes."""
+    """Admission control that keeps the total size of all members within ``limit`` bytes.
 
-    def __init__(
-        self,
-        groups: Iterable[AnyGroup],
-        limit: int,
-        share_groups: Callable[[], Iterable["ShareGroup"]] = tuple,
-    ) -> None:
-        self._share_groups = share_groups
+    ``groups`` returns the groups that may have members.
+    """
+
+    def __init__(self, groups: Callable[[], Iterable["AnyGroup | ShareGroup"]], limit: int) -> None:
         self._groups = groups
         self._limit = limit
         self._held = 0  # upper bound, because departures are not subtracted
@@ -52,12 +49,8 @@ class MemberBudget:
         return True
 
     def _count(self) -> int:
-        total = sum(
-            _size_of_topics(member.topics)
-            for share_group in self._share_groups()
-            for member in share_group.data.members.values()
-        )
-        for group in self._groups:
+        total = 0
+        for group in self._groups():
             if not isinstance(group, ClassicGroup):
                 members = group.data.members.values()
                 total += sum(_size_of_topics(member.topics) for member in members)

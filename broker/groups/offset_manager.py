@@ -9,7 +9,7 @@ from kavka.broker.groups import records
 from kavka.broker.groups.consumer.group import ConsumerGroup
 from kavka.broker.groups.consumer.member import TopicIdPartition
 from kavka.broker.groups.consumer.topics import TopicSource
-from kavka.broker.groups.loading import AnyGroup
+from kavka.broker.groups.loading import AnyGroup, GroupPartition
 from kavka.broker.groups.offsets.committed import LOG_END, CommittedOffset
 from kavka.config import limits
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -51,9 +51,19 @@ class FetchedOffset(NamedTuple):
 
 
 class OffsetManager:
-    """Handler for the offset commits and offset fetches of the groups in ``registry``."""
+    """Handler for the offset commits and offset fetches of the groups in ``registry``.
 
-    def __init__(self, registry: "GroupRegistry", journal: Journal, topics: TopicSource) -> None:
+    ``purge_group`` deletes a group's offsets of deleted topics.
+    """
+
+    def __init__(
+        self,
+        registry: "GroupRegistry",
+        journal: Journal,
+        topics: TopicSource,
+        purge_group: Callable[[GroupPartition, AnyGroup], None],
+    ) -> None:
+        self._purge_group = purge_group
         self._topics = topics
         self._registry = registry
         self._journal = journal
@@ -144,7 +154,9 @@ class OffsetManager:
         results: PartitionErrors,
         done: Callable[[PartitionErrors], None],
     ) -> None:
-        index = self._registry.partition_of(group.group_id)
+        owned = self._registry.owner_of(group.group_id)
+        if owned.deletions and any(partition in owned.deletions for partition, _ in offsets):
+            self._purge_group(owned, group)
         batch = [
             (records.offset_key(group.group_id, partition), records.offset_value(value))
             for partition, value in offsets
@@ -171,7 +183,7 @@ class OffsetManager:
             done(results)
 
         self._journal.write(
-            index,
+            owned.index,
             batch,
             respond,
             subject=group.group_id,
@@ -207,16 +219,19 @@ class OffsetManager:
         error = self._registry.status(group_id, may_be_empty=True)
         if error is not ErrorCode.NONE:
             return error, []
-        group = self._registry.find(group_id)
+        owned = self._registry.owner_of(group_id)
+        group = owned.groups.get(group_id)
         if group is None:
             return ErrorCode.NONE, [FetchedOffset(p, None) for p in partitions or ()]
         offsets = group.offsets
+        stale = owned.stale_offsets(group)
+        unstable = offsets.unstable() - stale if require_stable else ()
         if partitions is None:
-            partitions = [partition for partition, _ in offsets]
+            partitions = [partition for partition, _ in offsets if partition not in stale]
         return ErrorCode.NONE, [
             FetchedOffset(partition, None, ErrorCode.UNSTABLE_OFFSET_COMMIT)
-            if require_stable and offsets.is_unstable(partition)
-            else FetchedOffset(partition, offsets.get(partition))
+            if partition in unstable
+            else FetchedOffset(partition, None if partition in stale else offsets.get(partition))
             for partition in partitions
         ]
 

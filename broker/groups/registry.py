@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Callable, Iterator
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from kavka.broker.coordination.ownership import PartitionOwnership, partition_for
@@ -113,6 +114,16 @@ class GroupRegistry:
         for owned in self._owned:
             yield from [g for name, g in owned.share_groups.items() if name not in owned.groups]
 
+    def with_deadlines(self) -> Iterator["AnyGroup | ShareGroup"]:
+        """Iterate over the groups that wait for a timeout, as those with members do."""
+        group_ids = self._deadlines.keys()
+        for owned in self._owned:
+            for group_id in owned.groups.keys() & group_ids:
+                yield owned.groups[group_id]
+            for group_id in owned.share_groups.keys() & group_ids:
+                if group_id not in owned.groups:
+                    yield owned.share_groups[group_id]
+
     def forget_share(self, group_id: str) -> None:
         """Remove a deleted share group from the registry."""
         del self.owner_of(group_id).share_groups[group_id]
@@ -187,9 +198,8 @@ class GroupRegistry:
         return iter(self._owned)
 
     def __iter__(self) -> Iterator[AnyGroup]:
-        """Iterate over all classic and consumer groups that this broker coordinates."""
-        for owned in self._owned:
-            yield from list(owned.groups.values())
+        """Iterate over all classic and consumer groups that this broker coordinates now."""
+        return chain.from_iterable([list(owned.groups.values()) for owned in self._owned])
 
     def restore(self, group_id: str, image: GroupImage) -> ClassicGroup:
         """Rebuild a classic group from its stored image."""

@@ -62,6 +62,7 @@ class ShareGroupManager:
             if self._registry.partition_of(group_id) != owned.index:
                 continue  # stored under a different partition count
             group = owned.share_groups[group_id] = ShareGroup(group_id, data)
+            owned.share_partitions += data.partitions.size
             timeout_ms = self._services.timeouts(group_id).share_session_timeout_ms
             for member_id in data.members:
                 group.keep_alive(member_id, now, timeout_ms)

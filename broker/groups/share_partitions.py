@@ -184,7 +184,7 @@ class SharePartitions:
         """Raise POLICY_VIOLATION unless these partitions fit, and count the ``added`` ones."""
         if not new and not added:
             return
-        total = sum(each.data.partitions.size for each in self._registry.share_groups())
+        total = sum(owned.share_partitions for owned in self._registry.partitions())
         total += sum(operations.unlisted for operations in self._operations.values())
         if total + len(new) + len(added) > limits.SHARE_GROUP_PARTITIONS_MAX:
             raise KafkaError(

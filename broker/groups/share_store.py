@@ -56,11 +56,13 @@ class ShareGroupStore:
             done(write_error(code))
 
         def apply(_: int) -> None:
+            owned = self._registry.owner_of(group_id)
+            owned.share_partitions += change.data.partitions.size - group.data.partitions.size
             group.apply(change)
             if change.removes_group:
                 self._registry.forget_share(group_id)
                 return
-            self._registry.owner_of(group_id).share_groups[group_id] = group
+            owned.share_groups[group_id] = group
             if change.reason:
                 now_ms, epoch = self._registry.now().wall_ms, group.data.epoch - 1
                 event = RebalanceEvent.from_member(now_ms, epoch, change.reason, change.cause)

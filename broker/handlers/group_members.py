@@ -81,19 +81,17 @@ def describe_each(
     request: "Request",
     group_ids: Iterable[str],
     group_class: type[GroupT],
-    describe_one: "Callable[[Broker, Request, str], GroupT]",
+    describe_one: "Callable[[Broker, Request, str], SlicedWork[GroupT]]",
     *,
     with_operations: bool,
 ) -> SlicedWork[list[GroupT]]:
     """Authorize and describe each group. A KafkaError from ``describe_one`` fails only its own."""
-    group_ids = dict.fromkeys(group_ids)
-    denied = denied_among(broker, request, Operation.DESCRIBE, Resource.GROUP, group_ids)
     groups = []
-    for group_id in group_ids:
+    for group_id in dict.fromkeys(group_ids):
         try:
-            if group_id in denied:
+            if not is_allowed(broker, request, Operation.DESCRIBE, Resource.GROUP, group_id):
                 raise KafkaError(ErrorCode.GROUP_AUTHORIZATION_FAILED)
-            group = describe_one(broker, request, group_id)
+            group = yield from describe_one(broker, request, group_id)
             if with_operations:
                 group.authorized_operations = authorized_operations(
                     broker, request, Resource.GROUP, group_id

@@ -66,6 +66,7 @@ def handle(
         response = OffsetFetchResponse()
         for group in _distinct(body.groups):
             response.groups.append((yield from _group(broker, request, group, body.require_stable)))
+            yield
         return response
     requested = _requested_partitions(body.topics)
     offsets: list[FetchedOffset] = []

@@ -22,7 +22,7 @@ from kavka.broker.security.authorization import (
     Operation,
     Resource,
     authorized_operations,
-    denied_among,
+    is_allowed,
 )
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k15_describe_groups import (
@@ -43,11 +43,9 @@ _CONFIG_OPERATIONS = 1 << Operation.DESCRIBE_CONFIGS | 1 << Operation.ALTER_CONF
 def handle(
     broker: "Broker", request: "Request", body: DescribeGroupsRequest
 ) -> SlicedWork[DescribeGroupsResponse]:
-    groups = dict.fromkeys(body.groups)
-    denied = denied_among(broker, request, Operation.DESCRIBE, Resource.GROUP, groups)
     response = DescribeGroupsResponse()
-    for group_id in groups:
-        if group_id in denied:
+    for group_id in dict.fromkeys(body.groups):
+        if not is_allowed(broker, request, Operation.DESCRIBE, Resource.GROUP, group_id):
             code = ErrorCode.GROUP_AUTHORIZATION_FAILED
             group = DescribedGroup(error_code=code, group_id=group_id)
         else:

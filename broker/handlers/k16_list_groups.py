@@ -11,8 +11,10 @@ Versions:
 * v5: Can filter by group type, and the response has each group's type (KIP-848).
 """
 
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
+from kavka.broker.groups.model import GroupListing
 from kavka.broker.requests.time_slicing import SlicedWork
 from kavka.broker.security.authorization import CLUSTER_NAME, Operation, Resource, would_allow
 from kavka.protocol.messages.k16_list_groups import (
@@ -29,11 +31,15 @@ if TYPE_CHECKING:
 def handle(
     broker: "Broker", request: "Request", body: ListGroupsRequest
 ) -> SlicedWork[ListGroupsResponse]:
-    error, groups = broker.groups.list_groups(body.states_filter, body.types_filter)
+    error, groups = broker.groups.list_groups()
+    is_requested = listing_filter(body.states_filter, body.types_filter)
     describe = Operation.DESCRIBE
     sees_all = would_allow(broker, request, describe, Resource.CLUSTER, CLUSTER_NAME)
     response = ListGroupsResponse(error_code=error)
     for group in groups:
+        yield
+        if not is_requested(group):
+            continue
         name = group.group_id
         if sees_all or would_allow(broker, request, describe, Resource.GROUP, name):
             response.groups.append(
@@ -44,5 +50,19 @@ def handle(
                     group_type=group.type,
                 )
             )
-        yield
     return response
+
+
+def listing_filter(
+    states: Iterable[str] = (), types: Iterable[str] = ()
+) -> Callable[[GroupListing], bool]:
+    """Return a case-insensitive test for a group's state and type. An empty filter allows all."""
+    state_filter = {state.strip().lower() for state in states}
+    type_filter = {name.lower() for name in types}
+
+    def is_requested(group: GroupListing) -> bool:
+        if state_filter and group.state.lower() not in state_filter:
+            return False
+        return not type_filter or group.type in type_filter
+
+    return is_requested

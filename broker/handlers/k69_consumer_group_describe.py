@@ -47,7 +47,7 @@ def handle(
     return ConsumerGroupDescribeResponse(groups=groups)
 
 
-def _describe(broker: "Broker", request: "Request", group_id: str) -> DescribedGroup:
+def _describe(broker: "Broker", request: "Request", group_id: str) -> SlicedWork[DescribedGroup]:
     error, group = broker.groups.consumers.describe(group_id)
     if group is None:
         message = None
@@ -55,14 +55,16 @@ def _describe(broker: "Broker", request: "Request", group_id: str) -> DescribedG
             message = broker.groups.registry.not_found_message(group_id, "consumer")
         raise KafkaError(error, message)
     require_visible_topics(broker, request, group.subscribed_topics())
-    data = group.data
-    return DescribedGroup(
+    data = group.data  # a snapshot, because changes replace it
+    described = DescribedGroup(
         group_id=group.group_id,
         group_state=group.state,
         group_epoch=data.epoch,
         assignment_epoch=data.target_epoch,
         assignor_name=group.assignor(),
-        members=[
+    )
+    for member in data.members.values():
+        described.members.append(
             Member(
                 member_id=member.member_id,
                 instance_id=member.instance_id,
@@ -76,6 +78,6 @@ def _describe(broker: "Broker", request: "Request", group_id: str) -> DescribedG
                 target_assignment=described_assignment(broker, data.target_of(member.member_id)),
                 member_type=_CONSUMER if member.classic is None else _CLASSIC,
             )
-            for member in data.members.values()
-        ],
-    )
+        )
+        yield
+    return described

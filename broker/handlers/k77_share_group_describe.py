@@ -38,17 +38,19 @@ def handle(
     return ShareGroupDescribeResponse(groups=groups)
 
 
-def _describe(broker: "Broker", request: "Request", group_id: str) -> DescribedGroup:
+def _describe(broker: "Broker", request: "Request", group_id: str) -> SlicedWork[DescribedGroup]:
     group = broker.groups.shares.store.find(group_id)
     require_visible_topics(broker, request, group.data.subscribed_topics())
-    data = group.data
-    return DescribedGroup(
+    data = group.data  # a snapshot, because changes replace it
+    described = DescribedGroup(
         group_id=group_id,
         group_state=group.state,
         group_epoch=data.epoch,
         assignment_epoch=data.target_epoch,
         assignor_name=assignor.NAME,
-        members=[
+    )
+    for member in data.members.values():
+        described.members.append(
             Member(
                 member_id=member.member_id,
                 rack_id=member.rack_id,
@@ -58,6 +60,6 @@ def _describe(broker: "Broker", request: "Request", group_id: str) -> DescribedG
                 subscribed_topic_names=sorted(member.topics),
                 assignment=described_assignment(broker, member.assigned),
             )
-            for member in data.members.values()
-        ],
-    )
+        )
+        yield
+    return described

@@ -12,8 +12,6 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from kavka.broker.groups.share_lag import ShareOffset
-from kavka.broker.requests.deferred import respond_in_task
-from kavka.broker.requests.request import Pending
 from kavka.broker.security.authorization import (
     Operation,
     Resource,
@@ -32,17 +30,14 @@ from kavka.protocol.messages.k90_describe_share_group_offsets import (
 )
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
+from kavka.runtime.time_slicing import iterate_timed
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.requests.request import Request
 
 
-def handle(broker: "Broker", request: "Request", body: DescribeShareGroupOffsetsRequest) -> Pending:
-    return respond_in_task(broker, _describe_all(broker, request, body))
-
-
-async def _describe_all(
+async def handle(
     broker: "Broker", request: "Request", body: DescribeShareGroupOffsetsRequest
 ) -> DescribeShareGroupOffsetsResponse:
     response = DescribeShareGroupOffsetsResponse()
@@ -76,7 +71,7 @@ async def _describe(
         group.group_id, {name: indexes for name, indexes in requested.items() if name not in denied}
     )
     topics = []
-    for name, indexes in requested.items():
+    async for name, indexes in iterate_timed(requested.items(), broker.clock.monotonic):
         topic_id, absent = broker.metadata.topic_id(name) or ZERO_UUID, ShareOffset()
         if name in denied:
             topic_id = ZERO_UUID

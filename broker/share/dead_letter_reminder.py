@@ -35,7 +35,7 @@ async def remind_leaders(
         while True:
             await asyncio.sleep(_INTERVAL_SECONDS)
             remote: dict[int, list[WaitingPartition]] = {}
-            for key in coordinator.archiving(broker.group_configs.with_dead_letters()):
+            for key in await coordinator.archiving(broker.group_configs.with_dead_letters()):
                 topic = broker.metadata.topic_name(key.topic_id)
                 state = None if topic is None else broker.metadata.partition(topic, key.partition)
                 if state is not None and state.leader == broker.node_id:

@@ -7,7 +7,7 @@ later in the log always wins, even if its replication is reported first. The sta
 what a reload would produce.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 from kavka.protocol.schema import ZERO_UUID
@@ -80,16 +80,26 @@ class GroupOffsets:
             found |= entries.keys()
         return found
 
-    def committed_after(self, timestamp_ms: int) -> set[TopicPartition]:
-        """Return the partitions with a commit later than ``timestamp_ms`` or not yet replicated."""
-        found = set(self._in_flight)
+    def unstable(self) -> set[TopicPartition]:
+        """Return the partitions that have a pending commit, transactional or not."""
+        return set(self._in_flight).union(*self._transactional.values())
+
+    def written_before(self, positions: Mapping[TopicPartition, int]) -> set[TopicPartition]:
+        """Return the partitions that have offsets, but none from their given log position on."""
+        has_pending = self._in_flight or self._transactional
+        if not has_pending and self._committed.keys().isdisjoint(positions.keys()):
+            return set()  # as for nearly every group when a topic is deleted
+        older: set[TopicPartition] = set()
+        newer: set[TopicPartition] = set()
         for entries in (self._committed, *self._transactional.values()):
-            found.update(
-                partition
-                for partition, entry in entries.items()
-                if entry.value.commit_timestamp > timestamp_ms
-            )
-        return found
+            for partition in entries.keys() & positions.keys():
+                found = older if entries[partition].position < positions[partition] else newer
+                found.add(partition)
+        for partition, pending in self._in_flight.items():
+            if partition in positions:
+                found = older if max(pending) < positions[partition] else newer
+                found.add(partition)
+        return older - newer
 
     # -- non-transactional commits ----------------------------------------------------------
 

@@ -33,6 +33,7 @@ from kavka.protocol.records.share_state import encode_key_fields
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.time_slicing import iterate_timed
 
 if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
@@ -282,14 +283,19 @@ class ShareCoordinator:
 
         self._store(owned, key, stored.tombstone(), apply, respond)
 
-    def archiving(self, group_ids: set[str]) -> list[SharePartitionKey]:
+    async def archiving(self, group_ids: set[str]) -> list[SharePartitionKey]:
         """Return these groups' share partitions in which records wait for their dead letters."""
-        return [
-            key
-            for owned in (self._owned if group_ids else ())
-            for key, stored in owned.states.items()
-            if key.group_id in group_ids and any(each.state == ARCHIVING for each in stored.batches)
-        ]
+        if not group_ids:
+            return []
+        found: list[SharePartitionKey] = []
+        async for owned in iterate_timed(self._owned, self._clock.monotonic):
+            found.extend(
+                key
+                for key, stored in owned.states.items()
+                if key.group_id in group_ids
+                and any(each.state == ARCHIVING for each in stored.batches)
+            )
+        return found
 
     def _owner(self, key: SharePartitionKey) -> StatePartition:
         """Return the ``__share_group_state`` partition that stores the share partition ``key``.

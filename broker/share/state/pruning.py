@@ -8,12 +8,12 @@ therefore does not depend on the acknowledgement rate.
 
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.broker.coordination.journal import Journal, KeyValue
 from kavka.broker.coordination.state_log import ReplicaStateLog, StateLog
 from kavka.broker.coordination.timers import CallLater
+from kavka.broker.coordination.work_queue import RECORD_COST, Job, WorkQueue
 from kavka.broker.share.state.model import SharePartitionKey
 from kavka.broker.share.state.stored import StatePartition, StoredState
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -80,7 +80,7 @@ class Pruner:
         self._log = log
         self._journal = journal
         self._clock = clock
-        self._call_later = call_later
+        self._work = WorkQueue(call_later)  # shared, or the steps of all partitions would add up
         self._owns = owns
         self._topic_exists = topic_exists
 
@@ -97,17 +97,21 @@ class Pruner:
         One check is not enough, because this broker's metadata may be older than the metadata of
         the previous coordinator.
         """
+        self._work.add(self._check(owned))
+
+    def _check(self, owned: StatePartition) -> Job:
         topic_ids = {key.topic_id for key in owned.states}
         missing = {topic_id for topic_id in topic_ids if not self._topic_exists(topic_id)}
         deleted, owned.missing_topics = missing & owned.missing_topics, missing
         if owned.unpruned or deleted:
             self._begin(owned, deleted)
+        yield len(owned.states)
 
     def _begin(self, owned: StatePartition, deleted_topics: set[bytes]) -> None:
         if not owned.is_pruning:
             owned.is_pruning = True
             owned.unpruned = 0
-            self._call_later(0, partial(self._step, owned, deleted_topics, None, []))
+            self._work.add(self._step(owned, deleted_topics, None, []))
 
     def _step(
         self,
@@ -115,7 +119,7 @@ class Pruner:
         deleted_topics: set[bytes],
         start_offset: int | None,
         remaining: list[SharePartitionKey],
-    ) -> None:
+    ) -> Job:
         """Continue pruning: write new snapshots for some of the ``remaining`` share partitions.
 
         When all snapshots are written, this deletes the old records below ``start_offset``.
@@ -145,9 +149,11 @@ class Pruner:
             if code is not ErrorCode.NONE:
                 self._abandon(owned)
                 return
-            self._call_later(0, partial(self._step, owned, deleted_topics, start_offset, remaining))
+            self._work.add(self._step(owned, deleted_topics, start_offset, remaining))
 
         self._journal.write(owned.index, records, replicated, subject="", apply=apply)
+        batches = sum(len(each.batches) for each in successors.values() if each is not None)
+        yield len(records) * RECORD_COST + batches
 
     def _snapshots(
         self, owned: StatePartition, deleted_topics: set[bytes], remaining: list[SharePartitionKey]

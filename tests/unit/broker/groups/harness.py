@@ -50,6 +50,14 @@ class Timers:
         heapq.heappush(self._heap, (self.clock.monotonic() + delay, number, callback))
         return Timers.Handle(self, number)
 
+    def pop_due(self) -> Callable[[], None] | None:
+        """Remove and return the next callback that is due now, if there is one."""
+        while self._heap and self._heap[0][0] <= self.clock.monotonic():
+            _, number, callback = heapq.heappop(self._heap)
+            if number not in self._cancelled:
+                return callback
+        return None
+
     def advance(self, seconds: float) -> None:
         """Advance the clock, running each callback at its due time."""
         end = self.clock.monotonic() + seconds

@@ -9,6 +9,7 @@ from kavka.broker.coordination.ownership import partition_for, string_hash
 from kavka.broker.groups import records
 from kavka.broker.groups.model import GroupState, LeavingMember
 from kavka.broker.groups.settings import GroupSettings
+from kavka.broker.handlers.k16_list_groups import listing_filter
 from kavka.protocol.errors import ErrorCode
 from tests.unit.broker.groups.harness import AT_ONCE, T0, Harness, MemoryLog
 
@@ -374,7 +375,7 @@ def test_groups_are_listed_by_state_and_type() -> None:
     every = [("s", "consumer", "Stable", "classic"), ("e", "", "Empty", "classic")]
 
     def listed(*filters: list[str]) -> list:
-        return [*harness.groups.list_groups(*filters)[1]]
+        return [*filter(listing_filter(*filters), harness.groups.list_groups()[1])]
 
     assert listed() == every
     assert listed(["Stable"]) == every[:1]

@@ -17,6 +17,7 @@ from kavka.broker.groups.share.group import ShareHeartbeat
 from kavka.broker.groups.share.state import replay
 from kavka.broker.groups.share_lag import ShareOffset
 from kavka.broker.groups.share_manager import ShareServices
+from kavka.broker.handlers.k16_list_groups import listing_filter
 from kavka.broker.share.state.model import NOT_INITIALIZED, ShareState
 from kavka.config import limits
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -158,7 +159,7 @@ class Shares(Harness):
         return self.groups.shares.heartbeat_interval_ms("g", self.epochs[member])
 
     def listed(self, **filters):
-        return [tuple(each) for each in self.groups.list_groups(**filters)[1]]
+        return [*filter(listing_filter(**filters), self.groups.list_groups()[1])]
 
     def start_offsets(self):
         return [state.start_offset for _, state in sorted(self.persister.states.items())]
@@ -320,6 +321,28 @@ async def test_a_reset_of_one_partition_leaves_the_others_to_the_reset_policy():
     await h.partitions.alter_offsets("g", {TopicIdPartition(T, 0): 4})
     await h.converge("a")
     assert h.start_offsets() == [4, -1]
+
+
+@in_loop
+async def test_running_total_of_share_partitions_matches_the_groups():
+    rng = Random(1)
+    h = Shares()
+    for number in range(100):
+        group = rng.choice("abc")
+        match rng.choice(["join", "join", "delete", "recreate", "reload"]):
+            case "join":
+                h.beat("m", 0, group=group)
+            case "delete":
+                h.beat("m", -1, group=group)
+                await h.delete(group)
+            case "recreate":
+                h.topics.set("t", AssignableTopic(b"%16d" % number, rng.randint(1, 4)))
+                h.groups.on_partitions_deleted([TopicPartition("t", 0)])
+            case "reload":
+                h.reload()
+        await settle()
+        total = sum(each.data.partitions.size for each in h.groups.registry.share_groups())
+        assert h.groups.registry.partition(0).share_partitions == total
 
 
 @in_loop

@@ -1,0 +1,193 @@
+"""Work on all groups is sliced, and clients see the same results as if it were done at once."""
+
+from functools import partial
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+
+from kavka.broker.coordination.journal import TransactionalProducer
+from kavka.broker.groups.model import GroupState, LeavingMember
+from kavka.broker.groups.offset_manager import CommitParams
+from kavka.broker.groups.offsets.committed import CommittedOffset
+from kavka.broker.handlers import k16_list_groups, k69_consumer_group_describe
+from kavka.protocol.errors import ErrorCode
+from kavka.protocol.messages.k16_list_groups import ListGroupsRequest
+from kavka.protocol.messages.k69_consumer_group_describe import ConsumerGroupDescribeRequest
+from kavka.protocol.topics import TopicPartition
+from tests.support.work import counted_calls, finish
+from tests.unit.broker.groups.consumer.harness import ConsumerHarness
+from tests.unit.broker.groups.harness import DAY, T0, T1, Harness
+
+
+@pytest.fixture
+def tiny_slices(monkeypatch):
+    monkeypatch.setattr("kavka.broker.coordination.work_queue.SLICE_COST", 1)
+    monkeypatch.setattr("kavka.broker.groups.cleanup._ITEMS_PER_STEP", 1)
+
+
+def with_offsets(groups, partitions=1):
+    harness = Harness()
+    value = CommittedOffset(1, commit_timestamp=harness.clock.wall_ms())
+    offsets = {TopicPartition("t", index): value for index in range(partitions)}
+    for number in range(groups):
+        harness.start_commit(offsets, f"g{number}")
+    return harness
+
+
+def records_per_slice(harness, start):
+    counts = []
+    step = start
+    while step is not None:
+        before = harness.log.ends[0]
+        step()
+        counts.append(harness.log.ends[0] - before)
+        step = harness.timers.pop_due()
+    return counts
+
+
+@pytest.mark.parametrize(("groups", "partitions"), [(1_200, 1), (1, 2_100)])
+@pytest.mark.parametrize("cause", ["deletion", "expiry"])
+def test_tombstones_are_written_in_slices(cause, groups, partitions):
+    harness = with_offsets(groups, partitions)
+    if cause == "expiry":
+        start = partial(harness.clock.advance, 8 * DAY)
+    else:
+        deleted = [TopicPartition("t", index) for index in range(partitions)]
+        start = partial(harness.groups.on_partitions_deleted, deleted)
+    counts = records_per_slice(harness, start)
+    assert sum(counts) == groups * partitions
+    assert max(counts) <= 1_000
+
+
+def test_sessions_that_end_together_expire_in_slices():
+    harness = Harness()
+    for number in range(250):
+        harness.stable(f"g{number}")
+    counts = records_per_slice(harness, partial(harness.clock.advance, 11))
+    assert sum(counts) == 250
+    assert max(counts) <= 100
+
+
+def test_stopping_finishes_a_topic_deletion(tiny_slices):
+    harness = with_offsets(5)
+    harness.groups.on_partitions_deleted([T0])
+    harness.groups.stop()
+    assert list(Harness(log=harness.log).groups.registry) == []
+
+
+def test_nothing_is_written_after_the_coordinator_has_moved(tiny_slices):
+    harness = with_offsets(5)
+    harness.groups.on_partitions_deleted([T0])
+    assert not any(records_per_slice(harness, partial(harness.groups.on_resigned, 0)))
+
+
+def test_deleted_offsets_of_a_large_group_are_hidden_while_writes_fail():
+    harness = with_offsets(1, 1_100)
+    harness.log.append_error = ErrorCode.NOT_ENOUGH_REPLICAS
+    harness.groups.on_partitions_deleted([TopicPartition("t", index) for index in range(1_100)])
+    harness.timers.advance(2)
+    assert harness.fetch("g0") == -1
+    harness.log.append_error = None
+    harness.timers.advance(2)
+    assert list(Harness(log=harness.log).groups.registry) == []
+
+
+def test_offset_committed_during_expiry_is_kept(tiny_slices):
+    harness = with_offsets(3)
+    harness.clock.advance(8 * DAY)
+    harness.groups.cleanup.expire()
+    harness.commit(2, group="g2")
+    harness.timers.advance(0)
+    assert [harness.fetch(f"g{number}") for number in range(3)] == [-1, -1, 2]
+
+
+def visible_offsets(harness, group):
+    fetch = harness.groups.offsets.fetch
+    return fetch(group, None), fetch(group, [T0, T1], require_stable=True)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_sliced_deletion_looks_like_immediate_deletion(seed, tiny_slices):
+    rng = Random(seed)
+    sliced = Harness()
+    immediate = Harness()
+    groups = "abcde"
+    for offset in range(150):
+        action = rng.choice(["commit", "commit", "replicate", "end", "delete", "slice"])
+        partition = rng.choice([T0, T1])
+        producer = rng.choice([None, TransactionalProducer(7, 0)])
+        offsets = [(partition, CommittedOffset(offset))]
+        commit = CommitParams(rng.choice(groups), "", None, -1, offsets, producer)
+        succeeds = rng.random() < 0.6
+        for harness in (sliced, immediate):
+            harness.log.replicates = False
+            if action == "commit":
+                harness.groups.offsets.commit(commit, lambda _: None)
+            elif action == "replicate":
+                harness.log.replicate(ErrorCode.NONE if succeeds else ErrorCode.REQUEST_TIMED_OUT)
+            elif action == "end":
+                harness.groups.offsets.end_transaction(0, 7, succeeds)
+        if action == "delete":
+            sliced.groups.on_partitions_deleted([partition])
+            for group in immediate.groups.registry:
+                group.offsets.remove(partition)
+        elif action == "slice" and (step := sliced.timers.pop_due()):
+            step()
+        for group in groups:
+            assert visible_offsets(sliced, group) == visible_offsets(immediate, group)
+    sliced.timers.advance(5)
+    assert not sliced.groups.registry.partition(0).deletions
+    for group in groups:
+        assert visible_offsets(sliced, group) == visible_offsets(immediate, group)
+
+
+def test_recounting_members_skips_empty_groups(monkeypatch):
+    monkeypatch.setattr("kavka.config.limits.GROUP_MEMBERS_BYTES_MAX", 1)
+
+    def work(groups):
+        harness = with_offsets(groups)
+        with counted_calls() as calls:
+            harness.groups.admits_member(["t"])
+        return calls.total
+
+    assert work(50) == work(5)
+
+
+def test_recounting_members_finds_every_group_with_members():
+    rng = Random(1)
+    harness = ConsumerHarness(random_id=lambda: str(rng.random()))
+    registry = harness.groups.registry
+    actions = [
+        lambda: harness.join(rng.choice("abc"), version=rng.choice([3, 4])),
+        lambda: harness.stable(str(rng.random())),
+        lambda: harness.join_consumer(rng.choice("xy")),
+        lambda: harness.leave("g", [LeavingMember("x")]),
+        lambda: harness.timers.advance(rng.choice([1, 8, 50])),
+    ]
+    for number in range(300):
+        rng.choice(actions)()
+        if number % 50 == 0:
+            harness.reload()
+        with_members = {each for each in registry if each.state is not GroupState.EMPTY}
+        assert with_members <= set(registry.with_deadlines())
+
+
+def test_description_is_a_snapshot_that_is_built_member_by_member():
+    harness = ConsumerHarness()
+    for member_id in "abc":
+        harness.join_consumer(member_id)
+    metadata = SimpleNamespace(topic_name=lambda _: "t")
+    broker = SimpleNamespace(groups=harness.groups, authorizer=None, metadata=metadata)
+    body = ConsumerGroupDescribeRequest(group_ids=["g"])
+    steps = k69_consumer_group_describe.handle(broker, None, body)
+    for member_id in "cb":
+        next(steps)
+        harness.leave("g", [LeavingMember(member_id)])
+    assert [member.member_id for member in finish(steps).groups[0].members] == ["a", "b", "c"]
+
+
+def test_listing_yields_for_groups_that_the_filter_omits():
+    broker = SimpleNamespace(groups=with_offsets(20).groups, authorizer=None)
+    steps = k16_list_groups.handle(broker, None, ListGroupsRequest(states_filter=["Stable"]))
+    assert len(list(steps)) == 20
