@@ -98,6 +98,7 @@ def _describe_listeners(broker: "Broker") -> list[ListenerStatistics]:
 
 
 def _describe_api(key: int, counter: "ApiCounter") -> ApiStatistics:
+    counter.settle()
     return ApiStatistics(
         key=key,
         count=counter.count,

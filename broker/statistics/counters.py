@@ -2,9 +2,9 @@
 
 Every request is counted, but processing time is sampled: a timed request represents all requests
 since the previous sample. The sampling rate depends on the load: every request when requests are
-rare, about one in 32 normally, and one in 270 at thousands of requests per second. A request that
-waits (for records, replicas or a coordinator) always has its delay measured, because delays vary
-the most.
+rare or come in short bursts, about one in 32 normally, and one in 270 at thousands of requests per
+second. A request that waits (for records, replicas or a coordinator) always has its delay measured,
+because delays vary the most.
 
 Like Kafka's ``TotalTimeMs``, a request's time includes all waiting. That time runs from dispatch
 until the response is ready, and excludes network time.
@@ -12,6 +12,7 @@ until the response is ready, and excludes network time.
 
 import gc
 import time
+from collections import deque
 from collections.abc import Iterator
 from functools import cache
 from itertools import cycle
@@ -71,6 +72,7 @@ that repeats the same sequence of requests.
 _BUSY_GAP: Final = 240  # added to each gap under load; the sum stays prime
 _BUSY_SECONDS: Final = 0.0005  # mean request interval below which an API is busy
 _RARE_SECONDS: Final = 0.01
+_BURST_REQUESTS: Final = 32  # fewer requests in quick succession are no sign of load
 _MICROSECONDS: Final = 1_000_000
 
 
@@ -80,8 +82,10 @@ class ApiCounter:
     __slots__ = (
         "_accounted",
         "_accounted_immediate",
+        "_burst_start",
         "_gaps",
         "_latest",
+        "_recent_seconds",
         "count",
         "due",
         "errors",
@@ -101,6 +105,8 @@ class ApiCounter:
         self._accounted_immediate = 0  # immediate responses that are included in the histogram
         self._gaps: Iterator[int] = cycle(_GAPS)
         self._latest = float("-inf")
+        self._recent_seconds: deque[float] = deque(maxlen=2)  # times of the latest samples
+        self._burst_start = 0  # value of `count` when requests were last rare
 
     def record_sample(self, began: float, ended: float, *, immediate: bool = True) -> None:
         """Record the processing time of a request that was chosen as a sample.
@@ -109,20 +115,38 @@ class ApiCounter:
         request to ``count``.
         """
         count = self.count
-        seconds = ended - began
         weight = count - self._accounted
-        self._accounted = count
-        self.seconds += seconds * weight
-        if immediate:
-            responded = count - self.waited
-            self.histogram[_bucket(seconds)] += responded - self._accounted_immediate
-            self._accounted_immediate = responded
+        seconds = ended - began
+        self._recent_seconds.append(seconds)
+        self._account(seconds, immediate=immediate)
         passed, self._latest = began - self._latest, began
         if passed > _RARE_SECONDS * weight:
+            self._burst_start = count
+        if count - self._burst_start < _BURST_REQUESTS:
             self.due = count + 1
         else:
             is_busy = passed < _BUSY_SECONDS * weight
             self.due = count + next(self._gaps) + (_BUSY_GAP if is_busy else 0)
+
+    def settle(self) -> None:
+        """Prepare the counters for a reading, so that ``seconds`` covers all of ``count``.
+
+        Otherwise the mean between two readings would be 0 without a sample, and too high after the
+        next one. The load may have ended since the gap was chosen, so a new sample is due.
+        """
+        # The shorter time, so that an outlier, such as compiling a codec, is not multiplied.
+        self._account(min(self._recent_seconds, default=0.0), immediate=True)
+        self.due = min(self.due, self.count + 1)
+
+    def _account(self, seconds: float, *, immediate: bool) -> None:
+        """Count ``seconds`` for each request that has no time yet."""
+        self.seconds += seconds * (self.count - self._accounted)
+        self._accounted = self.count
+        responded = self.count - self.waited
+        # The request that reads the counters may start to wait after it was taken for immediate.
+        if immediate and responded > self._accounted_immediate:
+            self.histogram[_bucket(seconds)] += responded - self._accounted_immediate
+            self._accounted_immediate = responded
 
     def record_delay(self, seconds: float) -> None:
         """Record how long a delayed response waited."""

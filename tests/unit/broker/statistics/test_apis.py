@@ -17,9 +17,9 @@ from kavka.protocol.messages.k12_heartbeat import HeartbeatResponse
 MS = 0.001
 
 
-def serve(counter: ApiCounter, times: list[float], pause: float = 0.0) -> int:
+def serve(counter: ApiCounter, times: list[float], pause: float = 0.0, start: float = 1.0) -> int:
     """Count requests as the dispatcher does, and return how many were sampled."""
-    now, measured = 1.0, 0
+    now, measured = start, 0
     for seconds in times:
         counter.count += 1
         if counter.count >= counter.due:
@@ -96,3 +96,24 @@ def test_nested_error_codes_are_found() -> None:
     assert not has_error(response)
     response.responses[0].partition_responses.append(bad)
     assert has_error(response)
+
+
+def test_short_bursts_are_not_taken_for_load() -> None:
+    counter = ApiCounter()
+    for second in range(100):
+        for position in range(3):
+            counter.count += 1
+            assert counter.count >= counter.due
+            began = second + position * 0.1 * MS
+            counter.record_sample(began, began + 0.1 * MS)
+
+
+def test_the_mean_between_readings_is_right_after_a_load_has_ended() -> None:
+    counter = ApiCounter()
+    serve(counter, [0.05 * MS] * 1000)
+    counter.settle()
+    assert counter.seconds == pytest.approx(50 * MS)
+    serve(counter, [0.2 * MS] * 3, pause=1, start=5)
+    counter.settle()
+    assert counter.seconds == pytest.approx(50.6 * MS)
+    assert sum(counter.histogram) == 1003
