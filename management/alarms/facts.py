@@ -17,6 +17,7 @@ from kavka.management.metrics.names import (
     DIMENSIONS,
     INSTANCE,
     METRICS,
+    OWN_METRICS,
     PERCENT,
     Metric,
 )
@@ -117,7 +118,12 @@ _CONDITION_METRICS: Final = {
     for name, alarm in DEFAULT_ALARMS.items()
 }
 
-ALARM_METRICS: Final[Mapping[str, Metric]] = {**METRICS, **HEALTH_METRICS, **_CONDITION_METRICS}
+ALARM_METRICS: Final[Mapping[str, Metric]] = {
+    **METRICS,
+    **HEALTH_METRICS,
+    **_CONDITION_METRICS,
+    **OWN_METRICS,
+}
 """All metrics that an alarm rule can use."""
 
 _CLIENT_RATES: Final = ("broker_bytes_in_rate", "broker_bytes_out_rate")

@@ -14,7 +14,7 @@ import msgspec
 
 from kavka.management.http.permissions import visibility
 from kavka.management.http.routes import Call, get
-from kavka.management.metrics.names import DIMENSIONS, METRICS, Metric
+from kavka.management.metrics.names import DIMENSIONS, METRICS, SAMPLED_METRICS, Metric
 from kavka.management.metrics.values import Key
 from kavka.management.problems import Problem
 
@@ -37,7 +37,7 @@ async def tree(call: Call) -> MetricCatalog:
     allowed = await visibility(call)
     by_dimension: dict[str, set[Key]] = {dimension: set() for dimension in DIMENSIONS}
     for name, series in allowed.filter_values(sample.values).items():
-        by_dimension[METRICS[name].dimension].update(series)
+        by_dimension[SAMPLED_METRICS[name].dimension].update(series)
     return MetricCatalog(
         [each._asdict() for each in METRICS.values()],
         {
@@ -135,7 +135,7 @@ async def history(call: Call, name: str, query: SeriesQuery) -> SeriesHistory:
 
 
 def _metric(name: str) -> Metric:
-    metric = METRICS.get(name)
+    metric = SAMPLED_METRICS.get(name)
     if metric is None:
         raise Problem(
             404, "RESOURCE_NOT_FOUND", f"Unknown metric {name!r}. GET /figures lists the metrics"

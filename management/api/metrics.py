@@ -12,7 +12,7 @@ from kavka.config.siblings import broker_ids
 from kavka.management.http.permissions import visibility
 from kavka.management.http.routes import Call, get
 from kavka.management.metrics.exposition import CONTENT_TYPE, exposition
-from kavka.management.metrics.names import DIMENSIONS, METRICS
+from kavka.management.metrics.names import DIMENSIONS, SAMPLED_METRICS
 from kavka.management.metrics.values import Values
 from kavka.management.problems import Problem
 from kavka.runtime.texts import tr
@@ -65,5 +65,5 @@ def _with_groups(values: Values, query: SchemeQuery) -> Values:
     return values | {
         name: {key: value for key, value in series.items() if is_wanted(key[0])}
         for name, series in values.items()
-        if "group" in DIMENSIONS[METRICS[name].dimension]
+        if "group" in DIMENSIONS[SAMPLED_METRICS[name].dimension]
     }

@@ -14,7 +14,7 @@ from kavka.client.admin.topics import list_topics
 from kavka.client.registry.errors import NoRegistry
 from kavka.management.forwarding import ANONYMOUS
 from kavka.management.http import auditing
-from kavka.management.metrics.names import DIMENSIONS, METRICS
+from kavka.management.metrics.names import DIMENSIONS, SAMPLED_METRICS
 from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode
 from kavka.runtime.texts import tr
@@ -82,7 +82,9 @@ class Visibility(NamedTuple):
         if self == _ALL:
             return values
         return {
-            name: {k: v for k, v in series.items() if self.allows(METRICS[name].dimension, k)}
+            name: {
+                k: v for k, v in series.items() if self.allows(SAMPLED_METRICS[name].dimension, k)
+            }
             for name, series in values.items()
         }
 

@@ -50,6 +50,7 @@ class Call:
     __slots__ = (
         "_cluster",
         "_request",
+        "_sample",
         "app",
         "is_page",
         "lacks_zookeeper",
@@ -69,6 +70,7 @@ class Call:
         self.unresponsive: set[int] = set()  # brokers that the response omits
         self.lacks_zookeeper = False  # true if the response shows cached data
         self._cluster: ClusterClient | None = None
+        self._sample: Sample | None = None
 
     async def skip_unresponsive_brokers(self) -> None:
         """Find out which brokers are unresponsive, and skip them for the rest of this HTTP request.
@@ -110,10 +112,15 @@ class Call:
         """Return the current metrics.
 
         A console page gets a sample that can be older than the sample for an API request. That is
-        acceptable because pages refresh themselves.
+        acceptable because pages refresh themselves. All parts of a page get the same sample.
         """
         sampler = self.app.metrics.sampler
-        return await (sampler.recent() if self.is_page else sampler.sample())
+        if not self.is_page:
+            return await sampler.sample()
+        may_have_changed = self._request.method != "GET"
+        if self._sample is None or may_have_changed:
+            self._sample = await sampler.recent()
+        return self._sample
 
     @property
     def request(self) -> "Request":

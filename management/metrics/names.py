@@ -1,7 +1,7 @@
-"""Definitions of the 35 instance metrics: name, dimension, unit and description.
+"""Definitions of the sampled metrics: name, dimension, unit and description.
 
 The names are public, because dashboards, alarm rules and scripts use them. ``/metrics`` exposes
-each with the prefix ``dms_``.
+the managed service's 35, :data:`METRICS`, with the prefix ``dms_``.
 """
 
 from collections.abc import Mapping
@@ -155,6 +155,18 @@ METRICS: Final[Mapping[str, Metric]] = {
 }
 assert len(METRICS) == 35
 
+OWN_METRICS: Final[Mapping[str, Metric]] = {
+    "broker_event_loop_usage": Metric(
+        "broker_event_loop_usage",
+        BROKER,
+        PERCENT,
+        tr("CPU usage of the broker's event loop, which can use at most one core"),
+    ),
+}
+"""The metrics that the managed service lacks. They too have charts, a history and alarm rules."""
+
+SAMPLED_METRICS: Final[Mapping[str, Metric]] = {**METRICS, **OWN_METRICS}
+
 TITLES: Final = {
     "group_msgs": tr("Consumer lag"),
     "current_topics": tr("Topics"),
@@ -165,10 +177,11 @@ TITLES: Final = {
     "broker_produce_mean": tr("Produce latency"),
     "broker_fetch_mean": tr("Fetch latency"),
     "broker_connections": tr("Connections"),
+    "broker_event_loop_usage": tr("Broker CPU"),
+    "broker_heap_usage": tr("Broker memory"),
     "broker_cpu_usage": tr("CPU usage"),
     "broker_cpu_core_load": tr("CPU load per core"),
     "broker_memory_usage": tr("Memory usage"),
-    "broker_heap_usage": tr("Broker memory"),
     "broker_data_size": tr("Data size"),
     "broker_disk_usage": tr("Disk usage"),
     "broker_disk_read_await": tr("Disk read latency"),

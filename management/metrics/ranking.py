@@ -4,7 +4,14 @@ from collections.abc import Iterator, Sequence
 from itertools import chain, zip_longest
 from typing import Final
 
-from kavka.management.metrics.names import BROKER, DIMENSIONS, GROUP, INSTANCE, METRICS, TOPIC
+from kavka.management.metrics.names import (
+    BROKER,
+    DIMENSIONS,
+    GROUP,
+    INSTANCE,
+    SAMPLED_METRICS,
+    TOPIC,
+)
 from kavka.management.metrics.values import Key, Values
 
 Series = tuple[str, Key]
@@ -35,7 +42,7 @@ class Ranking:
             self._last[metric] = now
 
         def series(dimension: str, in_use: bool | None = None) -> Iterator[Series]:
-            names = [name for name, each in METRICS.items() if each.dimension == dimension]
+            names = [name for name, each in SAMPLED_METRICS.items() if each.dimension == dimension]
             for key in dict.fromkeys(key for name in names for key in values.get(name, ())):
                 if in_use is None or in_use == (
                     (DIMENSIONS[dimension][0], key[0]) in self._used_at

@@ -6,6 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kavka.management.any_broker import AnyBroker
+from kavka.management.metrics.group_progress import TimeLags
 from kavka.management.metrics.history import History, Point
 from kavka.management.metrics.live import LiveMetrics
 from kavka.management.metrics.sampler import Sampler
@@ -21,8 +22,9 @@ FILE: Final = "figures.db"
 class MetricsService:
     """Sampler and history of the management process. Create it with :meth:`start`."""
 
-    def __init__(self, sampler: Sampler, history: History) -> None:
+    def __init__(self, sampler: Sampler, history: History, time_lags: TimeLags) -> None:
         self.sampler = sampler
+        self.time_lags = time_lags
         self.live = LiveMetrics(sampler)
         self._history = history
 
@@ -31,7 +33,7 @@ class MetricsService:
         """Start sampling, and store the history in ``directory``."""
         history = await asyncio.to_thread(History, os.path.join(directory, FILE))
         sampler = Sampler(brokers, AnyBroker(brokers).cluster())
-        service = cls(sampler, history)
+        service = cls(sampler, history, TimeLags(AnyBroker(brokers).cluster()))
         sampler.on_minute(service._record)
         sampler.start()
         await brokers.try_refresh()  # its broker may hang before the first sample

@@ -273,10 +273,20 @@ def _rates(result: Values, node: str, earlier: BrokerReading, reading: BrokerRea
             reading.machine.cpu_us - earlier.machine.cpu_us,
             reading.machine.cpu_total_us - earlier.machine.cpu_total_us,
         ),
+        "broker_event_loop_usage": _event_loop_usage(earlier, reading),
         "broker_disk_read_await": _disk_latency(earlier, reading, "reads", "read_us"),
         "broker_disk_write_await": _disk_latency(earlier, reading, "writes", "write_us"),
     }
     add_known(result, (node,), metrics)
+
+
+def _event_loop_usage(earlier: BrokerReading, reading: BrokerReading) -> float | None:
+    """Return the event loop's CPU time in percent of one core, if the OS reports it."""
+    if earlier.machine.loop_us < 0:
+        return None
+    elapsed = reading.clock_us - earlier.clock_us
+    busy = reading.machine.loop_us - earlier.machine.loop_us
+    return _ratio(min(busy, elapsed), elapsed)  # the two clocks are not read at the same moment
 
 
 def _any_listener(listener: ListenerStatistics) -> bool:
@@ -312,7 +322,7 @@ def _traffic(
 def _mean_latency(earlier: BrokerReading, reading: BrokerReading, key: int) -> float | None:
     """Return the mean latency in ms of the requests with API key ``key`` between two readings.
 
-    Returns None if there were no such requests.
+    Returns None if there were no such requests, or if a broker before 0.8.0 timed none of them.
     """
 
     def totals(counted: BrokerReading) -> tuple[int, int]:
@@ -320,6 +330,8 @@ def _mean_latency(earlier: BrokerReading, reading: BrokerReading, key: int) -> f
         return next(((each.time_us, each.count) for each in apis), (0, 0))
 
     (time_then, count_then), (time_now, count_now) = totals(earlier), totals(reading)
+    if time_now == time_then:
+        return None
     return _ratio((time_now - time_then) / _PER_MILLISECOND, count_now - count_then, 1.0)
 
 

@@ -25,8 +25,8 @@ from kavka.wire_client import BrokerUnavailable
 @get("/brokers")
 async def brokers(call: Call) -> Response:
     """List all brokers, including those that are down."""
-    cluster, _ = await cluster_state(call)
-    rows = await rows_of(call, cluster.brokers)
+    cluster, topics = await cluster_state(call)
+    rows = await rows_of(call, cluster.brokers, topics)
     ids = [each.id for each in cluster.brokers]
     leaders = {each.id: each.leaders for each in cluster.brokers if each.alive}
     uneven = uneven_leaders(leaders, (await call.sample()).reading)
@@ -58,7 +58,7 @@ async def show(call: Call, broker: int, query: ListQuery) -> Response:
         name=broker,
         topics=len(hosted),
         traffic=await traffic(call, [broker], [each.id for each in cluster.brokers]),
-        row=(await rows_of(call, [described]))[0],
+        row=(await rows_of(call, [described], topics))[0],
         found=page_of(hosted, query, lambda row: row.topic),
         query=query,
         reading=(await call.sample()).reading.brokers.get(broker),

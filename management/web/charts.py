@@ -108,7 +108,7 @@ def format_value(value: float | None, unit: str) -> str:
     if unit == PERCENT:
         return formats.share(value)
     if unit == MILLISECONDS:
-        return f"{value:,.1f} ms"
+        return f"{value:.2g} ms" if 0 < value < 0.1 else f"{value:,.1f} ms"
     return f"{value:,.0f}" if value >= 100 else f"{value:.2f}".rstrip("0").rstrip(".")
 
 

@@ -34,6 +34,7 @@ from kavka.management.api.groups import (
 )
 from kavka.management.http.routes import Call, get, post
 from kavka.management.http.signature import segment
+from kavka.management.metrics.group_progress import consume_rate
 from kavka.management.metrics.health import facts_of
 from kavka.management.problems import Problem
 from kavka.management.web.forms import INT64_MAX, integer
@@ -122,7 +123,8 @@ async def _render(call: Call, group: str, error: str = "") -> Response:
     omitted = set(await uncommitted_partitions(call.cluster, found))
     omitted_topics = {each.topic for each in omitted}
     omitted_members = {e.member for e in found.partitions if (e.topic, e.partition) in omitted}
-    facts = facts_of((await call.sample()).reading)
+    sample = await call.sample()
+    facts = facts_of(sample.reading)
     return page(
         call,
         "consumer",
@@ -130,6 +132,8 @@ async def _render(call: Call, group: str, error: str = "") -> Response:
         group=found.group,
         damage=list(check_unread(found.partitions, facts.topics, facts.reports)),
         lag=_sum(found.group, found.partitions, bool(omitted)),
+        rate=consume_rate(sample, group, by_topic),
+        time_lag=await call.app.metrics.time_lags.measure(found.partitions),
         topics={
             topic: _sum(found.group, rows, topic in omitted_topics)
             for topic, rows in by_topic.items()

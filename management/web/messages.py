@@ -77,10 +77,7 @@ class SearchForm(DeserializerQuery, kw_only=True, rename={"since": "from", "unti
     @property
     def has_more_options(self) -> bool:
         """Whether a field that is usually folded away affects the results."""
-        bounds = (self.key, self.partition, self.offset, self.since, self.until, self.committed)
-        return any(
-            (*bounds, self.key_deserializer, self.value_deserializer, self.order != "newest")
-        )
+        return any((self.key, self.committed, self.key_deserializer, self.value_deserializer))
 
     @property
     def has_criteria(self) -> bool:

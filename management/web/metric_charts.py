@@ -2,11 +2,11 @@
 
 import time
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 from urllib.parse import urlencode
 
 from kavka.management.metrics.history import Point
-from kavka.management.metrics.names import DIMENSIONS, METRICS, TITLES, Metric
+from kavka.management.metrics.names import DIMENSIONS, SAMPLED_METRICS, TITLES, Metric
 from kavka.management.web import charts
 from kavka.management.web.charts import Chart, Path, Series
 from kavka.management.web.remarks import lag_growth
@@ -16,16 +16,24 @@ if TYPE_CHECKING:
     from kavka.management.http.state import AppState
     from kavka.management.metrics.values import Key
 
+# Beside the broker's own charts, these must say whose they are. Notifications keep their wording.
+_CHART_TITLES: Final = {
+    **TITLES,
+    "broker_cpu_usage": tr("Host CPU"),
+    "broker_cpu_core_load": tr("Host load per core"),
+    "broker_memory_usage": tr("Host memory"),
+}
+
 
 def metrics_of(dimension: str) -> list[Metric]:
     """Return the metrics of a dimension, such as broker or topic, in the order of ``TITLES``."""
-    names = dict.fromkeys([*TITLES, *METRICS])
-    return [METRICS[name] for name in names if METRICS[name].dimension == dimension]
+    names = dict.fromkeys([*TITLES, *SAMPLED_METRICS])
+    return [SAMPLED_METRICS[name] for name in names if SAMPLED_METRICS[name].dimension == dimension]
 
 
 def title_of(metric: Metric) -> str:
     """Return the title of a metric's chart."""
-    return TITLES.get(metric.name, metric.meaning)
+    return _CHART_TITLES.get(metric.name, metric.meaning)
 
 
 def broker_label(broker: str) -> str:
@@ -56,7 +64,7 @@ class RecentCharts:
         ``labels``, the chart has one line per broker, or one line with their sum if ``total`` is
         true.
         """
-        metrics = [METRICS[name] for name in ([names] if isinstance(names, str) else names)]
+        metrics = [SAMPLED_METRICS[name] for name in ([names] if isinstance(names, str) else names)]
         first = metrics[0]
         series = [each for metric in metrics for each in self._series(metric, labels, total)]
         tab = next(iter(DIMENSIONS[first.dimension]), "instance")
@@ -68,7 +76,7 @@ class RecentCharts:
 
     def sparkline(self, name: str, labels: Mapping[str, object]) -> Path | None:
         """Return a small chart without axes for one series, or None if it has too few values."""
-        return charts.sparkline(self._points(name, _key(METRICS[name], labels)))
+        return charts.sparkline(self._points(name, _key(SAMPLED_METRICS[name], labels)))
 
     def lag_growth(self, group: str, topic: str | None) -> tuple[float, int] | None:
         """Return the steady growth of a group's lag, in one topic or in all."""

@@ -1,6 +1,7 @@
 """The home page (cluster health, throughput and consumer lag) and the page of health checks."""
 
 import asyncio
+from collections import Counter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from starlette.responses import Response
@@ -47,8 +48,11 @@ class BrokerRow(NamedTuple):
     messages_in: float | None
     data: float | None
     disk: float | None
-    cpu: float | None
-    memory: float | None
+    cpu: float | None  # of the event loop, in percent of one core
+    memory: float | None  # resident bytes
+    host_cpu: float | None
+    host_memory: float | None
+    internal_leaders: int  # the partitions of internal topics among those that it leads
     full_in: float | None  # seconds until the disk reaches the capacity threshold
     threshold: int | None  # in percent
     version: str | None = None
@@ -94,10 +98,11 @@ async def home(call: Call) -> Response:
         versions=_versions(facts),
         levels=await versions(call),
         instances=await _instances(call),
-        rows=await rows_of(call, cluster.brokers),
+        rows=await rows_of(call, cluster.brokers, topics),
         uneven=uneven_leaders(leaders, sample.reading),
         topics=len(user_topics),
         partitions=sum(len(each.partitions) for each in user_topics),
+        internal_partitions=sum(len(each.partitions) for each in topics if each.internal),
         groups=len(groups),
         groups_partial=bool(errors or call.unresponsive)
         or not has_all_coordinators(topics, facts.reports),
@@ -191,7 +196,7 @@ async def _client_listeners(call: Call, brokers: list[Broker]) -> list[Listener]
     ] or listeners
 
 
-async def rows_of(call: Call, brokers: list[Broker]) -> list[BrokerRow]:
+async def rows_of(call: Call, brokers: list[Broker], topics: list[Topic]) -> list[BrokerRow]:
     """Build the rows of the broker table."""
     sample = await call.sample()
     readings = {each.id: sample.reading.brokers.get(each.id) for each in brokers if each.alive}
@@ -199,12 +204,16 @@ async def rows_of(call: Call, brokers: list[Broker]) -> list[BrokerRow]:
     if await has_role(call, "viewer"):  # others may not read the capacity threshold
         disks = {each.broker: each for each in await describe_capacity(call.cluster, readings)}
     full_in = await seconds_until_full(call, disks.values())
+    internal_leaders = Counter(
+        each.leader for topic in topics if topic.internal for each in topic.partitions
+    )
 
     def row(broker: Broker) -> BrokerRow:
         def now(name: str) -> float | None:
             return sample.values.get(name, {}).get((str(broker.id),))
 
         reading = readings.get(broker.id)
+        resident = reading.machine.resident if reading else -1
         return BrokerRow(
             broker=broker,
             bytes_in=now("broker_bytes_in_rate"),
@@ -212,8 +221,11 @@ async def rows_of(call: Call, brokers: list[Broker]) -> list[BrokerRow]:
             messages_in=now("broker_messages_in_rate"),
             data=now("broker_data_size"),
             disk=now("broker_disk_usage"),
-            cpu=now("broker_cpu_usage"),
-            memory=now("broker_memory_usage"),
+            cpu=now("broker_event_loop_usage"),
+            memory=resident if resident >= 0 else None,
+            host_cpu=now("broker_cpu_usage"),
+            host_memory=now("broker_memory_usage"),
+            internal_leaders=internal_leaders[broker.id],
             full_in=full_in.get(broker.id),
             threshold=disks[broker.id].threshold_percent if broker.alive else None,
             version=reading.report.version if reading and reading.report else None,

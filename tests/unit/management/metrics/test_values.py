@@ -110,3 +110,20 @@ def test_the_total_lag_is_a_lower_bound_without_a_coordinator() -> None:
     now = reading(broker())._replace(has_all_groups=False)
     assert not values(None, now)["group_msgs"]
     assert lower_bounds(now)["group_msgs"] == {(): 10}
+
+
+def test_the_brokers_cpu_usage_is_independent_of_the_hosts() -> None:
+    before, now = broker(100.0, counted=10), broker(102.0, counted=30)
+    assert "broker_event_loop_usage" not in values(reading(before), reading(now))  # not reported
+    before.machine.loop_us = 1_000_000
+    for loop_us, percent in ((1_020_000, 1), (3_010_000, 100)):
+        now.machine.loop_us = loop_us
+        found = values(reading(before), reading(now))
+        assert found["broker_event_loop_usage"] == {("1",): percent}
+        assert found["broker_cpu_usage"] == {("1",): 25}
+
+
+def test_requests_that_an_older_broker_did_not_time_have_no_latency() -> None:
+    before, now = broker(100.0, counted=10), broker(102.0, counted=30)
+    now.counted.apis[0].time_us = before.counted.apis[0].time_us
+    assert "broker_produce_mean" not in values(reading(before), reading(now))
