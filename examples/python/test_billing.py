@@ -1,4 +1,4 @@
-"""Happy-path tests of billing.py. Run them with `pytest --kavka-chaos` too."""
+"""Happy-path tests of billing.py. Run them with `pytest --kavka-chaos-sweep` too."""
 
 import threading
 from concurrent.futures import ThreadPoolExecutor

@@ -142,7 +142,7 @@ EXPECTED = {
     "docs/tutorial.md": Expected(
         TUTORIAL,
         by_hand={"kavka groups describe billing": LAG_IN_THE_CONSOLE},
-        exit_codes={"pytest -q --tb=short --kavka-chaos-seed=1": 1},
+        exit_codes={"pytest -q --tb=short --kavka-chaos-sweep": 1},
         not_run={"python3 -m venv ~/kavka-tutorial/.venv": DOWNLOADS},
     ),
     "docs/security.md": Expected(SECURED),

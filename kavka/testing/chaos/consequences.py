@@ -17,6 +17,11 @@ if TYPE_CHECKING:
 K = TypeVar("K")
 V = TypeVar("V")
 
+# The kinds of consequences.
+LOST: Final = "lost"
+DUPLICATES: Final = "duplicates"
+CLIENT_BUG: Final = "client-bug"
+
 _ENTRIES_MAX: Final = 10_000  # per table; later subjects get no explanation
 _SCANNED_BYTES: Final = 4 << 20  # per partition; events fire early
 _BATCH_BYTES_MAX: Final = 16 << 20
@@ -46,6 +51,11 @@ _DROPPED_JOIN: Final = (
     "A consumer has not fetched since it joined group {!r}. If it should have, this is a client "
     "bug of kafka-python 3.0, which drops a join that ends between two polls: poll for longer"
 )
+_NO_FETCH: Final = (
+    "A consumer of group {!r} has not fetched from topic {!r} since its lookup of committed "
+    "offsets met a coordinator move. This is the client bug librdkafka#5586, on Kafka too: restart "
+    "a consumer that makes no progress, or exclude coordinator-move"
+)
 _SKIPPED: Final = (
     "Group {!r} skipped what it had not processed of offsets {} to {} of {}. It rebalanced before "
     "its first commit, so auto.offset.reset=latest applied again: set auto.offset.reset=earliest"
@@ -54,6 +64,20 @@ _REDELIVERED: Final = (
     "Group {!r} had not committed offsets {} to {} of {}, so they were delivered again. No setting "
     "prevents this: make the processing idempotent, or use transactions"
 )
+_KINDS: Final[dict[object, str]] = {
+    _NO_REJOIN: CLIENT_BUG,
+    _DROPPED_JOIN: CLIENT_BUG,
+    _NO_FETCH: CLIENT_BUG,
+    _SKIPPED: LOST,
+    _REDELIVERED: DUPLICATES,
+}
+
+
+class Consequence(NamedTuple):
+    """The kind of a consequence, and its description."""
+
+    kind: str
+    text: str
 
 
 class _Writer(NamedTuple):
@@ -85,7 +109,7 @@ class Consequences:
         self._readers: dict[tuple[str, Target], _Reader] = {}
         self._latest_groups: dict[tuple[str, Target], str | None] = {}
         self._sending_offsets: dict[str, str] = {}  # client ids by transactional id
-        self._findings: dict[tuple[object, ...], str] = {}
+        self._findings: dict[tuple[object, ...], Consequence] = {}
 
     def forget(self) -> None:
         """Drop what has been found so far."""
@@ -96,10 +120,10 @@ class Consequences:
         self._writers.clear()
         self._sending_offsets.clear()
 
-    def findings(self) -> list[str]:
+    def findings(self) -> list[Consequence]:
         """Describe the consequences that the requests show."""
         hanging = [
-            _HANG.format(name)
+            Consequence(CLIENT_BUG, _HANG.format(name))
             for name, client in self._sending_offsets.items()
             if (client in self._disconnected or client in self._failed_lookups)
             and self._libraries.get(client) == _LIBRDKAFKA
@@ -114,7 +138,7 @@ class Consequences:
             if reader.start < reader.sent_until
         }
 
-    def duplicates(self, broker: "Broker", has_losses: bool) -> Iterator[str]:
+    def duplicates(self, broker: "Broker", has_losses: bool) -> Iterator[Consequence]:
         """Describe the batches that a broker has stored twice. Must run on its event loop."""
         has_losses |= any(key[0] is _SKIPPED for key in self._findings)
         for (client, target), writer in self._writers.items():
@@ -127,7 +151,8 @@ class Consequences:
                     is_known = self._libraries.get(client) == _LIBRDKAFKA
                     cause = _LIBRDKAFKA_4953 if is_known else _NEW_EPOCH
                 offsets = f"at offsets {first.base_offset} and {second.base_offset}"
-                yield f"A batch was stored twice in {target}, {offsets}. {cause}"
+                kind = CLIENT_BUG if cause is _LIBRDKAFKA_4953 else DUPLICATES
+                yield Consequence(kind, f"A batch was stored twice in {target}, {offsets}. {cause}")
 
     def on_event(self, event: Event, request: ClientRequest) -> None:
         """Note an event that has fired at a request."""
@@ -175,12 +200,14 @@ class Consequences:
                 self._findings.pop((_DROPPED_JOIN, client), None)
                 self._on_fetch(request)
 
-    def on_fault(self, request: ClientRequest) -> None:
+    def on_fault(self, request: ClientRequest, event: Event | None) -> None:
         """Note that a request gets a fault."""
         if request.api == "FindCoordinator":
             _put(self._failed_lookups, request.client_id, None)
         elif request.api == "TxnOffsetCommit" and request.targets:  # the call has not ended
             _put(self._sending_offsets, request.body.transactional_id, request.client_id)
+        elif request.api == "OffsetFetch" and event is Event.COORDINATOR_MOVE:
+            self._on_failed_offset_fetch(request)
 
     def on_delivery(self, request: ClientRequest, target: Target, records: Any) -> None:
         """Observe the records that a client gets from a partition."""
@@ -207,9 +234,20 @@ class Consequences:
             if (log := leader_log(request.broker, each)) is not None
         ]
 
+    def _on_failed_offset_fetch(self, request: ClientRequest) -> None:
+        client = request.client_id
+        connections = request.broker.network.manager.connections  # they may be older than chaos
+        software = (each.client_software for each in connections if each.client_id == client)
+        if not any("rdkafka" in each for each in software):
+            return
+        for group, topic, _ in request.targets:
+            if topic:
+                self._find((_NO_FETCH, client, topic), client, _NO_FETCH.format(group, topic))
+
     def _on_offset_fetch(self, request: ClientRequest) -> None:
         registry = request.broker.groups.registry
         for name, topic, index in request.targets:
+            self._findings.pop((_NO_FETCH, request.client_id, topic), None)
             key = request.client_id, Target(None, topic, index)
             if self._latest_groups.pop(key, name) != name:  # groups often share a client id
                 self._readers.pop(key, None)
@@ -233,6 +271,7 @@ class Consequences:
 
     def _on_fetch(self, request: ClientRequest) -> None:
         for target, offset in request.fetch_offsets.items():
+            self._findings.pop((_NO_FETCH, request.client_id, target.topic), None)
             reader = _put(self._readers, (request.client_id, target), _Reader(offset))
             if reader.group and reader.latest and reader.start < reader.latest <= offset:
                 text = _SKIPPED.format(reader.group, reader.start, offset - 1, target)
@@ -241,7 +280,7 @@ class Consequences:
             reader.latest = None
 
     def _find(self, key: tuple[object, ...], client: str, text: str) -> None:
-        _put(self._findings, key, f"{text} (client {client!r})")
+        _put(self._findings, key, Consequence(_KINDS[key[0]], f"{text} (client {client!r})"))
 
 
 def leader_log(broker: "Broker", target: Target) -> "Log | None":

@@ -21,9 +21,9 @@ from kavka.protocol.records import batch
 from kavka.runtime.clock import real_monotonic
 from kavka.testing.brokers import events, guest, operations
 from kavka.testing.brokers.expelled import ExpelledMembers, has_consumer_protocol
-from kavka.testing.chaos.consequences import Consequences, leader_log
+from kavka.testing.chaos.consequences import DUPLICATES, LOST, Consequence, Consequences, leader_log
 from kavka.testing.chaos.disruptions import Disruptions, Effect
-from kavka.testing.chaos.losses import Losses
+from kavka.testing.chaos.losses import READ_BY_CONSUMER, READ_BY_TEST, Losses
 from kavka.testing.chaos.plan import (
     KEEP_GROUP,
     LATE_PARTITIONS_MAX,
@@ -131,7 +131,7 @@ class ChaosRun:
         self._brokers = brokers
         self._disruptions = Disruptions(self._begins)
         self._history = TopicHistory(self._plan, lambda event, what: self._note(event, None, what))
-        self._losses = Losses()
+        self._losses = Losses(self._plan)
         self._failing_commits: Counter[str] = Counter()  # how many more, by group
         self._clients: set[str] = set()
         self._restarts: dict[int, tuple[float, set[str]]] = {}  # the end and the clients, by broker
@@ -157,7 +157,7 @@ class ChaosRun:
             self._consequences.forget()
             self._losses.records.clear()
 
-    def report(self, duplicates: list[str]) -> dict[str, list[str]]:
+    def report(self, duplicates: list[Consequence]) -> dict[str, list[str]]:
         """Return the report's sections on chaos, given the result of :meth:`duplicates`."""
         with self._lock:
             fired = dict(islice(self._events.items(), self._first_reported, None))
@@ -166,18 +166,18 @@ class ChaosRun:
             return {
                 "chaos": ChaosState(self._seed, lines).lines(),
                 "event_names": [names] if names else [],
-                "consequences": duplicates + self._consequences.findings(),
+                "consequences": [each.text for each in duplicates + self._consequences.findings()],
             }
 
-    async def duplicates(self, brokers: Sequence["Broker"]) -> list[str]:
+    async def duplicates(self, brokers: Sequence["Broker"]) -> list[Consequence]:
         """Describe the batches that were stored twice."""
 
-        def on(broker: "Broker") -> list[str]:
+        def on(broker: "Broker") -> list[Consequence]:
             with self._lock:
-                has_losses = bool(self._losses.records)
+                has_losses = bool(self._losses.descriptions())
                 return list(dict.fromkeys(self._consequences.duplicates(broker, has_losses)))
 
-        found: list[str] = []
+        found: list[Consequence] = []
         for broker in brokers:
             with suppress(TimeoutError):  # the test may have paused it
                 async with asyncio.timeout(_REPORT_SECONDS):
@@ -185,13 +185,34 @@ class ChaosRun:
         return found
 
     async def outcome(self, brokers: Sequence["Broker"]) -> ChaosOutcome:
-        """Return the events that have fired, and what has become of rejected records."""
+        """Return the events that have fired or had an occasion, and their consequences."""
         with self._lock:
             fired = list(islice(self._events.values(), self._first_reported, None))
         fired.reverse()  # the sort is stable
         names = map(str, sorted(fired, key=lambda each: each in _BACKGROUND))
         async with asyncio.timeout(_REPORT_SECONDS):
-            return await self._losses.outcome(brokers, list(dict.fromkeys(names)))
+            outcome = await self._losses.outcome(brokers, list(dict.fromkeys(names)))
+        duplicates = await self.duplicates(brokers)
+        with self._lock:
+            consequences = self._first_consequences(duplicates)
+            return outcome._replace(consequences=consequences, occasions=self._occasions())
+
+    def _first_consequences(self, duplicates: list[Consequence]) -> dict[str, str]:
+        """Describe the first consequence of each kind."""
+        found = duplicates + self._consequences.findings()
+        found += [Consequence(LOST, each) for each in self._losses.descriptions()]
+        for text, event in islice(self._events.items(), self._first_reported, None):
+            if event is Event.OFFSETS_EXPIRED:
+                found.append(Consequence(DUPLICATES, text))
+        return dict(reversed(found))
+
+    def _occasions(self) -> dict[str, int]:
+        """Return how many occasions each event had, for the topic or group that had the most."""
+        counts = {each: max(self._counts[each].values()) for each in Event if each in self._counts}
+        counts |= dict.fromkeys(self._history.occasions, 1)
+        if self._late_partitions > 1:  # otherwise no partition could pass another
+            counts[Event.LATE_PARTITIONS] = min(self._late_partitions, LATE_PARTITIONS_MAX)
+        return {str(event): count for event, count in counts.items()}
 
     def settle(self) -> bool:
         """Bring planned expulsions forward, and return whether all groups are past their events."""
@@ -206,12 +227,12 @@ class ChaosRun:
     def on_read(self, topic: str) -> None:
         """Note that the test reads a topic's records."""
         with self._lock:
-            self._losses.on_read(topic)
+            self._losses.on_read(topic, READ_BY_TEST)
 
     async def prepare(self, topic: str) -> None:
         """Add a partition to a topic that the test is about to write to, if that is due."""
         with self._lock:
-            is_due = self._due(Event.ADD_PARTITIONS, topic)
+            is_due = self._is_due_to_grow(topic)
         if is_due:
             await self._add_partition(topic)
 
@@ -226,6 +247,13 @@ class ChaosRun:
             await operations.append(leader, topic, partition, part)
             with self._lock:
                 self._history.after_write(leader, target)
+
+    def _is_due_to_grow(self, topic: str) -> bool:
+        """Count an occasion to add a partition. No operator moves the keys of a compacted topic."""
+        logs = (leader_log(each, Target(None, topic, 0)) for each in self._brokers())
+        if self._plan.release >= 8 and any(log is not None and log.config.compact for log in logs):
+            return False
+        return self._due(Event.ADD_PARTITIONS, topic)
 
     async def _add_partition(self, topic: str) -> None:
         with suppress(KafkaError):  # the test has ended, or has stopped a broker
@@ -245,13 +273,13 @@ class ChaosRun:
             event, plan, until = fault or self._single_fault(request) or (None, None, 0.0)
             self._follow_members(request, event)
             if plan:
-                self._consequences.on_fault(request)
+                self._consequences.on_fault(request, event)
             if request.api == "Produce" and request.targets:
                 if event and plan and plan.action in (ERROR, DISCONNECT):
                     inputs = self._consequences.inputs()
                     self._losses.on_rejection(event, request, plan.topic, until, inputs)
                 else:
-                    self._losses.on_write(request)
+                    self._losses.on_write(request, event)
                     for each in request.targets:
                         request.broker.loop.call_soon(
                             self._history.after_write, request.broker, each
@@ -286,7 +314,7 @@ class ChaosRun:
                 if request.api == "Fetch":
                     self._before_fetch(request)
                     for each in request.targets:
-                        self._losses.on_read(each.topic)
+                        self._losses.on_read(each.topic, READ_BY_CONSUMER)
                 topics = sorted({each.topic for each in request.targets if each.topic})
                 return self._fault(request, [f"topic {each!r}" for each in topics])
             case "EndTxn" if request.targets:
@@ -413,14 +441,15 @@ class ChaosRun:
 
     def _before_fetch(self, request: ClientRequest) -> None:
         """Schedule the early rebalance of a group that starts with records to catch up on."""
-        if Event.EARLY_REBALANCE not in self._plan.turns:
-            return
         for target, offset in request.fetch_offsets.items():
             log = leader_log(request.broker, target)
             is_first = self._count("fetches", (request.client_id, target)) == 1
-            if is_first and log is not None and offset < log.high_watermark:
-                for group in self._groups.values():
-                    if not group.has_records and group.reads(request.client_id, target.topic):
+            if not is_first or log is None or offset >= log.high_watermark:
+                continue
+            for name, group in self._groups.items():
+                if not group.has_records and group.reads(request.client_id, target.topic):
+                    self._count(Event.EARLY_REBALANCE, name)
+                    if Event.EARLY_REBALANCE in self._plan.turns:
                         group.schedule(Event.EARLY_REBALANCE)
 
     def shape(self, request: ClientRequest, response: Any, waited: float) -> bool | None:
@@ -474,7 +503,8 @@ class ChaosRun:
 
     def _shorten(self, request: ClientRequest, target: Target, data: Any) -> bool:
         count = self._plan.fetch_records
-        if not (count and 0 < self._count("small", target.topic) <= _SMALL_FETCHES):
+        occasion = self._count(Event.SMALL_FETCHES, target.topic)
+        if not (count and 0 < occasion <= _SMALL_FETCHES):
             return False
         with suppress(KafkaError):  # the client reports a corrupt batch
             if fewer := _first_records(data.records, request.fetch_offsets[target], count):
@@ -488,7 +518,7 @@ class ChaosRun:
         for topic in topics:
             if self._due(Event.STALL, topic):
                 self._withheld_until[Target(topic=topic)] = now + STALL_SECONDS
-            if topic and self._due(Event.ADD_PARTITIONS, topic):
+            if topic and self._is_due_to_grow(topic):
                 for controller in self._brokers()[:1]:
                     asyncio.run_coroutine_threadsafe(self._add_partition(topic), controller.loop)
         readers = {(request.client_id, topic) for topic in topics}

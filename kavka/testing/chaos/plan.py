@@ -1,6 +1,6 @@
 """The events of chaos, the user's selection of them, and the plan that a seed yields."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from enum import Enum
 from fnmatch import fnmatchcase
 from random import Random
@@ -11,7 +11,8 @@ Names: TypeAlias = str | Collection[str]
 
 ALL: Final = "all"
 ROUND: Final = 10  # among this many consecutive seeds, each event fires on its first occasion
-_FIRST_RELEASE, _RELEASE = 5, 7  # raise the second when a release adds or changes an event
+_FIRST_RELEASE: Final = 5
+_RELEASE: Final = 8  # raise it when a release adds or changes an event
 
 
 def seeds_of(release: int) -> range:
@@ -71,18 +72,58 @@ class Event(Enum):
     def __str__(self) -> str:
         return self.name.lower().replace("_", "-")
 
+    @classmethod
+    def named(cls, name: str) -> "Event":
+        """Return the event with this name. Raises ValueError."""
+        known = {str(each): each for each in cls}
+        if name not in known:
+            names = ", ".join(sorted(known))
+            raise ValueError(f"unknown chaos event {name!r}; the events are {names}")
+        return known[name]
+
+    @property
+    def since(self) -> int:
+        """The N of the release 0.N that added the event."""
+        order = list(Event)
+        if order.index(self) >= order.index(Event.REBALANCE_AT_COMMIT):
+            return 7
+        if order.index(self) >= order.index(Event.ANOTHER_MEMBER):
+            return 6
+        return _FIRST_RELEASE
+
 
 KEEP_GROUP: Final = (Event.COMMIT_ERROR, Event.COORDINATOR_MOVE, Event.SLOW_JOIN)
 """The events at a group's requests that cause no rebalance."""
 
 _AT_FIRST: Final = (Event.SLOW_JOIN, Event.UNKNOWN_TOPIC)  # only new groups and topics have these
-_FIRST_EVENTS: Final = {Event.ANOTHER_MEMBER: 6, Event.REBALANCE_AT_COMMIT: 7}  # of each release
+_ONE_OCCASION: Final = frozenset(
+    {*_AT_FIRST, Event.SMALL_FETCHES, Event.EARLY_REBALANCE}
+    | {Event.LOG_START, Event.OFFSET_GAPS, Event.OUT_OF_RANGE, Event.OFFSETS_EXPIRED}
+)
+"""The events that apply from the start of a run, or not at all."""
+
 _OPTIONAL: Final = frozenset(
     {Event.WRITE_TIMEOUT, Event.REFUSED_WRITE, Event.RESTART, Event.NO_LEADER, Event.UNKNOWN_TOPIC}
     | {Event.LOG_START, Event.OFFSET_GAPS, Event.OUT_OF_RANGE, Event.OFFSETS_EXPIRED}
     | {Event.ADD_PARTITIONS}
 )
 """The events that a correct test can notice. They are off unless selected."""
+
+
+def parse_event(text: str) -> tuple[Event, int | None]:
+    """Return the event and the occasion of a name like ``expel@2``. Raises ValueError."""
+    name, separator, number = text.partition("@")
+    event = Event.named(name)
+    if not separator:
+        return event, None
+    if not number.isdecimal() or int(number) < 1:
+        raise ValueError(f"the chaos event {text!r} needs an occasion from 1 on, as in {name}@1")
+    occasion = int(number)
+    if occasion > 1 and event in _ONE_OCCASION:
+        raise ValueError(f"the chaos event {name} has only one occasion, {name}@1")
+    if occasion > LATE_PARTITIONS_MAX and event is Event.LATE_PARTITIONS:
+        raise ValueError(f"the chaos event {name} has only {LATE_PARTITIONS_MAX} occasions")
+    return event, occasion
 
 
 class Selection(NamedTuple):
@@ -106,11 +147,40 @@ class Selection(NamedTuple):
             ):
                 raise ValueError(f"the chaos option {field!r} takes names, not {given!r}")
             parsed[field] = tuple(names)
-        selection, known = cls(**parsed), sorted(map(str, Event))
-        for name in (*(each for each in selection.events if each != ALL), *selection.exclude):
-            if name not in known:
-                raise ValueError(f"unknown chaos event {name!r}; the events are {', '.join(known)}")
+        selection = cls(**parsed)
+        selection.named_events()
+        for name in selection.exclude:
+            Event.named(name)
         return selection
+
+    def named_events(self) -> dict[Event, int | None]:
+        """Return the events that are named, each with its occasion if any. Raises ValueError."""
+        named: dict[Event, int | None] = {}
+        for event, occasion in (parse_event(each) for each in self.events if each != ALL):
+            if named.setdefault(event, occasion) != occasion:
+                raise ValueError(f"the chaos event {event} is named with two different occasions")
+        return named
+
+    def allows(self, event: Event, release: int = _RELEASE) -> bool:
+        """Return whether a seed of a release may have an event."""
+        if str(event) in self.exclude:
+            return False
+        if event in self.named_events():
+            return True
+        is_default = not self.events and event not in _OPTIONAL
+        return (is_default or ALL in self.events) and event.since <= release
+
+    def single_runs(self, occasions: Mapping[str, int], depth: int) -> list[str]:
+        """Name the runs of a sweep, given how many occasions each event had in the test."""
+        runs = []
+        for event in filter(self.allows, Event):
+            if occasion := self.named_events().get(event):
+                runs.append(f"{event}@{occasion}")
+                continue
+            limit = 1 if event in _ONE_OCCASION else depth
+            count = min(occasions.get(str(event), 0), limit)
+            runs += [f"{event}@{each + 1}" for each in range(count)]
+        return runs
 
     def has_client(self, client_id: str) -> bool:
         """Return whether chaos applies to a client."""
@@ -137,31 +207,94 @@ class ChaosPlan:
         """The number of the occasion on which each event fires."""
         self.fetch_records = 0  # per partition; 0: no limit
         self.lateness = [0.0] * LATE_PARTITIONS_MAX
-        self.release = since = _FIRST_RELEASE
+        release, number = _split_seed(seed)
+        self.release = max(release, _first_release_with(selection))
         """The release whose events the seed has, and whose behaviour they keep."""
-        for release in range(_FIRST_RELEASE + 1, _RELEASE + 1):
-            if seed in seeds_of(release):
-                self.release, seed = release, seed - seeds_of(release).start
-                break
-        if has_all := ALL in selection.events:
-            self.release = max(self.release, 7)  # the first one with this word
-        random = Random(seed)
-        for position, event in enumerate(Event):
-            since = _FIRST_EVENTS.get(event, since)
-            named = str(event) in selection.events  # then every seed has it
-            is_drawn = has_all or not (selection.events or event in _OPTIONAL)
-            allowed = named or (is_drawn and since <= self.release)
-            allowed &= str(event) not in selection.exclude
-            if event is Event.SMALL_FETCHES:
-                count = random.choice((0, 1, 1, 2, 3)) or int(named)
-                self.fetch_records = count if allowed else 0
-            elif event is Event.LATE_PARTITIONS:
-                lateness = random.choices(_LATE_SECONDS, k=LATE_PARTITIONS_MAX)
-                self.lateness = lateness if allowed else self.lateness
+
+        self._draw(number)
+        for event, occasion in selection.named_events().items():
+            if occasion is None:
+                self._include(event)
             else:
-                turns = _TURNS if since < 7 else _EARLIER_TURNS
-                turn = random.choice(turns) if random.random() < event.value[0] else int(named)
-                if self.release >= 7 and (seed - position) % ROUND == 0:
-                    turn = 1
-                if turn and allowed:
+                self._pin(event, occasion)
+        for event in Event:
+            if not selection.allows(event, self.release):
+                self._drop(event)
+        self.turns = {each: self.turns[each] for each in Event if each in self.turns}
+
+    def single_run(self, event: Event) -> str:
+        """Name the run that has only this event of the plan, such as ``expel@2``."""
+        if event is Event.LATE_PARTITIONS:
+            return f"{event}@{self.lateness.index(max(self.lateness)) + 1}"
+        return f"{event}@{1 if event in _ONE_OCCASION else self.turns.get(event, 1)}"
+
+    def _draw(self, number: int) -> None:
+        """Draw from all events. Released seeds depend on the order of the calls of ``random``."""
+        random = Random(number)
+        for position, event in enumerate(Event):
+            if event is Event.SMALL_FETCHES:
+                self.fetch_records = random.choice((0, 1, 1, 2, 3))
+            elif event is Event.LATE_PARTITIONS:
+                self.lateness = random.choices(_LATE_SECONDS, k=LATE_PARTITIONS_MAX)
+            else:
+                if random.random() < event.value[0]:
+                    turn = random.choice(_TURNS if event.since < 7 else _EARLIER_TURNS)
                     self.turns[event] = 1 if event in _AT_FIRST else turn
+                is_its_round = (number - position) % ROUND == 0
+                if is_its_round and self.release >= 7:
+                    self.turns[event] = 1
+
+    def _include(self, event: Event) -> None:
+        """Add an event unless it was drawn. Late partitions always are."""
+        if event is Event.SMALL_FETCHES:
+            self.fetch_records = self.fetch_records or 1
+        elif event is not Event.LATE_PARTITIONS:
+            self.turns.setdefault(event, 1)
+
+    def _pin(self, event: Event, occasion: int) -> None:
+        """Plan an event for an occasion, whatever was drawn."""
+        self._drop(event)
+        if event is Event.SMALL_FETCHES:
+            self.fetch_records = 1
+        elif event is Event.LATE_PARTITIONS:
+            self.lateness[occasion - 1] = max(_LATE_SECONDS)
+        else:
+            self.turns[event] = occasion
+
+    def _drop(self, event: Event) -> None:
+        if event is Event.SMALL_FETCHES:
+            self.fetch_records = 0
+        elif event is Event.LATE_PARTITIONS:
+            self.lateness = [0.0] * LATE_PARTITIONS_MAX
+        else:
+            self.turns.pop(event, None)
+
+
+def describe_omissions(seed: int, selection: Selection) -> str:
+    """Say which selected events a seed is too old for, or return "" if there are none."""
+    release = ChaosPlan(seed, selection).release
+    selected = filter(selection.allows, Event)
+    omitted = [str(each) for each in selected if not selection.allows(each, release)]
+    if not omitted:
+        return ""
+    return (
+        f"seeds of release 0.{release} omit {', '.join(omitted)}. "
+        f"Seeds from {RANDOM_SEEDS.start} to {RANDOM_SEEDS[-1]} have these too"
+    )
+
+
+def _split_seed(seed: int) -> tuple[int, int]:
+    """Return a seed's release, and its number among that release's seeds."""
+    for release in range(_FIRST_RELEASE + 1, _RELEASE + 1):
+        if seed in seeds_of(release):
+            return release, seed - seeds_of(release).start
+    return _FIRST_RELEASE, seed
+
+
+def _first_release_with(selection: Selection) -> int:
+    """Return the first release that understood a selection."""
+    if any(selection.named_events().values()):
+        return 8
+    if ALL in selection.events:
+        return 7
+    return _FIRST_RELEASE

@@ -28,6 +28,8 @@ class TopicHistory:
     def __init__(self, plan: ChaosPlan, note: Callable[[Event, object], None]) -> None:
         self._events = plan.turns.keys()
         self._note = note
+        self.occasions: set[Event] = set()
+        """The events that had an occasion."""
         self._started: set[str] = set()  # groups
         self._stopped: set[str] = set()
 
@@ -58,15 +60,20 @@ class TopicHistory:
         """Let a log that is still empty start above offset 0."""
         log = leader_log(broker, target)
         for event in (Event.OUT_OF_RANGE, Event.LOG_START):
-            if event in self._events and log is not None and log.log_end_offset == 0:
+            if log is not None and log.log_end_offset == 0 and self._due(event):
                 self._age(broker, target, event)
 
     def after_write(self, broker: "Broker", target: Target) -> None:
         """Put a transaction marker after a partition's records."""
-        if Event.OFFSET_GAPS in self._events and not (target.topic or "").startswith("__"):
+        if not (target.topic or "").startswith("__") and self._due(Event.OFFSET_GAPS):
             with suppress(KafkaError):  # the write has failed too
                 operations.append_marker(broker, target.topic or "", target.partition or 0)
                 self._note(Event.OFFSET_GAPS, f"topic {target.topic!r}")
+
+    def _due(self, event: Event) -> bool:
+        """Note an occasion for an event, and return whether the event is planned."""
+        self.occasions.add(event)
+        return event in self._events
 
     def _age(self, broker: "Broker", target: Target, event: Event) -> None:
         """Skip offsets, as compaction does, and delete all before them unless it is compacted."""
@@ -104,7 +111,7 @@ class TopicHistory:
         if (group := broker.groups.registry.find(name)) is None or name not in self._started:
             return
         self._stopped.add(name)
-        for (topic, index), value in group.offsets if Event.OUT_OF_RANGE in self._events else ():
+        for (topic, index), value in group.offsets if self._due(Event.OUT_OF_RANGE) else ():
             log = leader_log(broker, target := Target(None, topic, index))
             if log is None or log.config.compact or log.last_stable_offset < log.log_end_offset:
                 continue
@@ -116,5 +123,5 @@ class TopicHistory:
             if not outcome[name]:
                 self._note(Event.OFFSETS_EXPIRED, f"group {name!r}")
 
-        if Event.OFFSETS_EXPIRED in self._events:
+        if self._due(Event.OFFSETS_EXPIRED):
             broker.groups.delete_groups([name], done)

@@ -6,7 +6,7 @@
 import itertools
 import threading
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from random import Random
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
@@ -87,6 +87,9 @@ class ChaosOutcome(NamedTuple):
     lost: str = ""  # describes a record that was turned away and never stored
     is_final: bool = False  # its producer is no longer retrying
     ignored: str = ""  # shows that the application went on regardless
+    unacknowledged: str = ""  # describes a record that was stored, but whose retry was turned away
+    consequences: Mapping[str, str] = {}  # the first one of each kind, such as "duplicates"
+    occasions: Mapping[str, int] = {}  # how many each event had, whether or not it was planned
 
 
 class State(NamedTuple):

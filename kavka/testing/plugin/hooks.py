@@ -1,15 +1,18 @@
 """The pytest hooks for chaos and failure reports.
 
-They must be registered only once, so they are not in ``plugin.py``, which a project may load in
-addition to the package.
+They must be registered only once, so they are not in ``__init__.py``, which a project may load
+in addition to ``kavka.testing``. Every pytest session imports this module, so it imports the rest
+of Kavka only on demand.
 """
 
 import os
 import re
 import shlex
 import sys
+import threading
+from argparse import SUPPRESS
 from collections import Counter
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from contextlib import suppress
 from hashlib import sha256
 from random import Random
@@ -19,16 +22,18 @@ import pytest
 
 if TYPE_CHECKING:
     from kavka.testing.chaos.plan import Names, Selection
+    from kavka.testing.faults.fault_rules import ChaosOutcome
     from kavka.testing.fixtures.base import BrokerFixture
 
 _FIXTURES: Final = frozenset({"kavka", "kavka_session", "kavka_cluster", "kavka_cluster_session"})
 _RUN: Final = "_kavka_chaos_run"
 _MARKED: Final = "_kavka_chaos_marked"
 _SEED: Final = "_kavka_chaos_seed"
+_SWEPT: Final = "_kavka_chaos_swept"
+_THREAD_ERRORS: Final = "_kavka_thread_errors"
 _QUIET_TESTS_SHOWN: Final = 10  # without -v
-_SIGNATURE_LENGTH: Final = 120
 _SELECTORS: Final = {
-    "events": "Run chaos with exactly these events, or with 'all' let the seeds draw from all.",
+    "events": "Run chaos with exactly these events, such as stall or expel@2, or with 'all'.",
     "exclude": "Leave these events out of any chaos.",
     "clients": "Run chaos only for these client ids, in which * matches any text.",
     "exclude_clients": "Spare these client ids any chaos.",
@@ -51,6 +56,29 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the options for chaos."""
     group = parser.getgroup("kavka")
     group.addoption(
+        "--kavka-chaos-sweep",
+        action="store_true",
+        help="Run each test once for each event of a healthy Kafka, and name those that break it.",
+    )
+    group.addoption(
+        "--kavka-chaos-depth",
+        type=int,
+        metavar="N",
+        help="Sweep with each event at its first N occasions, instead of only the first.",
+    )
+    group.addoption(
+        "--kavka-chaos-timeout",
+        type=float,
+        metavar="SECONDS",
+        help="Stop a run of the sweep as a hang after this time.",
+    )
+    group.addoption("--kavka-sweep-folder", help=SUPPRESS)  # makes this process a run of a sweep
+    parser.addini(
+        "kavka_chaos_accept",
+        "Findings that do not fail a sweep, one per line: KIND[:TEXT] [EVENT,...] [TEST]",
+        type="linelist",
+    )
+    group.addoption(
         "--kavka-chaos",
         action="store_true",
         help="Run tests under rebalances, redeliveries and other events of a healthy Kafka.",
@@ -66,8 +94,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         group.addoption(option, action="append", metavar="NAME,...", help=text)
 
 
+@pytest.hookimpl(tryfirst=True)  # a run of a sweep changes the options of other plugins
 def pytest_configure(config: pytest.Config) -> None:
-    """Register the marker, and validate the options."""
+    """Register the marker, validate the options, and load the plugin of a sweep."""
     config.addinivalue_line(
         "markers",
         "kavka_chaos(enabled=True, seed=None, runs=1, events=(), exclude=(), clients=(), "
@@ -75,6 +104,21 @@ def pytest_configure(config: pytest.Config) -> None:
     )
     if _selectors(config):
         _selection(config, _ChaosOptions())
+    if _is_run_of_sweep(config):
+        config.pluginmanager.import_plugin("kavka.testing.plugin.sweep_run")
+    elif _is_sweep(config):
+        config.pluginmanager.import_plugin("kavka.testing.plugin.sweep")
+    elif config.getoption("kavka_chaos_timeout", None) is not None:
+        raise pytest.UsageError("Kavka: --kavka-chaos-timeout requires --kavka-chaos-sweep")
+
+
+def _is_sweep(config: pytest.Config) -> bool:
+    has_depth = config.getoption("kavka_chaos_depth", None) is not None
+    return has_depth or bool(config.getoption("kavka_chaos_sweep", False))
+
+
+def _is_run_of_sweep(config: pytest.Config) -> bool:
+    return bool(config.getoption("kavka_sweep_folder", None))
 
 
 def _selectors(config: pytest.Config) -> dict[str, str]:
@@ -103,7 +147,7 @@ def _chaos_options(config: pytest.Config, marker: Any = None) -> _ChaosOptions:
     """Combine a test's marker and the command line, which overrides its seed and runs."""
     seed, runs = (config.getoption(f"kavka_chaos_{name}", None) for name in ("seed", "runs"))
     if marker is None:
-        flag = bool(config.getoption("kavka_chaos", False))
+        flag = bool(config.getoption("kavka_chaos", False)) or _is_sweep(config)
         flag |= not _selectors(config).keys().isdisjoint(("events", "clients"))
         options = _ChaosOptions(flag or seed is not None or runs is not None)
     else:
@@ -114,7 +158,13 @@ def _chaos_options(config: pytest.Config, marker: Any = None) -> _ChaosOptions:
         options = options._replace(runs=runs)
     if not isinstance(options.enabled, bool) or options.runs < 1:
         raise pytest.UsageError("Kavka's chaos takes seed=N, runs=N of at least 1, or False")
-    return options
+    return options._replace(runs=1) if _is_sweep(config) else options
+
+
+def selection_of(item: pytest.Item) -> "Selection":
+    """Return the events and clients that a test's marker and the command line select."""
+    options = _chaos_options(item.config, item.get_closest_marker("kavka_chaos"))
+    return _selection(item.config, options)
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -126,7 +176,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         metafunc.parametrize(_RUN, range(runs), ids=[f"chaos{run + 1}" for run in range(runs)])
 
 
-def _brokers(item: pytest.Item) -> "list[BrokerFixture]":
+def brokers_of(item: pytest.Item) -> "list[BrokerFixture]":
     """Return the running brokers among a test's fixtures, including the user's own fixtures."""
     base = sys.modules.get("kavka.testing.fixtures.base")
     values = [*(getattr(item, "funcargs", None) or {}).values(), *_chaos_seeds(item)]
@@ -142,18 +192,65 @@ def _chaos_seeds(item: pytest.Item) -> "dict[BrokerFixture, int]":
 
 def start_chaos(item: pytest.Item, broker: "BrokerFixture") -> None:
     """Start chaos on a broker, if the test's marker or the command line asks for it."""
-    options = _chaos_options(item.config, item.get_closest_marker("kavka_chaos"))
-    if options.enabled and broker not in (seeds := _chaos_seeds(item)):
-        run = item.callspec.params.get(_RUN) if hasattr(item, "callspec") else None
-        if (seed := options.seed) is not None:
-            seed += run or 0
-        elif (seed := _earlier_seed(item)) is None and run is not None:
-            from kavka.testing.chaos.plan import RANDOM_SEEDS, ROUND
+    marker = item.get_closest_marker("kavka_chaos")
+    options = _chaos_options(item.config, marker)
+    seeds = _chaos_seeds(item)
+    if not options.enabled or broker in seeds:
+        return
+    selection = selection_of(item)._asdict()
+    must_fail_by_chaos = marker and item.get_closest_marker("xfail")
+    if _is_sweep(item.config) and not _is_run_of_sweep(item.config) and not must_fail_by_chaos:
+        setattr(item, _SWEPT, True)
+        return
+    if not seeds:
+        _watch_threads(item)
+    seed = next(iter(seeds.values()), _choose_seed(item, options))
+    seeds[broker] = broker.control.start_chaos(seed, **selection)
+    broker.control.mark_chaos()
 
-            seed = Random().choice(RANDOM_SEEDS[run % ROUND :: ROUND])
-        selection = _selection(item.config, options)._asdict()
-        seeds[broker] = broker.control.start_chaos(next(iter(seeds.values()), seed), **selection)
-        broker.control.mark_chaos()
+
+def is_swept(item: pytest.Item) -> bool:
+    """Return whether a test has used a broker, and has left its chaos to the sweep."""
+    return hasattr(item, _SWEPT)
+
+
+def _watch_threads(item: pytest.Item) -> None:
+    """Keep the exceptions that end threads: a test often sees only that nothing arrives."""
+    errors: list[BaseException] = []
+    previous = threading.excepthook
+
+    def keep(arguments: threading.ExceptHookArgs) -> None:
+        error = arguments.exc_value
+        is_clean_exit = isinstance(error, SystemExit) and not error.code
+        if error is not None and not is_clean_exit:
+            errors.append(error)
+        previous(arguments)
+
+    def restore() -> None:
+        setattr(item, _THREAD_ERRORS, [])  # their tracebacks would keep clients alive
+        if threading.excepthook is keep:
+            threading.excepthook = previous
+
+    setattr(item, _THREAD_ERRORS, errors)
+    threading.excepthook = keep
+    item.addfinalizer(restore)
+
+
+def thread_errors(item: pytest.Item) -> list[BaseException]:
+    """Return the exceptions that have ended threads since a running test's chaos began."""
+    return list(getattr(item, _THREAD_ERRORS, ()))
+
+
+def _choose_seed(item: pytest.Item, options: _ChaosOptions) -> int | None:
+    """Return the seed of a test's run, or None if any will do."""
+    from kavka.testing.chaos.plan import RANDOM_SEEDS, ROUND
+
+    run: int | None = item.callspec.params.get(_RUN) if hasattr(item, "callspec") else None
+    if options.seed is not None:
+        return options.seed + (run or 0)
+    if (seed := _earlier_seed(item)) is not None:
+        return seed
+    return None if run is None else Random().choice(RANDOM_SEEDS[run % ROUND :: ROUND])
 
 
 def _earlier_seed(item: pytest.Item) -> int | None:
@@ -177,28 +274,57 @@ def _cache_key(item: pytest.Item) -> str:
     return f"kavka/seeds/{sha256(ascii(item.nodeid).encode()).hexdigest()[:32]}"
 
 
-def _repeat_command(item: pytest.Item, seed: int) -> str:
-    config = item.config
+def address(item: pytest.Item) -> str:
+    """Return the argument with which pytest selects a single run of a test."""
     file, separator, name = item.nodeid.partition("::")
     with suppress(ValueError, AttributeError):  # on another drive, or before pytest 7
-        file = os.path.relpath(item.path, config.invocation_params.dir)
-    test = f"{file}{separator}{name}"
+        file = os.path.relpath(item.path, item.config.invocation_params.dir)
+    if not name.endswith(item.name):
+        name = name.rsplit("@", 1)[0]  # pytest-xdist has appended the test's group
+    if _has_runs(item):
+        run = f"chaos{vars(item)['callspec'].params[_RUN] + 1}"  # a single run has no such id
+        name = re.sub(rf"\[{run}\]$|(?<=\[){run}-|-{run}(?=[-\]])", "", name, count=1)
+    return f"{file}{separator}{name}"
+
+
+def _has_runs(item: pytest.Item) -> bool:
+    return hasattr(item, "callspec") and _RUN in item.callspec.params
+
+
+def command(item: pytest.Item, *options: str, events: Sequence[str] = ()) -> str:
+    """Return a command that runs a test with this session's selection, or with other events."""
+    selection = _selection(item.config, _ChaosOptions())
+    if events:
+        selection = selection._replace(events=tuple(events), exclude=())
+    return shlex.join(["pytest", address(item), *options, *selection.options("--kavka-chaos")])
+
+
+def _next_steps(item: pytest.Item, seed: int, fired: Sequence[str]) -> str:
+    """Return the commands that repeat a failed run, and that try its events one at a time."""
+    from kavka.testing.chaos.plan import ChaosPlan, Event
+
+    selection = selection_of(item)
+    if len(selection.events) == 1 and any(selection.named_events().values()):
+        return ""  # the run has a name, and its seed has no effect
     options = [f"--kavka-chaos-seed={seed}"]
-    if hasattr(item, "callspec") and _RUN in item.callspec.params:
-        run = f"chaos{item.callspec.params[_RUN] + 1}"  # a single run has no such id
-        test = re.sub(rf"\[{run}\]$|(?<=\[){run}-|-{run}(?=[-\]])", "", test, count=1)
+    if _has_runs(item):
         options.append("--kavka-chaos-runs=1")
-    options += _selection(config, _ChaosOptions()).options("--kavka-chaos")
-    return shlex.join(["pytest", test, *options])
+    text = f"\nRepeat this plan with {options[0]}\n  {command(item, *options)}"
+    if fired:
+        plan = ChaosPlan(seed, selection)
+        runs = [plan.single_run(each) for each in Event if str(each) in fired]
+        sweep = command(item, "--kavka-chaos-sweep", events=runs)
+        text += f"\nTo find the cause, try its events one at a time:\n  {sweep}"
+    return text
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_call(item: pytest.Item) -> None:
     """Start chaos on the brokers that do not come from ``kavka`` or ``kavka_cluster``."""
     marker = item.get_closest_marker("kavka_chaos")
-    if marker and _chaos_options(item.config, marker).enabled:
+    if marker and _chaos_options(item.config, marker).enabled and not _is_sweep(item.config):
         setattr(item, _MARKED, True)  # the summary names it even if it has no broker
-    for broker in _brokers(item):
+    for broker in brokers_of(item):
         start_chaos(item, broker)
 
 
@@ -207,68 +333,76 @@ def pytest_runtest_makereport(item: pytest.Item, call: Any) -> Generator[None, A
     """Add the brokers' state to a failed test's report, and count the events of chaos."""
     report = (yield).get_result()
     if report.when == "teardown":
-        for broker in _brokers(item):
+        for broker in brokers_of(item):
             with suppress(Exception):  # the broker may be out of reach
                 broker.control.mark_chaos()  # a session fixture's own chaos outlives the test
     if report.when == "teardown" or (report.when == "setup" and report.passed):
         return
     if _chaos_seeds(item) or hasattr(item, _MARKED):
         report.kavka_events = 0  # an attribute also reaches the main process of pytest-xdist
-    for broker in _brokers(item):
-        seed = _chaos_seeds(item).get(broker)
-        try:
-            if seed is not None:
-                _judge(report, call, broker)
-            text = broker.report() if report.failed else ""
-            if seed is not None:
-                report.kavka_events += len(broker.control.chaos().events)
-        except Exception as error:  # it would end the whole session
-            text = f"The broker's state is unavailable: {error!r}"
-        if report.failed:
-            if seed is not None:
-                _keep_seed(item, seed)
-                text += f"\nRepeat this plan with --kavka-chaos-seed={seed}"
-                text += f"\n  {_repeat_command(item, seed)}"
-            report.sections.append(("Kavka", text))
-        elif report.passed and seed is not None and seed == _earlier_seed(item):
-            _keep_seed(item, None)
+    for broker in brokers_of(item):
+        if broker in _chaos_seeds(item):
+            _report_chaos(item, call, report, broker)
+        elif report.failed:
+            report.sections.append(("Kavka", describe(broker)))
 
 
-def _judge(report: Any, call: Any, broker: "BrokerFixture") -> None:
-    """Correct the result of a test that has lost a record, and note the cause of a failure.
+def describe(broker: "BrokerFixture") -> str:
+    """Return a broker's report, or why there is none."""
+    try:
+        return broker.report()
+    except Exception as error:  # it would end the whole session
+        return f"The broker's state is unavailable: {error!r}"
+
+
+def outcome_of(broker: "BrokerFixture") -> "ChaosOutcome":
+    """Return the outcome of a broker's chaos, or an empty one if the broker is out of reach."""
+    from kavka.testing.faults.fault_rules import ChaosOutcome
+
+    try:
+        return broker.control.chaos_outcome()
+    except Exception:  # the test may have stopped or paused it
+        return ChaosOutcome()
+
+
+def _report_chaos(item: pytest.Item, call: Any, report: Any, broker: "BrokerFixture") -> None:
+    from kavka.testing.chaos.plan import describe_omissions
+
+    seed = _chaos_seeds(item)[broker]
+    outcome = outcome_of(broker)
+    is_expected = report.skipped or hasattr(report, "wasxfail")
+    if not is_expected and not _is_run_of_sweep(item.config):  # which is judged after its teardown
+        _judge(item, call, report, outcome)
+    with suppress(Exception):  # the broker may be out of reach
+        report.kavka_events += len(broker.control.chaos().events)
+    report.kavka_omissions = describe_omissions(seed, selection_of(item))
+    if report.failed:
+        _keep_seed(item, seed)
+        text = describe(broker) + _next_steps(item, seed, outcome.events)
+        report.sections.append(("Kavka", text))
+    elif report.passed and seed == _earlier_seed(item):
+        _keep_seed(item, None)
+
+
+def _judge(item: pytest.Item, call: Any, report: Any, outcome: "ChaosOutcome") -> None:
+    """Correct the result of a test that has lost a record, and note the problem of a failure.
 
     An application must not go on as if the record were stored, so its test is expected to fail.
     """
-    from kavka.testing.faults.fault_rules import ChaosOutcome
+    from kavka.testing.plugin import verdicts
 
-    if report.skipped or hasattr(report, "wasxfail"):
-        return
-    outcome, signature = ChaosOutcome(), ""
-    with suppress(Exception):  # the test may have stopped or paused a broker
-        outcome = broker.control.chaos_outcome()
-    events, lost, is_final, ignored = outcome
-    if ignored or (report.passed and is_final):
-        problem = f"{lost}, but {ignored or 'the test passed'}"
+    errors = [verdicts.error_of(call, report), *thread_errors(item)] if report.failed else []
+    if problem := verdicts.unnoticed_loss(outcome, errors):
         if report.passed:
-            report.outcome, report.longrepr = "failed", problem
+            report.outcome = "failed"
+            report.longrepr = problem
         report.sections.append(("Kavka: a lost record", f"{problem}. Check each write's result."))
-        signature = "a lost record that went unnoticed"
-    elif report.failed and lost:
-        report.outcome, report.wasxfail = "skipped", f"{lost}, and the application stopped"
+        report.kavka_problem = "a lost record that went unnoticed"
+    elif report.failed and (failed_write := outcome.lost or outcome.unacknowledged):
+        report.outcome = "skipped"
+        report.wasxfail = f"{failed_write}, and the application stopped"
     elif report.failed:
-        signature = _signature(call.excinfo)
-    report.kavka_run = re.sub(r"\bchaos\d+\b", "", report.nodeid), signature, list(events)
-
-
-def _signature(excinfo: Any) -> str:
-    """Describe an exception without the details that differ from seed to seed."""
-    if excinfo is None:
-        return "A failure"
-    if excinfo.errisinstance(AssertionError):
-        place = excinfo.traceback[-1]
-        return f"AssertionError at {os.path.basename(place.path)}:{place.lineno + 1}"
-    line = excinfo.exconly().partition("\n")[0].partition(". ")[0]
-    return re.sub(r"\b\d+\b", "N", line)[:_SIGNATURE_LENGTH]
+        report.kavka_problem = verdicts.signature(errors[0])
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -282,12 +416,16 @@ def pytest_runtest_teardown(item: pytest.Item) -> None:
 
 def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:
     """Count the events of chaos, name the tests in which none fired, and group the failures."""
+    if _is_sweep(config):
+        return
     counts: dict[str, int] = {}
+    omissions: set[str] = set()
     stats = terminalreporter.stats
     for reports in stats.values():
         for report in reports:
             if hasattr(report, "kavka_events"):  # each subtest reports the count so far
                 counts[report.nodeid] = max(report.kavka_events, counts.get(report.nodeid, 0))
+                omissions.add(getattr(report, "kavka_omissions", ""))
     write = terminalreporter.write_line
     if counts:
         total, tests = sum(counts.values()), len(counts)
@@ -298,31 +436,8 @@ def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> Non
         write(f"Kavka chaos: no event fired in {len(quiet)} of them, such as:")
         for test in quiet if config.option.verbose > 0 else quiet[:_QUIET_TESTS_SHOWN]:
             write(f"  {test}")
-    reports = [each for kind in ("passed", "failed") for each in stats.get(kind, ())]
-    failures = _group_failures([each.kavka_run for each in reports if hasattr(each, "kavka_run")])
-    for problem, events in sorted(failures.items(), key=lambda each: -each[1].total()):
-        write(f"Kavka chaos: {events.total()} failed with {problem}")
-        for event, count in events.most_common():
-            write(f"  {count} after {event}" if event else f"  {count} before any event")
-        if names := ",".join(filter(None, events)):
-            write(f"  To see past these, add --kavka-chaos-exclude={names}")
-
-
-def _group_failures(runs: list[tuple[str, str, list[str]]]) -> dict[str, Counter[str]]:
-    """Count the failures by problem and event, given each run's test, problem and events.
-
-    Harmless events also fire between a cause and its failure. So blame the event after which this
-    test most often fails in this way, and among equals the latest.
-    """
-    fired = Counter((test, each) for test, _, events in runs for each in events)
-    failed = Counter((test, problem, each) for test, problem, events in runs for each in events)
-    failures: dict[str, Counter[str]] = {}
-    for test, problem, events in runs:
-        if problem:
-            shares = {
-                each: failed[test, problem, each] / (fired[test, each] + 1) for each in events
-            }
-            failures.setdefault(problem, Counter())[
-                max(shares, key=shares.__getitem__, default="")
-            ] += 1
-    return failures
+    for text in sorted(omissions - {""}):
+        write(f"Kavka chaos: {text}")
+    failed = [each for each in stats.get("failed", ()) if hasattr(each, "kavka_problem")]
+    for problem, count in Counter(each.kavka_problem for each in failed).most_common():
+        write(f"Kavka chaos: {count} failed with {problem}")

@@ -1,0 +1,112 @@
+"""The process in which a sweep runs a test, and the two files through which they talk.
+
+Each run has a process of its own. A failed test leaves consumers and threads behind, which would
+fail the next run too. And only a process can be stopped while it hangs inside a client's C code.
+"""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Final, NamedTuple
+
+import pytest
+
+from kavka.runtime import platform
+from kavka.testing.plugin.verdicts import CRASH, HANG, Verdict
+
+JOB_FILE: Final = "job.json"
+RESULT_FILE: Final = "result.json"
+EXIT_SECONDS: Final = 5.0  # for a run to clean up once it has its result
+_START_SECONDS: Final = 120.0  # for pytest to start and to import the test
+_OUTPUT_BYTES: Final = 20_000
+
+
+class Job(NamedTuple):
+    """What a process has to run."""
+
+    test: str
+    run: str | None  # such as "expel@2"; None only counts the occasions
+    seconds: float  # the time limit
+    worker: Mapping[str, Any] | None  # the identity of the pytest-xdist worker that asks for it
+    threads_must_survive: bool = False  # even if the test passes
+
+
+class Result(NamedTuple):
+    """What has happened in a run."""
+
+    verdict: Verdict | None
+    report: str  # the traceback, the captured output and the broker's state
+    needs_sweep: bool = True  # to be repeated: an ordinary session would hang, end or pass
+    has_fired: bool = True
+    occasions: Mapping[str, int] = {}
+    seconds: float = 0.0
+    has_thread_errors: bool = False
+
+
+class Launcher:
+    """A starter of pytest processes with this session's options and original environment."""
+
+    def __init__(self, config: pytest.Config) -> None:
+        self._directory = config.invocation_params.dir
+        self._environment = dict(os.environ)
+        self._arguments = list(map(str, config.invocation_params.args))
+        if getattr(config.option, "cov_source", None):  # pytest-cov would erase this session's data
+            self._arguments.insert(0, "--no-cov")
+        # Unlike `pytest`, `python -m pytest` imports from the current directory.
+        self._flags = [] if {"", str(self._directory)} & set(sys.path) else ["-P"]
+
+    def run(self, job: Job) -> Result:
+        """Run a job in a new process."""
+        with TemporaryDirectory(prefix="kavka-", ignore_cleanup_errors=True) as name:
+            folder = Path(name)
+            (folder / JOB_FILE).write_text(json.dumps(job._asdict(), default=str))
+            (folder / RESULT_FILE).touch()
+            options = [f"--kavka-sweep-folder={folder}"]
+            status = self._call(options, folder / "output", job.seconds + _START_SECONDS)
+            if text := (folder / RESULT_FILE).read_text():
+                verdict, *rest = json.loads(text)
+                return Result(verdict and Verdict(*verdict), *rest)
+            output = (folder / "output").read_bytes()[-_OUTPUT_BYTES:].decode(errors="replace")
+        if status is None:
+            symptom = "The process stopped responding"
+            return Result(Verdict(HANG, symptom, symptom), output)
+        symptom = f"The process ended with status {status} before the test did"
+        return Result(Verdict(CRASH, symptom, symptom), output)
+
+    def _call(self, options: Sequence[str], output: Path, seconds: float) -> int | None:
+        """Run pytest, and return its exit status, or None if it had to be stopped."""
+        with output.open("wb") as file:
+            process = subprocess.Popen(
+                [sys.executable, *self._flags, "-m", "pytest", *options, *self._arguments],
+                cwd=self._directory,
+                env=self._environment,
+                stdin=subprocess.DEVNULL,
+                stdout=file,
+                stderr=file,
+                start_new_session=True,
+            )
+        try:
+            return process.wait(seconds)
+        except subprocess.TimeoutExpired:
+            return None
+        finally:
+            _stop(process)
+
+
+def _stop(process: "subprocess.Popen[bytes]") -> None:
+    """End a run, and the processes that its test has left behind."""
+    if platform.WINDOWS:
+        process.kill()
+    else:
+        process.send_signal(signal.SIGINT)  # lets the fixtures clean up, if it is still running
+        with suppress(subprocess.TimeoutExpired):
+            process.wait(EXIT_SECONDS)
+        with suppress(ProcessLookupError, PermissionError):  # none is left
+            os.killpg(process.pid, signal.SIGKILL)
+    process.wait()

@@ -1,0 +1,173 @@
+"""The pytest plugin inside a process that makes one run of a sweep."""
+
+import faulthandler
+import json
+import os
+import signal
+import sys
+import threading
+import traceback
+from collections import Counter
+from collections.abc import Generator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from kavka.runtime.clock import real_monotonic
+from kavka.testing.chaos.plan import Event
+from kavka.testing.faults.fault_rules import ChaosOutcome
+from kavka.testing.plugin import hooks, verdicts
+from kavka.testing.plugin.sweep_process import EXIT_SECONDS, JOB_FILE, RESULT_FILE, Job, Result
+
+_STDERR: Final = 2
+_FRAMES_SHOWN: Final = 12
+_OVERRIDES: Final = {
+    # A run is one test in one process, with nobody at its terminal.
+    "dist": "no",
+    "numprocesses": 0,
+    "lf": False,
+    "stepwise": False,
+    "stepwise_skip": False,
+    "stepwise_reset": False,
+    "reruns": 0,
+    "usepdb": False,
+    "trace": False,
+    # These files belong to the sweep's own session.
+    "cacheclear": False,
+    "xmlpath": None,
+    "htmlpath": None,
+    "report_log": None,
+    "allure_report_dir": None,
+    "log_file": os.devnull,
+}
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Turn the sweep's command line into that of one run."""
+    folder = Path(config.option.kavka_sweep_folder)
+    job = Job(**json.loads((folder / JOB_FILE).read_text()))
+    config.args[:] = [job.test]
+    vars(config.option).update(_OVERRIDES, basetemp=str(folder / "tmp"))
+    if job.run is None:
+        config.option.kavka_chaos_exclude = list(map(str, Event))
+    else:
+        config.option.kavka_chaos_events = [job.run]
+    config.pluginmanager.register(_Run(job, folder / RESULT_FILE))
+
+
+class _Run:
+    """An observer of the test that writes its result, at its end or at the time limit."""
+
+    def __init__(self, job: Job, result: Path) -> None:
+        self._job = job
+        self._file = result.open("w")  # now, because the test may patch the file system
+        self._lock = threading.Lock()  # of the file
+        self._outcomes: list[ChaosOutcome] = []
+        self._errors: list[BaseException] = []
+        self._thread_errors: list[BaseException] = []
+        self._report: list[str] = []
+        self._has_other_values = False
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_collection(self, session: pytest.Session) -> None:
+        """Stand in for the sweep's session, without touching what it remembers for ``--lf``."""
+        config = session.config
+        if last_failed := config.pluginmanager.get_plugin("lfplugin"):
+            config.pluginmanager.unregister(last_failed)
+        if self._job.worker is not None:  # fixtures name their databases and ports after it
+            vars(config).update(workerinput=self._job.worker, workeroutput={})
+
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_timeout_set_timer(self) -> bool:
+        """Turn pytest-timeout off. Its limit leaves no time for the delays of an event."""
+        return True
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, Any, None]:
+        """Run the test under the time limit."""
+        watchdog = threading.Timer(self._job.seconds, self._give_up, [item])
+        watchdog.daemon = True
+        watchdog.start()
+        start = real_monotonic()
+        was_interrupted = (yield).excinfo is not None
+        watchdog.cancel()
+        if not was_interrupted:
+            self._write_result(real_monotonic() - start, needs_sweep=not self._errors)
+
+    def pytest_assertrepr_compare(self, op: str, left: object, right: object) -> None:
+        """Note whether duplicates can explain the comparison that fails the test."""
+        if op in ("==", ">=") and not self._errors:
+            with suppress(Exception):  # the values are the user's, and may refuse a comparison
+                self._has_other_values = verdicts.differ_beyond_duplicates(left, right)
+
+    @pytest.hookimpl(hookwrapper=True, tryfirst=True)
+    def pytest_runtest_makereport(self, item: pytest.Item, call: Any) -> Generator[None, Any, None]:
+        """Keep the failures, and what the brokers have seen before the teardown resets them."""
+        report = (yield).get_result()
+        if report.when == "call" or (report.when == "setup" and report.failed):
+            self._observe(item)
+        if report.failed:
+            self._errors.append(verdicts.error_of(call, report))
+            self._report.append(report.longreprtext)
+            self._report += [f"--- {title} ---\n{text}" for title, text in report.sections]
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_unconfigure(self) -> Generator[None, Any, None]:
+        """Exit even if the test has left a thread running."""
+        yield
+        self._file.close()
+        _exit_soon()
+
+    def _observe(self, item: pytest.Item) -> None:
+        outcomes = map(hooks.outcome_of, hooks.brokers_of(item))
+        self._outcomes = [each for each in outcomes if any(each)] or self._outcomes
+        self._thread_errors = hooks.thread_errors(item) or self._thread_errors
+
+    def _give_up(self, item: pytest.Item) -> None:
+        """Report where the test hangs, and interrupt it so that its fixtures can clean up."""
+        main_thread = threading.main_thread().ident or 0
+        frame = sys._current_frames()[main_thread]
+        place = verdicts.place(reversed(list(traceback.walk_stack(frame))))
+        text = f"Still running after {self._job.seconds:.0f} s{place}"
+        self._errors.append(verdicts.OverdueError(text))
+        self._report += [text, "".join(traceback.format_stack(frame, _FRAMES_SHOWN))]
+        self._report += map(hooks.describe, hooks.brokers_of(item))
+        self._observe(item)
+        self._write_result(self._job.seconds, needs_sweep=True)
+        _exit_soon()
+        os.kill(os.getpid(), signal.SIGINT)
+
+    def _write_result(self, seconds: float, needs_sweep: bool) -> None:
+        errors = list(self._errors)
+        if errors or self._job.threads_must_survive:
+            errors += self._thread_errors
+        outcome = max(self._outcomes, key=_significance, default=ChaosOutcome())
+        occasions: Counter[str] = Counter()
+        for each in self._outcomes:
+            occasions |= Counter(each.occasions)
+        tracebacks = ["".join(traceback.format_exception(each)) for each in self._thread_errors]
+        result = Result(
+            verdicts.judge(outcome, errors, self._has_other_values),
+            "\n".join(tracebacks + self._report),
+            needs_sweep,
+            has_fired=bool(outcome.events) or not self._outcomes,  # a stopped broker cannot tell
+            occasions=occasions,
+            seconds=seconds,
+            has_thread_errors=bool(self._thread_errors),
+        )
+        with self._lock:
+            if not self._file.closed:
+                self._file.write(json.dumps(result))
+                self._file.close()
+
+
+def _significance(outcome: ChaosOutcome) -> tuple[bool, ...]:
+    """Rank the outcomes of a test that has several brokers."""
+    return tuple(map(bool, (outcome.ignored, outcome.lost, outcome.consequences, outcome.events)))
+
+
+def _exit_soon() -> None:
+    """End the process after a while, with a timer that does not need the interpreter."""
+    faulthandler.dump_traceback_later(EXIT_SECONDS, exit=True, file=_STDERR)
