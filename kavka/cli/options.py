@@ -10,7 +10,6 @@ import click
 from kavka.cli.script_mode import is_script
 from kavka.config.option import ConfigError
 from kavka.config.text_files import TextError, read_secret
-from kavka.runtime import times
 
 JSON: Final = click.option("--json", "as_json", is_flag=True, help="Print the output as JSON.")
 
@@ -67,20 +66,6 @@ def parse_pairs(texts: tuple[str, ...], option: str) -> dict[str, str]:
             raise click.UsageError(f"--{option} {text} must have the form NAME=VALUE")
         pairs[name.strip()] = value
     return pairs
-
-
-def parse_time(text: str | None) -> int | None:
-    """Parse a time argument into milliseconds since the epoch.
-
-    The argument is either a number of milliseconds or an ISO 8601 time. A time without a time zone
-    is taken as UTC.
-    """
-    if text is None:
-        return None
-    try:
-        return times.parse_time(text)
-    except ValueError:
-        raise click.UsageError(f"Invalid time {text}: use the format 2020-09-13T12:26:40") from None
 
 
 def read_password(path: str | PathLike[str]) -> str:

@@ -28,11 +28,15 @@ _ISO_DURATION: Final = r"""(?ix)
 """
 
 
-def parse_time(text: str) -> int:
-    """Parse milliseconds since the epoch, or an ISO 8601 time. Raises ValueError."""
+def parse_time(text: str, now_ms: int) -> int:
+    """Parse epoch milliseconds, an ISO 8601 time, or an age such as ``1h``. Raises ValueError."""
     if text.isdecimal():
         return int(text)
-    return parse_iso_time(text)
+    try:
+        age = parse_duration(text)
+    except ValueError:
+        return parse_iso_time(text)
+    return max(now_ms - age, 0)  # negative timestamps have special meanings in requests
 
 
 def parse_iso_time(text: str) -> int:

@@ -1,6 +1,7 @@
 """Message pages: search by time, offset, key or content; view; produce; and live tail."""
 
 import asyncio
+from time import time_ns
 from typing import Annotated, Final, Literal, NamedTuple, TypeVar
 
 import msgspec
@@ -164,7 +165,7 @@ def _number(text: str, name: str) -> int | None:
 
 
 def parse_time(text: str, name: str) -> int | None:
-    """Convert an ISO 8601 time or a Unix timestamp in ms to a Unix timestamp in ms.
+    """Convert an ISO 8601 time, an age such as ``1h``, or digits to a Unix timestamp in ms.
 
     A time without a zone is in UTC. Returns None for empty text. For invalid text, raises a Problem
     that names the form field ``name``.
@@ -175,7 +176,7 @@ def parse_time(text: str, name: str) -> int | None:
     try:
         if len(text) > _DIGITS_MAX:  # as a number, it would not fit into a timestamp
             return times.parse_iso_time(text)
-        return times.parse_time(text)
+        return times.parse_time(text, time_ns() // 1_000_000)
     except ValueError:
         message = tr("Invalid time %(value)s. Use the format 2026-03-01 12:00", value=repr(text))
         raise Problem(400, "INVALID_REQUEST", message, name) from None

@@ -5,9 +5,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kavka.cli.options import JSON, parse_time, reject_options
+from kavka.cli.options import JSON, reject_options
 from kavka.cli.output import format_time, print_json, print_table, sanitize
 from kavka.cli.rest.console_client import ConsoleClient, console_options, report_missing
+from kavka.cli.time_options import TIME_FORMS, explain_time, parse_time
 from kavka.config.option import ConfigError
 
 if TYPE_CHECKING:
@@ -24,12 +25,12 @@ def audit() -> None:
 @click.option(
     "--since",
     metavar="TIME",
-    help="Show entries at or after this time: 2020-09-13T12:26:40 (UTC) or epoch milliseconds.",
+    help=f"Show entries at or after this time: {TIME_FORMS}.",
 )
 @click.option(
     "--until",
     metavar="TIME",
-    help="Show entries at or before this time: 2020-09-13T12:26:40 (UTC) or epoch milliseconds.",
+    help=f"Show entries at or before this time: {TIME_FORMS}.",
 )
 @click.option("--user", metavar="TEXT", help="Show only entries whose user name contains TEXT.")
 @click.option(
@@ -49,7 +50,11 @@ def list_(
     """List audit log entries of all running brokers, newest first."""
     from kavka.management.api.audit import AuditEntries
 
-    query = {"from": parse_time(since), "to": parse_time(until), **filters}
+    since_ms = parse_time(since)
+    until_ms = parse_time(until)
+    explain_time("--since", since, since_ms)
+    explain_time("--until", until, until_ms)
+    query = {"from": since_ms, "to": until_ms, **filters}
     page = console.get("/audit", AuditEntries, query)
     if as_json:
         print_json(page)

@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import click
 
 from kavka.cli.connection import COMMAND_CONFIG_ENV, ConnectionOptions
-from kavka.cli.options import JSON, grouped_options, parse_time, reject_options
+from kavka.cli.options import JSON, grouped_options, reject_options
 from kavka.cli.output import ProgressLine, json_line, print_json, print_table, sanitize
 from kavka.cli.signals import run_until_stopped, stop_event
+from kavka.cli.time_options import TIME_FORMS, explain_time, parse_time
 
 if TYPE_CHECKING:
     from kavka.client.copy.copier import Copier, Options
@@ -93,9 +94,8 @@ class Restore(NamedTuple):
 @click.option(
     "--until",
     metavar="TIME",
-    help="End each partition before its first record at or after this time, such as "
-    "2020-09-13T12:26:40. The default time zone is UTC. A restore takes groups and configs from "
-    "the last snapshot before it.",
+    help=f"End each partition before its first record at or after this time: {TIME_FORMS}. "
+    "A restore takes groups and configs from the last snapshot before it.",
 )
 @click.option(
     "--snapshot",
@@ -204,6 +204,7 @@ def copy(
         is_exact=restore.exact,
         fails_on_loss=selection.fail_on_loss,
     )
+    explain_time("--until", selection.until, until_ms)
     try:
         report = asyncio.run(_run(sides, restore, options, follow=follow, as_json=as_json))
     except (*FAILURES, MalformedFrame, OSError, TooSlow) as error:

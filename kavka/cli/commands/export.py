@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kavka.cli.options import JSON, parse_time, reject_options, select_action
+from kavka.cli.options import JSON, reject_options, select_action
 from kavka.cli.output import print_json, sanitize
 from kavka.cli.records.record_options import KEY_DESERIALIZER, VALUE_DESERIALIZER
 from kavka.cli.rest.console_client import (
@@ -18,6 +18,7 @@ from kavka.cli.rest.console_client import (
     save_download,
 )
 from kavka.cli.rest.console_tasks import task_path, wait_for_task
+from kavka.cli.time_options import TIME_FORMS, explain_time, parse_time
 
 if TYPE_CHECKING:
     from kavka.management.api.tasks import TaskInfo
@@ -47,12 +48,12 @@ if TYPE_CHECKING:
 @click.option(
     "--since",
     metavar="TIME",
-    help="Export records at or after this time: 2020-09-13T12:26:40 (UTC) or epoch milliseconds.",
+    help=f"Export records at or after this time: {TIME_FORMS}.",
 )
 @click.option(
     "--until",
     metavar="TIME",
-    help="Export records at or before this time: 2020-09-13T12:26:40 (UTC) or epoch milliseconds.",
+    help=f"Export records at or before this time: {TIME_FORMS}.",
 )
 @click.option(
     "--committed",
@@ -101,6 +102,10 @@ def export(
         chosen = {"format": form, "partition": partitions, "since": since, "until": until}
         decoders = {"key-deserializer": key_deserializer, "value-deserializer": value_deserializer}
         reject_options("task", {**chosen, **decoders, "committed": committed})
+    since_ms = parse_time(since)
+    until_ms = parse_time(until)
+    explain_time("--since", since, since_ms)
+    explain_time("--until", until, until_ms)
     optional = {
         "format": form,
         "key_deserializer": key_deserializer,
@@ -109,8 +114,8 @@ def export(
     body = {
         "topic": topic,
         "partitions": partitions or None,
-        "from": parse_time(since),
-        "to": parse_time(until),
+        "from": since_ms,
+        "to": until_ms,
         "committed": committed,
         **{name: value for name, value in optional.items() if value is not None},
     }

@@ -8,6 +8,7 @@ import click
 
 from kavka.cli.output import column_width, format_row, sanitize
 from kavka.cli.script_mode import error_text, is_script, item_exit_code
+from kavka.cli.time_options import explain_time, now_ms
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime import times
 
@@ -20,6 +21,7 @@ _SCENARIOS: Final = (
     "--to-offset, --shift-by, --to-datetime, --by-duration, --to-earliest, --to-latest, "
     "--to-current, --from-file, --from-group"
 )
+_DURATION_MS_MAX: Final = 2**62  # the resulting timestamp must fit into 64 bits
 # Kafka quotes a CSV value with more than 24 characters, a backslash, or any character up to ``,``.
 _UNQUOTED: Final = re.compile(r"[^\x00-,\\]{0,24}")
 
@@ -52,8 +54,8 @@ def parse(
         raise click.UsageError("One of the reset scopes should be defined: --all-topics, --topic.")
     if topics and all_topics:
         raise click.UsageError('Option "--topic" can\'t be used with option "--all-topics"')
-    strategy, value = _strategy(scenario, argument)
     named = _topics(topics) if topics else None
+    strategy, value = _strategy(scenario, argument)
     return ResetOptions(strategy, value, file, source, named, execute, export)
 
 
@@ -96,22 +98,30 @@ def _strategy(scenario: str, argument: object) -> "tuple[ResetStrategy | None, i
 
 def _milliseconds(text: str) -> int:
     try:
-        if "T" not in text:
-            raise ValueError
-        return times.parse_time(text)
+        if "T" in text:  # Kafka's form
+            return times.parse_iso_time(text)
+        time_ms = max(now_ms() - times.parse_duration(text), 0)
     except ValueError:
         raise click.UsageError(
-            f"--to-datetime {text} must have the form 2020-09-13T12:26:40.000"
+            f"--to-datetime {text} must have the form 2020-09-13T12:26:40.000, or be an age such "
+            f"as 1h, in {times.DURATION_UNITS}"
         ) from None
+    explain_time("--to-datetime", text, time_ms)
+    return time_ms
 
 
 def _duration(text: str) -> int:
+    parse_duration = times.parse_duration if text[:1].isdecimal() else times.parse_iso_duration
     try:
-        return times.parse_iso_duration(text.strip())
+        milliseconds = parse_duration(text.strip())
     except ValueError:
         raise click.UsageError(
-            f"--by-duration {text} must have the form PnDTnHnMnS, as in PT1H30M"
+            f"--by-duration {text} must have the form PnDTnHnMnS, as in PT1H30M, or be a number "
+            f"with {times.DURATION_UNITS}"
         ) from None
+    if abs(milliseconds) > _DURATION_MS_MAX:
+        raise click.UsageError(f"--by-duration {text} is out of range")
+    return milliseconds
 
 
 def _topics(texts: Sequence[str]) -> dict[str, list[int] | None]:

@@ -136,12 +136,12 @@ class _ResetMode(NamedTuple):
     "--to-datetime",
     metavar="TIME",
     help="Reset offsets to the first record at or after this time, such as "
-    "2020-09-13T12:26:40.000. The default time zone is UTC.",
+    "2020-09-13T12:26:40.000, or 1h for an hour ago. The default time zone is UTC.",
 )
 @click.option(
     "--by-duration",
     metavar="PnDTnHnMnS",
-    help="Reset offsets to this long before now, such as PT1H30M.",
+    help="Reset offsets to this long before now, such as PT1H30M or 90min.",
 )
 @click.option("--from-file", metavar="FILE", help="Reset offsets to the values in this CSV file.")
 @click.option("--from-group", metavar="GROUP", help="Reset offsets to those of this other group.")

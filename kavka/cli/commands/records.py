@@ -5,13 +5,14 @@
 
 import re
 from collections.abc import AsyncIterator, Mapping
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
 from kavka.cli.commands.records_delete import delete
 from kavka.cli.connection import ConnectionOptions, connection_options
-from kavka.cli.options import JSON, grouped_options, parse_time
+from kavka.cli.options import JSON, grouped_options
 from kavka.cli.output import ProgressLine, format_time, print_json, sanitize, sanitize_bytes
 from kavka.cli.records.record_options import (
     KEY_DESERIALIZER,
@@ -20,6 +21,9 @@ from kavka.cli.records.record_options import (
     chosen_decoder,
 )
 from kavka.cli.rest.registry_options import REGISTRY_URL
+from kavka.cli.script_mode import is_script
+from kavka.cli.time_options import TIME_FORMS, explain_time, now_ms, parse_time
+from kavka.runtime import times
 
 if TYPE_CHECKING:
     from kavka.client.connection import ClusterClient
@@ -84,8 +88,8 @@ def records() -> None:
     show_default=True,
     metavar="TIME",
     help="Offset to look up: latest, earliest, max-timestamp, earliest-local, latest-tiered, "
-    "earliest-pending-upload, or epoch milliseconds for the first offset at or after that "
-    "time.",
+    "earliest-pending-upload, or the first offset at or after a time: "
+    f"{TIME_FORMS}.",
 )
 @click.option("--exclude-internal-topics", is_flag=True, help="Exclude internal topics.")
 @JSON
@@ -106,18 +110,30 @@ def offsets(
     """
     if topic_partitions is not None and (topic is not None or partitions is not None):
         raise click.UsageError("--topic-partitions cannot be used with --topic or --partitions")
-    try:
-        timestamp = _TIMES[time] if time in _TIMES else int(time)
-    except ValueError:
-        raise click.UsageError(
-            f"Malformed time argument {time}. Please use {', '.join(_TIMES)}, or epoch milliseconds"
-        ) from None
+    timestamp = _timestamp(time)
     if not min(_TIMES.values()) <= timestamp <= _INT64_MAX:
         raise click.UsageError(f"The time {time} is out of range")
     rules = _rules(topic_partitions) if topic_partitions is not None else _rule(topic, partitions)
+    if timestamp >= 0 and not is_script():
+        # With Kafka's own form of the argument, the output stays that of Kafka's tool.
+        explain_time("--time", time, timestamp, only_if_doubtful=time.isdecimal())
     return connection.run(
         lambda cluster: _offsets(cluster, rules, timestamp, exclude_internal_topics, as_json)
     )
+
+
+def _timestamp(text: str) -> int:
+    """Return the ListOffsets timestamp for ``--time``. Negative ones stand for the named times."""
+    if text in _TIMES:
+        return _TIMES[text]
+    with suppress(ValueError):
+        return int(text)
+    try:
+        return max(times.parse_time(text, now_ms()), 0)
+    except ValueError:
+        raise click.UsageError(
+            f"Malformed time argument {text}. Please use {', '.join(_TIMES)}, {TIME_FORMS}"
+        ) from None
 
 
 _Rule = tuple[re.Pattern[str], "range | set[int] | None"]
@@ -247,12 +263,12 @@ class _Conditions(NamedTuple):
 @click.option(
     "--since",
     metavar="TIME",
-    help="Match records at or after this time: 2020-09-13T12:26:40 (UTC) or epoch milliseconds.",
+    help=f"Match records at or after this time: {TIME_FORMS}.",
 )
 @click.option(
     "--until",
     metavar="TIME",
-    help="Match records at or before this time: 2020-09-13T12:26:40 (UTC) or epoch milliseconds.",
+    help=f"Match records at or before this time: {TIME_FORMS}.",
 )
 @click.option("--key", metavar="TEXT", help="Match records with exactly this key.")
 @click.option(
@@ -332,6 +348,8 @@ def find(
         committed=committed,
         limit=limit,
     )
+    explain_time("--since", within.since, query.since)
+    explain_time("--until", within.until, query.until)
     return connection.run(lambda cluster: _find(cluster, query, as_json))
 
 

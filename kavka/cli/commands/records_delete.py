@@ -5,8 +5,9 @@ from typing import TYPE_CHECKING
 import click
 
 from kavka.cli.connection import ConnectionOptions, connection_options
-from kavka.cli.options import parse_time, reject_options
+from kavka.cli.options import reject_options
 from kavka.cli.script_mode import error_text, item_exit_code
+from kavka.cli.time_options import TIME_FORMS, explain_time, parse_time
 
 if TYPE_CHECKING:
     from kavka.client.connection import ClusterClient
@@ -30,8 +31,7 @@ if TYPE_CHECKING:
 @click.option(
     "--before-time",
     metavar="TIME",
-    help="Delete up to the first record at or after this time, such as 2020-09-13T12:26:40. The "
-    "default time zone is UTC.",
+    help=f"Delete up to the first record at or after this time: {TIME_FORMS}.",
 )
 @click.option(
     "--execute", is_flag=True, help="Delete from --topic. Without this, only a preview is shown."
@@ -64,6 +64,7 @@ def delete(
     from kavka.client.admin.purge import offsets_to_free_space, purge_topic
 
     time_ms = parse_time(before_time)
+    explain_time("--before-time", before_time, time_ms)
     results = connection.run(
         lambda cluster: purge_topic(
             cluster,

@@ -295,7 +295,8 @@ async def _target_offsets(
         case "time":
             return await _offsets_for_time(cluster, tps, target.value)
         case "duration":
-            return await _offsets_for_time(cluster, tps, time.time_ns() // 1_000_000 - target.value)
+            timestamp = time.time_ns() // 1_000_000 - target.value
+            return await _offsets_for_time(cluster, tps, max(timestamp, 0))
         case "current":
             others = [tp for tp in tps if tp not in committed]
             ends = await _offsets_for_time(cluster, others, LATEST)
