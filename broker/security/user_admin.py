@@ -172,11 +172,7 @@ def _check(change: CredentialChange) -> None:
     if change.mechanism_code not in _BY_CODE:
         raise KafkaError(ErrorCode.UNSUPPORTED_SASL_MECHANISM, "Unknown SCRAM mechanism")
     if change.upsertion is not None:
-        iterations = change.upsertion.iterations
-        if iterations < scram.ITERATIONS_MIN:
-            raise KafkaError(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Too few iterations")
-        if iterations > scram.ITERATIONS_MAX:
-            raise KafkaError(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Too many iterations")
+        scram.check_iterations(change.upsertion.iterations)
 
 
 def _credential(

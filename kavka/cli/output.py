@@ -9,11 +9,14 @@ import os
 import re
 import sys
 from binascii import b2a_base64
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import Final
 
 import click
+
+from kavka.cli.script_mode import is_script
 
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]")
 _CONTROL_BUT_LAYOUT: Final = re.compile(r"(?![\t\n])" + _CONTROL.pattern)
@@ -122,6 +125,21 @@ class ProgressLine:
             sys.stderr.write(f"\r{' ' * self._length}\r")
             sys.stderr.flush()
             self._length = 0
+
+
+@contextmanager
+def listed_on_failure(title: str) -> Iterator[list[str]]:
+    """Yield a list for the changes that a block has made, and print it if the block then fails.
+
+    This is for changes that brokers cannot validate in advance. Kafka's scripts print no list.
+    """
+    changes: list[str] = []
+    try:
+        yield changes
+    except BaseException:
+        if changes and not is_script():
+            click.echo("\n  ".join([f"{title}:", *map(sanitize, changes)]), err=True)
+        raise
 
 
 def ignore_broken_pipe(command: Callable[[], int]) -> int:

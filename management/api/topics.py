@@ -293,6 +293,9 @@ async def update(call: Call, body: TopicUpdate, *, dry_run: bool = False) -> Res
     # Check before altering the configs, so that a rejected topic stays unchanged.
     if body.partitions is not None:
         errors |= await internal_topic_errors(call.cluster, body.topics, Action.ADD_PARTITIONS)
+        if configs and policy_error is None:
+            counts = dict.fromkeys(body.topics, body.partitions)
+            errors |= await add_partitions(call.cluster, counts, dry_run=True)
     if configs:
         changes = {name: changes_of(configs) for name, error in errors.items() if error is None}
         errors |= await alter_configs(call.cluster, ConfigResource.TOPIC, changes, dry_run=dry_run)

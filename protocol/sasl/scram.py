@@ -11,6 +11,8 @@ import hmac
 from enum import Enum
 from typing import Final, NamedTuple
 
+from kavka.protocol.errors import ErrorCode, KafkaError
+
 ITERATIONS_MIN: Final = 4096
 """The minimum iteration count for both SCRAM mechanisms.
 
@@ -75,6 +77,14 @@ class ScramError(Exception):
 
 
 # -- key derivation -----------------------------------------------------------------------------
+
+
+def check_iterations(iterations: int) -> None:
+    """Raise KafkaError if a new credential may not have this iteration count."""
+    if iterations < ITERATIONS_MIN:
+        raise KafkaError(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Too few iterations")
+    if iterations > ITERATIONS_MAX:
+        raise KafkaError(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Too many iterations")
 
 
 def salted_password(

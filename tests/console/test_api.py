@@ -38,6 +38,14 @@ def test_the_openapi_description_is_valid_and_complete(browser: Browser) -> None
             assert "default" in operation["responses"]
 
 
+def test_a_rejected_update_keeps_the_retention(browser: Browser, topic: str) -> None:
+    before = ok(browser.get(f"/api/v1/topics/{topic}/configs"))
+    body = {"topics": [topic], "retention_hours": 1, "partitions": 1}
+    (result,) = ok(browser.send("PATCH", "/api/v1/topics", body))["results"]
+    assert result["error"]["code"] == "INVALID_PARTITIONS"
+    assert ok(browser.get(f"/api/v1/topics/{topic}/configs")) == before
+
+
 def test_a_batch_update_has_a_result_per_topic(browser: Browser, topic: str) -> None:
     body = {"topics": [topic, "missing"], "retention_hours": 5, "partitions": 3}
     found = ok(browser.send("PATCH", "/api/v1/topics", body))["results"]

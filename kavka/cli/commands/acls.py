@@ -8,12 +8,13 @@ import click
 
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.options import JSON, grouped_options, reject_options, select_action
-from kavka.cli.output import print_json, sanitize
+from kavka.cli.output import listed_on_failure, print_json, sanitize
 from kavka.cli.script_mode import is_script
 
 if TYPE_CHECKING:
     from kavka.client.admin.acls import Acl
     from kavka.client.connection import ClusterClient
+    from kavka.protocol.errors import KafkaError
 
 _ANY_HOST: Final = "*"
 _NO_PRINCIPAL: Final = "(all)"  # --principal without a value
@@ -371,29 +372,39 @@ def _lines(entries: Iterable[_Entry]) -> str:
 
 
 async def _add(cluster: "ClusterClient", rules: _AclsByResource) -> int:
+    with listed_on_failure("These ACLs were added") as added:
+        for resource, entries in rules.items():
+            results = await _add_to_resource(cluster, resource, entries)
+            added.extend(f"{resource} {entry}" for entry, error in results.items() if error is None)
+            for error in results.values():
+                if error is not None:
+                    raise error
+    return 0
+
+
+async def _add_to_resource(
+    cluster: "ClusterClient", resource: _Resource, entries: list[_Entry]
+) -> "dict[_Entry, KafkaError | None]":
+    """Create the ACLs that a resource lacks, and return the result of each."""
     from kavka.client.admin.acl_presets import wildcard_hint
     from kavka.client.admin.acls import Acl, AclFilter, create_acls, list_acls
 
-    for resource, entries in rules.items():
-        acl_filter = AclFilter(resource.kind, resource.name, resource.pattern)
-        existing = set(await list_acls(cluster, acl_filter))
-        requested = {
-            Acl(resource.kind, resource.name, *_parts(entry), resource.pattern): entry
-            for entry in entries
-        }
-        for hint in dict.fromkeys(filter(None, map(wildcard_hint, requested))):
-            click.echo(f"WARN: {sanitize(hint)}", err=True)
-        for acl, entry in requested.items():
-            if acl in existing:
-                click.echo(f"Acl (pattern={resource}, entry={entry}) already exists.")
-        new = [acl for acl in requested if acl not in existing]
-        if not new:
-            continue
-        click.echo(f"Adding ACLs for resource `{resource}`: \n {_lines(requested[a] for a in new)}")
-        for error in (await create_acls(cluster, new)).values():
-            if error is not None:
-                raise error
-    return 0
+    acl_filter = AclFilter(resource.kind, resource.name, resource.pattern)
+    existing = set(await list_acls(cluster, acl_filter))
+    requested = {
+        Acl(resource.kind, resource.name, *_parts(entry), resource.pattern): entry
+        for entry in entries
+    }
+    for hint in dict.fromkeys(filter(None, map(wildcard_hint, requested))):
+        click.echo(f"WARN: {sanitize(hint)}", err=True)
+    for acl, entry in requested.items():
+        if acl in existing:
+            click.echo(f"Acl (pattern={resource}, entry={entry}) already exists.")
+    new = {acl: entry for acl, entry in requested.items() if acl not in existing}
+    if not new:
+        return {}
+    click.echo(f"Adding ACLs for resource `{resource}`: \n {_lines(new.values())}")
+    return {new[acl]: error for acl, error in (await create_acls(cluster, new)).items()}
 
 
 def _parts(entry: _Entry) -> tuple[str, str, str, str]:

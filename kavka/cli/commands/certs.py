@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Sequence
+from contextlib import ExitStack
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -366,7 +367,7 @@ def _client_settings(
 
 def _write(directory: "Path", files: "list[GeneratedFile]", overwrite: bool) -> None:
     """Write the files. Writes nothing if one of them exists and ``overwrite`` is false."""
-    from kavka.runtime.atomic_file import PRIVATE, write_file
+    from kavka.runtime.atomic_file import PRIVATE, atomic_file
 
     existing = [file.name for file in files if (directory / file.name).exists()]
     if existing and not overwrite:
@@ -376,9 +377,13 @@ def _write(directory: "Path", files: "list[GeneratedFile]", overwrite: bool) -> 
             "would be overwritten: choose another --dir, or add --overwrite",
         )
     try:
-        for file in files:
-            path = directory / file.name
-            path.parent.mkdir(parents=True, exist_ok=True)
-            write_file(path, file.data, PRIVATE if file.private else 0o644)
+        # The files only work together, so none is replaced until all are written.
+        with ExitStack() as stack:
+            for file in reversed(files):  # the stack replaces them in the opposite order
+                path = directory / file.name
+                path.parent.mkdir(parents=True, exist_ok=True)
+                stream = stack.enter_context(atomic_file(path, PRIVATE if file.private else 0o644))
+                stream.write(file.data)
+                stream.flush()
     except OSError as error:
         raise ConfigError("", f"Cannot write to {directory}: {error.strerror}") from None

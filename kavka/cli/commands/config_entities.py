@@ -211,11 +211,22 @@ async def _alter_user(
     from kavka.client.admin.users import delete_user, ensure_passwords
 
     credentials = parse_credentials(target, changes)
+    _validate_credentials(target.names[0], credentials)
     if changes.deleted:
         await delete_user(cluster, target.names[0], mechanisms=changes.deleted)
     if credentials:
         others = await ensure_passwords(cluster, target.names[0], credentials)
         warn_of_other_mechanisms(each for each in others if each not in changes.deleted)
+
+
+def _validate_credentials(user: str, credentials: dict[str, tuple[int, str]]) -> None:
+    """Raise the broker's error before any change, because each takes a request of its own."""
+    from kavka.client.admin.users import check_password
+    from kavka.protocol.sasl.scram import check_iterations
+
+    for iterations, password in credentials.values():
+        check_password(user, password, any_password=True)
+        check_iterations(iterations)
 
 
 async def _alter_quotas(

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 import click
 
-from kavka.cli.output import column_width, format_row, sanitize
+from kavka.cli.output import column_width, format_row, listed_on_failure, sanitize
 from kavka.cli.script_mode import error_text, is_script, item_exit_code
 from kavka.cli.time_options import explain_time, now_ms
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -207,12 +207,14 @@ async def _execute(
 ) -> None:
     from kavka.client.admin.offset_resets import reset_offsets
 
-    for name, moves in plans.items():
-        results = await reset_offsets(cluster, name, moves, share=share)
-        failed = {tp: error for tp, error in results.items() if error is not None}
-        if failed:
-            message = "; ".join(f"{tp}: {error}" for tp, error in failed.items())
-            raise click.ClickException(message) from next(iter(failed.values()))
+    with listed_on_failure("These offsets were reset") as done:
+        for name, moves in plans.items():
+            results = await reset_offsets(cluster, name, moves, share=share)
+            failed = {tp: error for tp, error in results.items() if error is not None}
+            done.extend(f"group {name}: {tp}" for tp in results if tp not in failed)
+            if failed:
+                message = "; ".join(f"{tp}: {error}" for tp, error in failed.items())
+                raise click.ClickException(message) from next(iter(failed.values()))
 
 
 async def _target(

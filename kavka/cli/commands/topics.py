@@ -332,17 +332,32 @@ async def _alter_topics(
     from kavka.cli.commands.config_entities import ConfigChanges, ConfigEntity, alter
     from kavka.client.admin.topics import add_partitions
 
-    for topic in matches if settings else ():
-        await alter(cluster, ConfigEntity(("topics",), (topic.name,)), ConfigChanges(settings, ()))
-    if partitions is None:
-        return 0
+    counts = {topic.name: partitions for topic in matches if partitions is not None}
     new = None
     # As in Kafka's tool, the assignment includes the existing partitions.
     if assignment is not None:
         new = {topic.name: assignment[len(topic.partitions) :] for topic in matches}
-    counts = {topic.name: partitions for topic in matches}
-    results = await add_partitions(cluster, counts, assignments=new) if matches else {}
-    return _report(results, "changed")
+    if settings:
+        # A setting can delete records at once, so everything is validated before one is stored.
+        await _validate_settings(cluster, matches, settings)
+        if counts:
+            _raise_errors(await add_partitions(cluster, counts, assignments=new, dry_run=True))
+        for topic in matches:
+            entity = ConfigEntity(("topics",), (topic.name,))
+            await alter(cluster, entity, ConfigChanges(settings, ()))
+    if not counts:
+        return 0
+    return _report(await add_partitions(cluster, counts, assignments=new), "changed")
+
+
+async def _validate_settings(
+    cluster: "ClusterClient", matches: "list[Topic]", settings: dict[str, str]
+) -> None:
+    from kavka.client.admin.configs import Change, ConfigResource, alter_configs
+
+    changes = [Change(name, value) for name, value in settings.items()]
+    by_topic = {topic.name: changes for topic in matches}
+    _raise_errors(await alter_configs(cluster, ConfigResource.TOPIC, by_topic, dry_run=True))
 
 
 async def _delete(cluster: "ClusterClient", selector: str, if_exists: bool) -> int:
@@ -365,14 +380,18 @@ def _report(results: "dict[str, KafkaError | None]", done: str) -> int:
     Like Kafka's tool, this prints nothing on success. If some topics failed, it first prints the
     topics that succeeded, and the exception lists the errors.
     """
-    failed = {name: error for name, error in results.items() if error is not None}
-    if not failed:
-        return 0
-    succeeded = [name for name in results if name not in failed]
-    if succeeded:
+    succeeded = [name for name, error in results.items() if error is None]
+    if 0 < len(succeeded) < len(results):
         click.echo(f"These topics were {done}: {', '.join(succeeded)}", err=True)
-    message = "; ".join(f"{name}: {error}" for name, error in failed.items())
-    raise click.ClickException(message) from next(iter(failed.values()))
+    _raise_errors(results)
+    return 0
+
+
+def _raise_errors(results: "dict[str, KafkaError | None]") -> None:
+    failed = {name: error for name, error in results.items() if error is not None}
+    if failed:
+        message = "; ".join(f"{name}: {error}" for name, error in failed.items())
+        raise click.ClickException(message) from next(iter(failed.values()))
 
 
 async def _describe(
