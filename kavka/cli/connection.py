@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 import click
 
-from kavka.cli.output import ignore_broken_pipe, sanitize
+from kavka.cli.output import ignore_broken_pipe, sanitize, shell_words
 from kavka.cli.script_mode import is_script
 from kavka.config.option import ConfigError
 from kavka.runtime.addresses import format_address
@@ -50,6 +50,15 @@ class ConnectionOptions(NamedTuple):
     servers: str | None
     file: str | None
     properties: dict[str, str]  # override the properties in the file
+
+    def arguments(self) -> list[str]:
+        """Return the options with which another command reaches the same cluster."""
+        words = []
+        if self.servers:
+            words += ["--bootstrap-server", self.servers]
+        if self.file:
+            words += ["--command-config", self.file]
+        return words
 
     def settings(self) -> "ClientSettings":
         """Return the client settings for these options. Raises ConfigError if they are invalid."""
@@ -96,7 +105,7 @@ class ConnectionOptions(NamedTuple):
                 str(error)
             ) from error
         except BrokerUnavailable as error:
-            raise click.ClickException(_unreachable_message(settings, error)) from error
+            raise click.ClickException(_unreachable_message(settings, self.file, error)) from error
         except MalformedFrame as error:
             raise click.ClickException(f"Cannot read the broker's response: {error}") from error
 
@@ -166,7 +175,7 @@ def unknown_topic_error(message: str) -> click.ClickException:
     )
 
 
-def _unreachable_message(settings: "ClientSettings", error: Exception) -> str:
+def _unreachable_message(settings: "ClientSettings", file: str | None, error: Exception) -> str:
     """Return the error message for a cluster that cannot be reached, with a hint for the user."""
     from kavka.client.connection import ResponseLost
 
@@ -177,10 +186,8 @@ def _unreachable_message(settings: "ClientSettings", error: Exception) -> str:
             f"{servers} did not respond; if it requires TLS or SASL, set security.protocol in a "
             "--command-config file"
         )
-    return (
-        f"Cannot reach any broker ({reason}). For details, run: kavka doctor --bootstrap-server "
-        f"{servers}"
-    )
+    command = shell_words("kavka", "doctor", *ConnectionOptions(servers, file, {}).arguments())
+    return f"Cannot reach any broker ({reason}). For details, run: {command}"
 
 
 def connection_options(command: Callable[..., int]) -> Callable[..., int]:

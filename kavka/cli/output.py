@@ -39,6 +39,17 @@ def sanitize_bytes(data: bytes) -> str:
     return _CONTROL_BUT_LAYOUT.sub(_escape, text)
 
 
+def shell_words(*words: object) -> str:
+    """Quote and join arguments of a command that is printed for the user to paste."""
+    import shlex
+    import subprocess
+
+    from kavka.runtime import platform
+
+    join = subprocess.list2cmdline if platform.WINDOWS else shlex.join
+    return join(map(str, words))
+
+
 def format_row(widths: Sequence[int], cells: Iterable[object]) -> str:
     """Format a table row, padding each cell on the right to its column's width.
 

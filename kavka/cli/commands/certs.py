@@ -9,6 +9,7 @@ import click
 
 from kavka.cli.commands import certs_remote
 from kavka.cli.options import JSON, read_password
+from kavka.cli.output import shell_words
 from kavka.config import load
 from kavka.config.broker import BrokerConfig
 from kavka.config.listeners import Endpoint
@@ -146,8 +147,8 @@ def generate(
     click.echo(
         f"Wrote {len(files)} files to {location}.\n"
         f"The certificates are valid for {', '.join(names)} until {end:%Y-%m-%d}.\n"
-        f"Broker: run kavka serve --config {location / _SERVER_SETTINGS}, or add that file's "
-        "settings to your configuration.\n"
+        f"Broker: run kavka serve --config {shell_words(location / _SERVER_SETTINGS)}, or add "
+        "that file's settings to your configuration.\n"
         f"Clients: use client.truststore.jks (password {generation.PUBLIC_TRUST_PASSWORD}) or "
         f"ca.crt, with the settings in {location / 'clients'}"
     )

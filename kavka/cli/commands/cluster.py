@@ -20,7 +20,7 @@ from kavka.cli.commands.cluster_recover import recover, rejoin
 from kavka.cli.commands.cluster_replicate import replicate, spread
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.options import JSON
-from kavka.cli.output import or_dash, print_json, print_table, sanitize
+from kavka.cli.output import or_dash, print_json, print_table, sanitize, shell_words
 from kavka.config.listeners import SCHEMA_REGISTRY_SETTING
 from kavka.management.instances import zookeeper
 from kavka.runtime import platform
@@ -327,7 +327,10 @@ def unregister(connection: ConnectionOptions, broker_id: int) -> int:
     connection.run(lambda cluster: unregister_broker(cluster, broker_id))
     click.echo(f"Broker {broker_id} is no longer registered.")
     if neighbours:
-        commands = "".join(f"\n  kavka cluster unregister --id {node}" for node in neighbours)
+        commands = "".join(
+            f"\n  kavka cluster unregister {shell_words('--id', node, *connection.arguments())}"
+            for node in neighbours
+        )
         click.echo(
             "Warning: other stopped brokers of the same host are still registered, and can get "
             f"new replicas. If the machine is gone for good, also run:{commands}",

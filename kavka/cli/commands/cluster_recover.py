@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from kavka.cli.output import shell_words
 from kavka.config import load
 from kavka.config.broker import BrokerConfig
 
@@ -73,10 +74,11 @@ def _require_further_brokers(config: BrokerConfig, brokers: set[int]) -> None:
         paths = (
             os.path.join(each, SIBLINGS_DIRECTORY, str(missing[0])) for each in config.log_dirs
         )
+        log_dirs = shell_words(f"log.dirs={','.join(paths)}")
         raise click.ClickException(
             f"This machine also has logs of broker {', '.join(map(str, missing))}. List all "
             "brokers of all machines in --brokers, and run this command for each, as with "
-            f"--set broker.id={missing[0]} --set log.dirs={','.join(paths)}"
+            f"--set broker.id={missing[0]} --set {log_dirs}"
         )
 
 

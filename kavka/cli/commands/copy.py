@@ -12,7 +12,7 @@ import click
 
 from kavka.cli.connection import COMMAND_CONFIG_ENV, ConnectionOptions
 from kavka.cli.options import JSON, grouped_options, reject_options
-from kavka.cli.output import ProgressLine, json_line, print_json, print_table, sanitize
+from kavka.cli.output import ProgressLine, json_line, print_json, print_table, sanitize, shell_words
 from kavka.cli.signals import run_until_stopped, stop_event
 from kavka.cli.time_options import TIME_FORMS, explain_time, parse_time
 
@@ -190,6 +190,7 @@ def copy(
     until_ms = parse_time(selection.until)
     if until_ms is not None and not 0 <= until_ms < 2**63:
         raise click.UsageError(f"--until {selection.until} is out of range")
+    target = ConnectionOptions(sides.target, sides.to_config, {})
     options = Options(
         mode="verify" if verify else "dry-run" if dry_run else "copy",
         topics=_selector(selection.topic, selection.exclude_topic),
@@ -203,6 +204,7 @@ def copy(
         bytes_per_second=max_rate and max_rate * _MB,
         is_exact=restore.exact,
         fails_on_loss=selection.fail_on_loss,
+        target_options=shell_words(*target.arguments()),
     )
     explain_time("--until", selection.until, until_ms)
     try:

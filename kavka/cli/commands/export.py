@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 import click
 
 from kavka.cli.options import JSON, reject_options, select_action
-from kavka.cli.output import print_json, sanitize
+from kavka.cli.output import print_json, sanitize, shell_words
 from kavka.cli.records.record_options import KEY_DESERIALIZER, VALUE_DESERIALIZER
 from kavka.cli.rest.console_client import (
     OUTPUT,
@@ -129,7 +129,8 @@ def export(
         try:
             save_download(console.download(f"/exports/{segment(task.id)}/file"), file)
         except ConsoleUnavailable as error:
-            again = f"To download the file again, run: kavka export --task {sanitize(task.id)}"
+            command = shell_words("kavka", "export", "--task", task.id, "--output", output)
+            again = f"To download the file again, run: {sanitize(command)}"
             raise ConsoleUnavailable(f"{error.message}. {again}") from None
     kept = keep or begun is not None
     _report(task, output, kept, as_json)

@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING
 
 import click
 
+from kavka.cli.output import shell_words
+
 if TYPE_CHECKING:
     from kavka.storage.encryption.keys import Keyring
     from kavka.storage.inspect.findings import Finding
@@ -232,7 +234,8 @@ def _check_one(directory: str, prefix: str, deep: bool, keys: "Keyring") -> int:
 
     report = check_directory(FileSystem(), directory, show, deep=deep, keys=keys)
     if report.has_lost_records:
-        _write_error(f"note: if no other replica has these records, run: kavka salvage {directory}")
+        command = shell_words("kavka", "salvage", directory)
+        _write_error(f"note: if no other replica has these records, run: {command}")
     found = {0: "no problem", 1: "1 problem"}.get(report.problems, f"{report.problems} problems")
     _write_error(
         f"{prefix and f'{prefix}: '}{report.partitions} partitions, {report.segments} segments, "

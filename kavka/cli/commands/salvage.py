@@ -9,7 +9,7 @@ import click
 
 from kavka.cli.commands.cluster_recover import require_own_directories
 from kavka.cli.commands.log_tools import KEYS, keyring
-from kavka.cli.output import format_time
+from kavka.cli.output import format_time, shell_words
 
 if TYPE_CHECKING:
     from kavka.protocol.topics import TopicPartition
@@ -62,7 +62,8 @@ def salvage(
     keys = keyring(encryption_keys)
     try:
         for path, node in further_with_logs(FileSystem(), [directory]).items():
-            click.echo(f"note: broker {node} is not included; run: kavka salvage {path}", err=True)
+            command = shell_words("kavka", "salvage", path)
+            click.echo(f"note: broker {node} is not included; run: {command}", err=True)
         with locked(FileSystem(), directory, keys):
             return _salvage_all(directory, names, keys, execute)
     except (RewriteError, LogDirectoryError) as error:

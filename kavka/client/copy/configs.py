@@ -64,11 +64,12 @@ def _exceeds(topic: TopicState, limit: str, value: int) -> bool:
 
 
 def for_cluster(
-    name: str, topic: TopicState, now_ms: int, *, lifts: bool
+    name: str, topic: TopicState, now_ms: int, *, lifts: bool, target_options: str = ""
 ) -> tuple[dict[str, str], list[str]]:
     """Return the configs for a topic's copy on Kavka, and notes on those that are not kept.
 
-    With ``lifts``, retention is turned off if it would delete restored records.
+    With ``lifts``, retention is turned off if it would delete restored records. The command that
+    turns it on again ends with ``target_options``.
     """
     if name == SCHEMAS_TOPIC:  # the registry's guards reject most other configs
         limits = (each.get("max.message.bytes", "0") for each in (SCHEMAS_CONFIGS, topic.configs))
@@ -97,7 +98,7 @@ def for_cluster(
         notes.append(
             f"{name}: its retention, which would delete restored records. To turn it on again: "
             f"kavka configs --alter --entity-type topics --entity-name {name} "
-            f"--add-config {original}"
+            f"--add-config {original} {target_options}"
         )
     return configs | dict.fromkeys(lifted, "-1"), notes
 

@@ -74,6 +74,7 @@ class Options(NamedTuple):
     bytes_per_second: float | None
     is_exact: bool  # a restore keeps the retention of its topics
     fails_on_loss: bool
+    target_options: str = ""  # with which a command in the report reaches the target
 
 
 class Copier:
@@ -352,7 +353,9 @@ class Copier:
                     "leave it out with --exclude-topic"
                 )
             return topic
-        values, notes = configs.for_cluster(name, topic, now_ms(), lifts=not options.is_exact)
+        values, notes = configs.for_cluster(
+            name, topic, now_ms(), lifts=not options.is_exact, target_options=options.target_options
+        )
         self.report.not_copied += notes
         if name == SCHEMAS_TOPIC and self._source.cluster_id != self._target.cluster_id:
             self._note(

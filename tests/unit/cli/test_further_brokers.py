@@ -65,3 +65,12 @@ def test_salvage_names_the_brokers_that_it_leaves_out(data, capsys):
     assert capsys.readouterr().err == (
         f"note: broker 101 is not included; run: kavka salvage {data}/.brokers/101\n"
     )
+
+
+def test_advice_quotes_the_directory(data, no_zookeeper, capsys):
+    data = data.rename(data.with_name("my data"))
+    execute(["salvage", str(data)])
+    assert f"kavka salvage '{data}/.brokers/101'" in capsys.readouterr().err
+    settings = ["--set", f"log.dirs={data}", "--set", f"zookeeper.connect={no_zookeeper}"]
+    execute(["cluster", "recover", "--brokers", "1", *settings])
+    assert f"--set 'log.dirs={data}/.brokers/101'" in capsys.readouterr().err
