@@ -227,10 +227,12 @@ def json_entries(entries: "Iterable[Raw]", kind: type[T]) -> list[T]:
     """Decode the entries of a JSON list. Raises TextError, which quotes the invalid entry."""
     import msgspec
 
+    from kavka.runtime.json_input import decode_json
+
     decoded = []
     for number, entry in enumerate(entries, 1):
         try:
-            decoded.append(msgspec.json.decode(entry, type=kind))
+            decoded.append(decode_json(entry, kind))
         except msgspec.DecodeError as error:
             text = msgspec.json.format(entry, indent=0).decode()
             shown = text if len(text) <= _ENTRY_SHOWN else f"{text[:_ENTRY_SHOWN]}…"

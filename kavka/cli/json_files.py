@@ -10,6 +10,7 @@ import msgspec
 from kavka.cli.output import sanitize
 from kavka.config.text_files import TextError, json_entries, read_text
 from kavka.protocol.topics import TopicPartition, topic_name_problem
+from kavka.runtime.json_input import decode_json
 
 if TYPE_CHECKING:
     from kavka.client.admin.log_dirs import ReplicaLogDirs, TopicPartitionReplica
@@ -67,7 +68,7 @@ def _read(path: str, kind: type[T]) -> T:
     """Decode a JSON file as ``kind``. Raises ClickException if it is unreadable or invalid."""
     try:
         data = read_text(path).encode()
-        return msgspec.json.decode(data, type=kind)
+        return decode_json(data, kind)
     except TextError as error:
         raise click.ClickException(f"Cannot read {path}: {error}") from None
     except msgspec.DecodeError as error:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from kavka.client.admin.sizing import Space, space_of
 from kavka.management.instances.states import Operation, State
+from kavka.runtime.json_input import decode_json
 from kavka.runtime.texts import StoredText, plain, restored, stored, tr
 
 DESCRIPTION_LENGTH_MAX: Final = 1024
@@ -229,8 +230,8 @@ def encode_instance(instance: Instance) -> bytes:
 
 def decode_instance(data: bytes) -> Instance:
     """Parse the content of ``instance.json``. Raises msgspec.MsgspecError."""
-    instance = msgspec.json.decode(data, type=Instance)
-    texts = msgspec.json.decode(data, type=_Texts).texts
+    instance = decode_json(data, Instance)
+    texts = decode_json(data, _Texts).texts
     work = instance.work
     return replace(
         instance,

@@ -18,6 +18,7 @@ from kavka.client.consumer.found import in_time_range, name_bytes
 from kavka.config.limits import DECOMPRESSED_BATCH_BYTES_MAX
 from kavka.protocol.records.batch import iter_batches, read_header
 from kavka.protocol.records.legacy import read_records
+from kavka.runtime.json_input import decode_json
 from kavka.runtime.texts import plain
 
 if TYPE_CHECKING:
@@ -78,7 +79,7 @@ def headers_as_json(headers: "Iterable[Header]") -> list[list[Any]]:
 def headers_from_json(text: str) -> "tuple[Header, ...]":
     """Parse headers in the form that :func:`headers_as_json` returns. Raises ValueError."""
     try:
-        return headers_from_pairs(msgspec.json.decode(text, type=JsonHeaders))
+        return headers_from_pairs(decode_json(text, JsonHeaders))
     except msgspec.DecodeError as error:
         raise ValueError(str(error)) from None
 

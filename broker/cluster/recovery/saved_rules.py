@@ -18,6 +18,7 @@ from kavka.config.options import SECURITY_PREFIXES
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.znodes import DEFAULT_ENTITY
 from kavka.runtime.clock import Clock
+from kavka.runtime.json_input import decode_json
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 from kavka.storage.directories.log_directories import LogDirectories
@@ -53,7 +54,7 @@ def read_rules(directories: LogDirectories, fs: FileSystem) -> SavedRules | None
     for each in directories:
         with suppress(FileNotFoundError, UnicodeDecodeError, msgspec.DecodeError):
             data = fs.read_bytes(os.path.join(each.path, FILE_NAME))
-            found.append(msgspec.json.decode(data, type=SavedRules))
+            found.append(decode_json(data, SavedRules))
     # Releases before 0.8.0 begin new generations, and leave the file outdated.
     current = [each for each in found if each.generation == generation]
     return max(current, key=lambda each: each.saved_ms, default=None)

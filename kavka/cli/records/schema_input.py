@@ -199,10 +199,11 @@ def _definition(part: str, properties: Mapping[str, str], reader: str) -> "Defin
 
     from kavka.client.registry.client import Definition, Reference
     from kavka.client.registry.schema_text import guess_type
+    from kavka.runtime.json_input import decode_json
 
     try:
         refs = properties.get(f"{part}.refs", "[]").encode(errors="replace")
-        references = msgspec.json.decode(refs, type=tuple[Reference, ...])
+        references = decode_json(refs, tuple[Reference, ...])
     except msgspec.DecodeError as error:
         example = '[{"name": "a", "subject": "b", "version": 1}]'
         raise click.UsageError(f"Invalid {part}.refs: {error}. Example: {example}") from None

@@ -12,6 +12,7 @@ from kavka.client.admin.topics import list_topics
 from kavka.client.connection import ClusterClient
 from kavka.config import text_files
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.runtime.json_input import decode_json
 from kavka.runtime.texts import tr
 
 Format = Literal["csv", "json", "yaml"]
@@ -107,7 +108,7 @@ def decode_topics(data: bytes) -> list[TopicDefinition]:
     if text.startswith("- "):
         raise ValueError(tr("YAML cannot be imported. Export the list as CSV or JSON"))
     if text.startswith(("[", "{")):
-        entries = msgspec.json.decode(text, type=list[msgspec.Raw])
+        entries = decode_json(text, list[msgspec.Raw])
         topics = text_files.json_entries(entries, TopicDefinition)
     else:
         rows = list(text_files.rows(text))
@@ -145,7 +146,7 @@ def _from_row(columns: list[str], row: text_files.Row) -> TopicDefinition:
                     )
                 )
         if "configs" in fields:
-            fields["configs"] = msgspec.json.decode(fields["configs"])
+            fields["configs"] = decode_json(fields["configs"], object)
         return msgspec.convert(fields, TopicDefinition, strict=False)
     except (ValueError, msgspec.DecodeError) as error:
         reason = (

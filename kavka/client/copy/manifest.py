@@ -19,6 +19,7 @@ from kavka.client.copy.model import Access, Commit, CopyError, Defect
 from kavka.protocol.records.crc import crc32c
 from kavka.protocol.topics import topic_name_problem
 from kavka.runtime.atomic_file import PRIVATE, write_file
+from kavka.runtime.json_input import decode_json
 
 T = TypeVar("T")
 
@@ -150,7 +151,7 @@ class _File(msgspec.Struct):
 def load(path: Path, kind: type[T]) -> T:
     """Read a manifest or a snapshot. Raises CopyError and OSError."""
     try:
-        file = msgspec.json.decode(path.read_bytes(), type=_File)
+        file = decode_json(path.read_bytes(), _File)
         if not 1 <= file.version <= VERSION:
             raise CopyError(
                 f"{path} has backup format {file.version}, but this Kavka reads only formats up to "
@@ -161,7 +162,7 @@ def load(path: Path, kind: type[T]) -> T:
         if file.version == 1:
             old = msgspec.json.decode(file.backup)
             file.backup = msgspec.Raw(_upgraded(old, int(path.stat().st_mtime * 1000)))
-        content = msgspec.json.decode(file.backup, type=kind)
+        content = decode_json(file.backup, kind)
     except (msgspec.DecodeError, UnicodeError, KeyError) as error:
         raise CopyError(f"{path} is damaged: {error}") from None
     for each in content.generations.values() if isinstance(content, Manifest) else ():
