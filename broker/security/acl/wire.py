@@ -19,7 +19,10 @@ from kavka.broker.security.acl.nodes import is_valid_znode_name
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30_create_acls import AclCreation
 
-NO_AUTHORIZER = "No Authorizer is configured on the broker"
+NO_AUTHORIZER = (
+    "No Authorizer is configured on the broker. To use ACLs, set "
+    "authorizer.class.name=kafka.security.authorizer.AclAuthorizer"
+)
 
 E = TypeVar("E", bound=IntEnum)
 

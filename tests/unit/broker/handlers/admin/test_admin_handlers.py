@@ -521,6 +521,7 @@ def test_acls_need_an_authorizer(tmp_path: Path) -> None:
                 version, k29.DescribeAclsRequest(), k29.DescribeAclsResponse
             )
             assert described.error_code == ErrorCode.SECURITY_DISABLED
+            assert "authorizer.class.name" in described.error_message
             created = await admin.call(
                 version,
                 k30.CreateAclsRequest(creations=[k30.AclCreation(), k30.AclCreation()]),
