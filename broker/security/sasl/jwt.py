@@ -134,12 +134,18 @@ def check_claims(claims: Mapping[str, Any], rules: ClaimRules, now_ms: int) -> V
     if rules.issuer is not None and claims.get("iss") != rules.issuer:
         raise TokenError("the token's issuer does not match sasl.oauthbearer.expected.issuer")
     _check_audience(claims.get("aud"), rules)
-    scope = claims.get(rules.scope_claim)
-    scopes = scope if isinstance(scope, list) else [scope] if isinstance(scope, str) else []
-    named = [each.strip() for each in scopes if isinstance(each, str)]
-    if len(named) < len(scopes) or "" in named or len({*named}) < len(named):
-        raise TokenError(f"the token's {rules.scope_claim} claim has an empty or duplicate scope")
+    _check_scope(claims.get(rules.scope_claim), rules)
     return ValidatedToken(_subject(claims, rules).strip(_JAVA_WHITESPACE), expires_ms)
+
+
+def _check_scope(claim: object, rules: ClaimRules) -> None:
+    # Keycloak issues an empty string to a client without scopes.
+    if claim == "" or not isinstance(claim, str | list):
+        return
+    scopes = claim if isinstance(claim, list) else [claim]
+    names = {each.strip() for each in scopes if isinstance(each, str)}
+    if "" in names or len(names) < len(scopes):
+        raise TokenError(f"the token's {rules.scope_claim} claim has an empty or duplicate scope")
 
 
 def check_unsecured_claims(
