@@ -9,6 +9,7 @@ which holds the effective values.
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from enum import IntEnum
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
@@ -525,6 +526,34 @@ class ConfigAdmin:
                 await self._store.update("groups", group_node(group_id), edit)
         except StoreError as error:
             raise store_failure(error) from None
+        if any("deadletterqueue" in each.name for each in changes):
+            with suppress(KafkaError):  # the change has succeeded, whatever the check meets
+                await self._warn_of_dead_letter_topic(group_id)
+
+    async def _warn_of_dead_letter_topic(self, group_id: str) -> None:
+        """Log if a group's dead-letter topic is unusable. A response cannot carry a warning."""
+        from kavka.config import dead_letters, group  # rarely needed
+
+        own = group.resolve(await self._read("groups", group_node(group_id)), self._config)
+        name = own.errors_deadletterqueue_topic_name
+        if not name:
+            return
+        configs = None
+        if name in self._metadata.topics:
+            configs = {each.name: each.value for each in await self.describe_topic(name)}
+        problem = dead_letters.name_problem(name, self._config.get_str(dead_letters.PREFIX))
+        problem = problem or dead_letters.topic_problem(
+            configs,
+            auto_create=self._config.get_bool(dead_letters.AUTO_CREATE),
+            copies=own.errors_deadletterqueue_copy_record_enable,
+        )
+        if problem is not None:
+            log.warning(
+                "An unusable dead-letter topic was set: %s group=%.128s topic=%s",
+                problem,
+                group_id,
+                name,
+            )
 
     def _validate_topic(self, name: str, overrides: Mapping[str, str]) -> None:
         if not name:  # only brokers have a default resource

@@ -253,18 +253,20 @@ def check_topic(
     replicas: int,
     retention_hours: int | None = None,
     grown: bool = False,
+    dead_letter_prefix: str = "",
 ) -> None:
     """Raise ConfigError if a topic exceeds the limits of the broker's ``profile`` setting.
 
     ``grown`` is False for a new topic, and True for an existing topic that is getting more
-    partitions. The two cases have separate partition limits.
+    partitions. The two cases have separate partition limits. A dot in ``dead_letter_prefix`` is
+    always allowed, because the broker requires it.
     """
     maximum = profile.partitions_of_topic_max if grown else profile.partitions_of_new_topic_max
     _require_range("partitions", partitions, maximum)
     _require_range("replicas", replicas, profile.replicas_max)
     if retention_hours is not None:
         _require_range("retention hours", retention_hours, profile.retention_hours_max)
-    if "." in name and not profile.dots_in_topic_names:
+    if "." in name.removeprefix(dead_letter_prefix) and not profile.dots_in_topic_names:
         raise ConfigError("name", f"Topic name {name} must not contain a dot")
 
 

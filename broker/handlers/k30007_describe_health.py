@@ -39,6 +39,7 @@ from kavka.storage.log.damage import damage_in
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.requests.request import Request
+    from kavka.broker.share.fetch.partition import SharePartition
     from kavka.storage.log.log import Log
 
 _PLACES_MAX: Final = 20
@@ -226,12 +227,21 @@ def _add_dead_letters(broker: "Broker", request: "Request", report: DescribeHeal
     report.dead_letter_partitions = len(waiting)
     visible = (
         f"group {each.key.group_id!r:.200}, partition {each.partition.topic_partition}: "
-        f"{each.dead_letter_problem}"
+        f"{_dead_letter_problem(broker, request, each)}"
         for each in waiting
         if would_allow(broker, request, Operation.DESCRIBE, Resource.GROUP, each.key.group_id)
         and would_allow(broker, request, Operation.DESCRIBE, Resource.TOPIC, each.partition.topic)
     )
     report.dead_letter_problems = list(islice(visible, _PLACES_MAX))
+
+
+def _dead_letter_problem(
+    broker: "Broker", request: "Request", share: "SharePartition"
+) -> str | None:
+    topic = broker.group_configs.get(share.key.group_id).errors_deadletterqueue_topic_name
+    if _may_see(broker, request, topic):
+        return share.dead_letter_problem
+    return "cannot write to a topic that you may not describe"
 
 
 def _short_isrs(broker: "Broker", request: "Request") -> list[ShortIsr]:

@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.broker.requests.request import RequestServices
-from kavka.config.topic import DEAD_LETTERS_ENABLE
+from kavka.config.dead_letters import NOT_ENABLED, NOT_ENCRYPTED
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30015_append_dead_letters import AppendDeadLettersRequest
 from kavka.protocol.records.convert import convert_append
@@ -58,10 +58,7 @@ def _accepting(broker: AppendServices, request: AppendDeadLettersRequest) -> Par
     partition.require_leader()
     config = partition.log.config
     if not config.errors_deadletterqueue_group_enable:
-        raise KafkaError(ErrorCode.INVALID_CONFIG, f"the topic needs {DEAD_LETTERS_ENABLE}=true")
+        raise KafkaError(ErrorCode.INVALID_CONFIG, NOT_ENABLED)
     if request.needs_encryption and not config.encryption_enable:
-        raise KafkaError(
-            ErrorCode.INVALID_CONFIG,
-            "the records are encrypted, so the topic needs encryption.enable=true",
-        )
+        raise KafkaError(ErrorCode.INVALID_CONFIG, NOT_ENCRYPTED)
     return partition

@@ -11,15 +11,17 @@ from kavka.management.alarms.evaluation import State as AlarmState
 from kavka.management.alarms.monitor import id_of
 from kavka.management.alarms.rules import BUILT_IN_RULES, Level, Rule, urgency
 from kavka.management.alarms.sending import DeliveryError
+from kavka.management.alarms.state import AlarmSnapshot
 from kavka.management.alarms.wording import series_of, summary_of
 from kavka.management.http import auditing
-from kavka.management.http.permissions import require_role
+from kavka.management.http.permissions import require_role, sees_everything
 from kavka.management.http.routes import Call, delete, get, post, put
 from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode
 from kavka.runtime.texts import tr
 
 _ID_MAX: Final = 100
+_CAUSES_WITH_NAMES: Final = ("dead_letters_waiting", "damaged_records")  # of topics and groups
 
 
 class AlarmInfo(msgspec.Struct):
@@ -65,7 +67,7 @@ async def alarms(call: Call) -> AlarmList:
     """List open and recently cleared alarms."""
     await require_role(call, "viewer")
     rules = await call.app.alarms.rules()
-    snapshot = await call.app.alarms.snapshot()
+    snapshot = await visible_snapshot(call)
 
     def info(alarm: Alarm) -> AlarmInfo:
         rule = rules.get(alarm.rule)
@@ -95,6 +97,24 @@ async def alarms(call: Call) -> AlarmList:
         [info(each) for each in snapshot.past],
         snapshot.broker if evaluated else None,
         (snapshot.minute + 60) * 1000 if evaluated else None,
+    )
+
+
+async def visible_snapshot(call: Call) -> AlarmSnapshot:
+    """Return the alarms, without the causes that might name what the user may not describe."""
+    snapshot = await call.app.alarms.snapshot()
+    has_names = any(each.figure in _CAUSES_WITH_NAMES for each in (*snapshot.open, *snapshot.past))
+    if not has_names or await sees_everything(call):
+        return snapshot
+
+    def without_names(listed: Iterable[Alarm]) -> list[Alarm]:
+        return [
+            msgspec.structs.replace(each, cause="") if each.figure in _CAUSES_WITH_NAMES else each
+            for each in listed
+        ]
+
+    return msgspec.structs.replace(
+        snapshot, open=without_names(snapshot.open), past=without_names(snapshot.past)
     )
 
 

@@ -1,12 +1,19 @@
 """``/health``: the health of the whole cluster, and alarm evaluation on demand."""
 
+import asyncio
+import copy
+from collections.abc import Collection
+
 from kavka.client.admin.brokers import ClusterDescription, describe_with_topics
+from kavka.client.admin.roles import cluster_operations, infer_role
+from kavka.client.admin.statistics import read_report
 from kavka.client.admin.topics import Topic
 from kavka.client.diagnostics.health import Health, assess
 from kavka.client.diagnostics.health_checks import Facts
 from kavka.management.http.permissions import require_role
 from kavka.management.http.routes import Call, get, post
 from kavka.management.metrics.health import observe
+from kavka.protocol.messages.k30007_describe_health import DescribeHealthResponse
 
 
 @get("/health")
@@ -26,7 +33,38 @@ async def current_facts(call: Call, cluster: ClusterDescription, topics: list[To
     ``cluster`` and ``topics`` must come from metadata that the caller has just fetched.
     """
     sample = await call.app.metrics.sampler.recent()
-    return await observe(call.app.brokers, cluster, topics, sample.reading)
+    facts = await observe(call.app.brokers, cluster, topics, sample.reading)
+    operations = await cluster_operations(call.cluster)
+    if infer_role(operations) == "admin":  # who can grant any permission
+        return facts
+    visible = await asyncio.gather(
+        *(_visible_part(call, operations, node, each) for node, each in facts.reports.items())
+    )
+    return facts._replace(reports=dict(zip(facts.reports, visible, strict=True)))
+
+
+async def _visible_part(
+    call: Call, operations: Collection[str], node: int, report: DescribeHealthResponse | None
+) -> DescribeHealthResponse | None:
+    """Return the console's own ``report`` without the texts that the user may not read.
+
+    ``operations`` are those that the user may perform on the cluster.
+    """
+    if report is None:
+        return None
+    visible = copy.copy(report)
+    if "DESCRIBE_CONFIGS" not in operations:
+        visible.rules = []
+        visible.setting_problems = []
+    names_topics = report.dead_letter_problems or report.damaged_places or report.truncated_places
+    as_user = DescribeHealthResponse()
+    if names_topics and "DESCRIBE" in operations:
+        # A broker before 0.8.0 does not report on a user's behalf.
+        as_user = await read_report(call.cluster, node) or as_user
+    visible.dead_letter_problems = as_user.dead_letter_problems
+    visible.damaged_places = as_user.damaged_places
+    visible.truncated_places = as_user.truncated_places
+    return visible
 
 
 @post("/alarms:evaluate")

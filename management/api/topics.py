@@ -9,6 +9,7 @@ import msgspec
 from kavka.client.admin import dry_runs
 from kavka.client.admin.capacity import rejecting_brokers
 from kavka.client.admin.configs import ConfigResource, alter_configs, describe_configs
+from kavka.client.admin.dead_letters import dead_letter_prefix
 from kavka.client.admin.purge import offsets_to_free_space, purge_topic
 from kavka.client.admin.topic_lists import replicates_synchronously
 from kavka.client.admin.topics import (
@@ -22,6 +23,7 @@ from kavka.client.admin.topics import (
 )
 from kavka.client.errors import unwrap
 from kavka.client.internal_topics import Action, internal_topic_errors
+from kavka.config.dead_letters import PREFIX
 from kavka.config.option import ConfigError
 from kavka.config.profiles import check_topic, profile_of
 from kavka.management.api.brokers import (
@@ -231,10 +233,15 @@ class TopicCreation(msgspec.Struct, forbid_unknown_fields=True):
 @post("/topics")
 async def create(call: Call, body: TopicCreation, *, dry_run: bool = False) -> Results:
     """Create topics."""
+    prefix = ""
+    has_dots = any("." in each.name for each in body.topics)
+    if has_dots and not profile_of(call.app.config).dots_in_topic_names:
+        # The setting is dynamic, but the user may be unable to describe it.
+        prefix = await dead_letter_prefix(call.cluster) or call.app.config.get_str(PREFIX)
     rejected: dict[str, KafkaError | None] = {}
     for each in body.topics:
         rejected[each.name] = _policy_error(
-            call, each.name, each.partitions, each.replicas, each.retention_hours
+            call, each.name, each.partitions, each.replicas, each.retention_hours, prefix=prefix
         )
     default = call.app.config.get_int("default.replication.factor")
     new_topics = [each.topic(default) for each in body.topics if rejected[each.name] is None]
@@ -250,12 +257,13 @@ def _policy_error(
     retention_hours: int | None = None,
     *,
     grown: bool = False,
+    prefix: str = "",
 ) -> KafkaError | None:
     """Return an error if the ``profile`` broker setting forbids these topic parameters, or None.
 
     Set ``grown`` when adding partitions to an existing topic. The profile limits only the values
     passed to this function, which come from console requests. It does not limit Kafka clients, or
-    raw topic configs such as ``retention.ms``.
+    raw topic configs such as ``retention.ms``. ``prefix`` is that of dead-letter topics.
     """
     try:
         check_topic(
@@ -265,6 +273,7 @@ def _policy_error(
             replicas=replicas or 1,
             retention_hours=retention_hours,
             grown=grown,
+            dead_letter_prefix=prefix,
         )
     except ConfigError as error:
         return KafkaError(ErrorCode.POLICY_VIOLATION, error.message)

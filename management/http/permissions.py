@@ -127,3 +127,14 @@ async def visibility(call: "Call") -> Visibility:
         list_topics(call.cluster), available_groups(call.cluster)
     )
     return Visibility(frozenset(t.name for t in topics), frozenset(g.name for g in groups))
+
+
+async def sees_everything(call: "Call") -> bool:
+    """Return whether the current user is an admin, or may describe all topics and groups."""
+    if await has_role(call, "admin"):
+        return True
+    topics, groups = await visibility(call)
+    if topics is None or groups is None:
+        return True
+    reading = (await call.sample()).reading
+    return topics.issuperset(reading.topics) and groups.issuperset(reading.groups)

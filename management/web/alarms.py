@@ -35,6 +35,7 @@ from kavka.management.api.alarms import (
     save_channel,
     save_rule,
     try_channel,
+    visible_snapshot,
 )
 from kavka.management.http.routes import Call, get, post
 from kavka.management.problems import Problem
@@ -71,7 +72,7 @@ class AlarmRow(NamedTuple):
 async def show_alarms(call: Call) -> Response:
     """Show the open and recently cleared alarms."""
     found = await alarms(call)
-    by_id, snapshot = await call.app.alarms.rules(), await call.app.alarms.snapshot()
+    by_id, snapshot = await call.app.alarms.rules(), await visible_snapshot(call)
     return page(
         call,
         "alarms",

@@ -6,6 +6,7 @@ from typing import Final, NamedTuple, get_args
 from starlette.responses import Response
 
 from kavka.client.admin.configs import ConfigResource, describe_configs
+from kavka.client.admin.dead_letters import dead_letter_warning
 from kavka.client.admin.groups import (
     STATES,
     TYPES,
@@ -123,6 +124,7 @@ async def _render(call: Call, group: str, error: str = "") -> Response:
     omitted = set(await uncommitted_partitions(call.cluster, found))
     omitted_topics = {each.topic for each in omitted}
     omitted_members = {e.member for e in found.partitions if (e.topic, e.partition) in omitted}
+    dead_letter_topic = await _dead_letter_topic(call, found.group)
     sample = await call.sample()
     facts = facts_of(sample.reading)
     return page(
@@ -144,7 +146,8 @@ async def _render(call: Call, group: str, error: str = "") -> Response:
         },
         rebalances=(await rebalances(call, group)).rebalances,
         others=[e.name for e in await list_groups(call.cluster, errors={}) if e.name != group],
-        dead_letter_topic=await _dead_letter_topic(call, found.group),
+        dead_letter_topic=dead_letter_topic,
+        dead_letter_warning=dead_letter_topic and await dead_letter_warning(call.cluster, group),
         strategies=list(_RESET_STRATEGIES.items()),
         given=await call.form() if call.request.method == "POST" else {},
         error=error,

@@ -7,6 +7,7 @@ from starlette.responses import Response
 
 from kavka.client.admin.brokers import describe_cluster
 from kavka.client.admin.configs import ConfigResource, Setting
+from kavka.client.admin.dead_letters import dead_letter_warning
 from kavka.config.group import GROUP_OPTIONS
 from kavka.config.option import ListOf, OneOf, Option
 from kavka.config.options import option_of
@@ -216,7 +217,16 @@ async def _render(call: Call, kind: _Kind, name: str, error: str = "") -> Respon
         )
     )
     editors = list(dict.fromkeys(row.editor for row in rows if row.editor is not None))
-    return page(call, kind.template, name=name, rows=rows, editors=editors, error=error)
+    warning = await dead_letter_warning(call.cluster, name) if kind is _GROUP else None
+    return page(
+        call,
+        kind.template,
+        name=name,
+        rows=rows,
+        editors=editors,
+        error=error,
+        dead_letter_warning=warning,
+    )
 
 
 def _row(kind: _Kind, setting: Setting) -> SettingRow:

@@ -17,6 +17,7 @@ from kavka.broker.share.fetch.dead_letters import Letter
 from kavka.broker.share.fetch.in_flight import FailedRange
 from kavka.broker.share.fetch.reader import ReadableBatches
 from kavka.broker.share.fetch.services import ShareFetchServices
+from kavka.config.dead_letters import AUTO_CREATE, MISSING, PREFIX, name_problem
 from kavka.config.limits import CONCURRENT_DEAD_LETTER_WRITES_MAX, DEAD_LETTER_BYTES_PER_WRITE_MAX
 from kavka.config.topic import DEAD_LETTERS_ENABLE
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -28,13 +29,11 @@ from kavka.protocol.topics import TopicPartition
 from kavka.replication.controller.operations import NewTopic
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
-from kavka.storage.log.fetch_slice import EncryptedSlice
+from kavka.storage.log.fetch_slice import EncryptedSlice, FetchSlice
 from kavka.storage.log.log import Log
 
 log = get_logger("kavka.share")
 
-_PREFIX: Final = "errors.deadletterqueue.topic.name.prefix"
-_AUTO_CREATE: Final = "errors.deadletterqueue.auto.create.topics.enable"
 _TIMEOUT_MS: Final = 5_000  # for replication, and for creating the topic
 _NETWORK_SECONDS: Final = 2.0  # allowed in addition
 _REQUEST_OVERHEAD: Final = 1024  # bytes besides the batch
@@ -91,8 +90,13 @@ class DeadLetterWriter:
                 letters, is_secret = dead_letters.first_letters(failed), False
                 if config.errors_deadletterqueue_copy_record_enable:
                     letters, is_secret = await self._copy(source, letters)
+                else:
+                    letters = await self._find_markers(source, letters)
+                due = [each for each in letters if not each.is_marker]
+                if not due:
+                    return letters[-1].offset
                 await self._require_topic(topic, is_secret)
-                return await self._send(group_id, source.topic_partition, topic, letters, is_secret)
+                return await self._send(group_id, source.topic_partition, topic, due, is_secret)
         except KafkaError as error:
             raise KafkaError(error.code, f"cannot write to {topic}: {error}") from None
 
@@ -103,6 +107,25 @@ class DeadLetterWriter:
         if first < start:
             gone = [each for each in letters if each.offset < start]
             return [each.without_copy(dead_letters.DELETED) for each in gone], is_secret
+        covered, stored = await self._read(source, letters)
+        copy = partial(dead_letters.with_copies, covered, stored)
+        is_secret |= isinstance(stored, EncryptedSlice)
+        return await self._broker.conversions.run(copy), is_secret
+
+    async def _find_markers(self, source: Log, letters: list[Letter]) -> list[Letter]:
+        """Return the first letters, with those of transaction markers identified."""
+        if gone := [each for each in letters if each.offset < source.log_start_offset]:
+            return gone
+        try:
+            covered, stored = await self._read(source, letters)
+            identify = partial(dead_letters.with_markers, covered, stored)
+            return await self._broker.conversions.run(identify)
+        except KafkaError:  # letters without copies need not wait for a damaged log's repair
+            return letters
+
+    async def _read(self, source: Log, letters: list[Letter]) -> tuple[list[Letter], FetchSlice]:
+        """Return the first letters, and the verified batches that hold their offsets."""
+        first = letters[0].offset
         stored = source.read(first, DEAD_LETTER_BYTES_PER_WRITE_MAX, source.log_end_offset)
         last = first
         if stored.size:  # otherwise compaction has removed the rest of the log
@@ -112,25 +135,17 @@ class DeadLetterWriter:
                 stored = batches.slice(first, last)
             if (damage := await verify_slice(self._broker.logs, source, stored)) is not None:
                 raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"offset {damage} is damaged")
-        covered = [each for each in letters if each.offset <= last]
-        copy = partial(dead_letters.with_copies, covered, stored)
-        is_secret |= isinstance(stored, EncryptedSlice)
-        return await self._broker.conversions.run(copy), is_secret
+        return [each for each in letters if each.offset <= last], stored
 
     async def _require_topic(self, topic: str, is_secret: bool) -> None:
         """Raise KafkaError unless the topic's name is allowed, and it exists or can be created."""
         broker = self._broker
-        if not topic.startswith(prefix := broker.config.get_str(_PREFIX)):
-            raise KafkaError(
-                ErrorCode.INVALID_CONFIG, f"its name must start with {prefix} ({_PREFIX})"
-            )
+        if problem := name_problem(topic, broker.config.get_str(PREFIX)):
+            raise KafkaError(ErrorCode.INVALID_CONFIG, problem)
         if topic in broker.metadata.topics:
             return
-        if not broker.config.get_bool(_AUTO_CREATE):
-            raise KafkaError(
-                ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-                f"the topic does not exist; create it with {DEAD_LETTERS_ENABLE}=true",
-            )
+        if not broker.config.get_bool(AUTO_CREATE):
+            raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, MISSING)
         configs = {DEAD_LETTERS_ENABLE: "true", "message.timestamp.type": "CreateTime"}
         if is_secret:
             configs["encryption.enable"] = "true"

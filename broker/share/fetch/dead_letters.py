@@ -22,6 +22,8 @@ DELETED: Final = "deleted"
 TOO_LARGE: Final = "too large"
 UNREADABLE: Final = "unreadable"
 
+_MARKER: Final = "marker"  # in place of such a value; the letter is not written
+
 _NOT_COPIED_HEADER: Final = "__kavka.dlq.not.copied"
 _REJECTED: Final = "Offset rejected by client."
 _EXHAUSTED: Final = "Offset delivery count exceeded the threshold."
@@ -35,6 +37,11 @@ class Letter(NamedTuple):
     key: bytes | None = None
     value: bytes | None = None
     not_copied: str | None = None
+
+    @property
+    def is_marker(self) -> bool:
+        """Whether the offset is a transaction marker, which is locked and expires like a record."""
+        return self.not_copied == _MARKER
 
     def without_copy(self, reason: str) -> "Letter":
         return Letter(self.offset, self.failure, not_copied=reason)
@@ -56,18 +63,29 @@ def with_copies(letters: Sequence[Letter], stored: FetchSlice) -> list[Letter]:
     ``stored`` must cover the letters' offsets. This blocks, and raises KafkaError if the log cannot
     be read.
     """
-    try:
-        data = stored.view()
-    except OSError as error:
-        raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, error.strerror) from None
     copies: list[Letter] = []
     size = 0
-    for letter in _copies(letters, data):
+    for letter in _copies(letters, _view(stored)):
         size += len(letter.key or b"") + len(letter.value or b"")
         if copies and size > DEAD_LETTER_BYTES_PER_WRITE_MAX:
             break
         copies.append(letter)
     return copies
+
+
+def with_markers(letters: Sequence[Letter], stored: FetchSlice) -> list[Letter]:
+    """Return the letters with ``is_marker`` set. Like :func:`with_copies`, but decodes nothing."""
+    data = _view(stored)
+    headers = (read_header(data, at) for at, _, magic in iter_batches(data) if magic == 2)
+    markers = {each.base_offset for each in headers if each.is_control}
+    return [each.without_copy(_MARKER) if each.offset in markers else each for each in letters]
+
+
+def _view(stored: FetchSlice) -> memoryview:
+    try:
+        return stored.view()
+    except OSError as error:
+        raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, error.strerror) from None
 
 
 def _copies(letters: Sequence[Letter], data: memoryview) -> Iterator[Letter]:
@@ -83,15 +101,18 @@ def _copies(letters: Sequence[Letter], data: memoryview) -> Iterator[Letter]:
             wanted[letter.offset] = letter
         if not wanted:
             continue
+        marker = header.base_offset if header and header.is_control else None
         found, reason = {}, DELETED
         try:
-            if header is None or not header.is_control:
+            if marker is None:
                 records = read_records(data, position, size, magic, DECOMPRESSED_BATCH_BYTES_MAX)
                 found = {each.offset: each for each in records if each.offset in wanted}
         except KafkaError:  # the producer wrote it this way, so waiting would not help
             reason = UNREADABLE
         for offset, letter in wanted.items():
-            if (record := found.get(offset)) is None:
+            if offset == marker:
+                yield letter.without_copy(_MARKER)
+            elif (record := found.get(offset)) is None:
                 yield letter.without_copy(reason)
             else:
                 yield letter._replace(key=record.key, value=record.value)

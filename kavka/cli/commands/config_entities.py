@@ -154,6 +154,16 @@ async def _alter_settings(
     error = (await alter_configs(cluster, kind, {name: operations}))[name]
     if error is not None:
         raise error
+    changed = (*changes.added, *changes.deleted)
+    if kind is ConfigResource.GROUP and any("deadletterqueue" in each for each in changed):
+        await _warn_of_dead_letter_topic(cluster, name)
+
+
+async def _warn_of_dead_letter_topic(cluster: "ClusterClient", group: str) -> None:
+    from kavka.client.admin.dead_letters import ADVICE, dead_letter_warning
+
+    if warning := await dead_letter_warning(cluster, group):
+        click.echo(f"Warning: {sanitize(warning)}. {ADVICE}", err=True)
 
 
 async def _reject_misspelled(

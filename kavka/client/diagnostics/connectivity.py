@@ -18,6 +18,7 @@ from kavka.client.connection import (
     describe_os_error,
 )
 from kavka.client.diagnostics.clocks import check_clocks
+from kavka.client.diagnostics.dead_letters import check_dead_letter_topics
 from kavka.client.diagnostics.differences import check_differences
 from kavka.client.diagnostics.findings import (
     Finding,
@@ -138,6 +139,7 @@ async def diagnose(settings: ClientSettings) -> AsyncIterator[Finding]:
             *await check_machine_loss(cluster, metadata, reports),
             *check_spread(racks, reports, topics_of(metadata)),
             *await check_internal_topics(cluster, metadata, reports),
+            *await check_dead_letter_topics(cluster, reports),
         ]
         health = await check_health(cluster, metadata, reports)
         if not all(each.good for each in others):  # do not say that all checks passed

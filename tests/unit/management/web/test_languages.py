@@ -23,6 +23,7 @@ NOT_ON_PAGES = {
     "client/diagnostics/connectivity", "metrics/exposition", "metrics/jmx",
     "client/diagnostics/findings", "client/diagnostics/clocks", "http/libraries",
     "client/diagnostics/risks", "client/admin/replication_factor", "client/admin/waves",
+    "client/diagnostics/dead_letters",
     "instances/files", "instances/security",  # contents of configuration files
 }  # fmt: skip
 # Like a broker's error messages, those of a schema registry are part of a protocol. Pages show them
@@ -41,6 +42,7 @@ ENGLISH_ONLY = {
 @cache
 def modules():
     sources = {MANAGEMENT: ["**/*.py"], ROOT / "kavka": ["client/**/*.py", "runtime/texts.py"]}
+    sources[ROOT] = ["config/dead_letters.py"]
     return {
         path.relative_to(base).with_suffix("").as_posix(): ast.parse(path.read_bytes())
         for base, patterns in sources.items()

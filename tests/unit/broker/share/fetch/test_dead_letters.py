@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from kavka.broker.share import dead_letter_reminder
-from kavka.broker.share.fetch import dead_letters
+from kavka.broker.share.fetch import dead_letter_writer, dead_letters
 from kavka.broker.share.fetch.in_flight import ACCEPT, GAP, REJECT, RELEASE, FailedRange
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages import k21_delete_records as k21
@@ -42,6 +42,7 @@ from tests.support.dead_letters import (
     problems,
 )
 from tests.support.wire import WireClient
+from tests.support.wire_producer import TransactionalProducer, TransactionClient
 from tests.support.wire_share_consumer import Queue, batch, only, port_of
 
 TOPIC, BROKER, GROUP = 2, 4, 32
@@ -113,6 +114,35 @@ def test_each_way_to_fail_gives_a_letter(clock, queue, copy):
     assert offsets(letters) == [2, 3, 4, 5]
     assert {(e.key, e.value) for e in letters} == {(b"k", bytes(10)) if copy else (None, None)}
     wait_until_archived(queue, 6)
+
+
+@pytest.mark.parametrize("copy", [True, False])
+def test_transaction_markers_get_no_letters(queue, copy):
+    name = with_topic(queue, copy=copy)
+    with TransactionClient(queue.port) as connection:
+        connection.find_coordinators()
+        producer = TransactionalProducer(connection, queue.name)
+        wait_for("the coordinator", lambda: not producer.request_init().error_code)
+        producer.init()
+        assert producer.add(queue.name) == [ErrorCode.NONE]
+        for committed in (True, False):
+            assert producer.produce(queue.name, b"job") == ErrorCode.NONE
+            assert producer.end(committed) == ErrorCode.NONE
+            wait_for("the marker", lambda: producer.add(queue.name) == [ErrorCode.NONE])
+    reject_all(queue)
+    wait_until_archived(queue, 4)
+    assert offsets(letters_in(queue.client, name)) == [0, 2]
+
+
+def test_letters_without_copies_do_not_wait_for_a_damaged_log(queue, monkeypatch):
+    async def damaged_at_0(*arguments):
+        return 0
+
+    monkeypatch.setattr(dead_letter_writer, "verify_slice", damaged_at_0)
+    name = with_topic(queue, copy=False)
+    queue.produce(2)
+    reject_all(queue)
+    assert offsets(letters_in(queue.client, name, 2)) == [0, 1]
 
 
 def test_many_large_records_arrive_once_and_in_order(new_queue):
