@@ -350,7 +350,7 @@ class _Encoded(Raw):
 
     __slots__ = ("frame",)
 
-    def __init__(self, frame: bytes) -> None:
+    def __init__(self, frame: "EncodedResponse") -> None:
         super().__init__(())
         self.frame = frame
 
@@ -556,8 +556,9 @@ class Dispatcher:
         message = cast("Message", response)
         self._count_errors(request, message)
         key, version, correlation_id = request.key, request.version, request.correlation_id
-        body = await self._broker.scheduler.complete(time_slicing.encode(message, version))
-        return _Encoded(headers.response_prefix(key, version, correlation_id, len(body)) + body)
+        parts = await self._broker.scheduler.complete(time_slicing.encode_parts(message, version))
+        prefix = headers.response_prefix(key, version, correlation_id, size_of(parts))
+        return _Encoded(prefix + parts[0] if len(parts) == 1 else [prefix, *parts])
 
     def _count_errors(self, request: Request, message: "Message") -> None:
         if has_error(message):

@@ -15,7 +15,8 @@ the connection is paused while the scheduler runs the rest, and any state read b
 may have changed after it.
 """
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Final, TypeVar, cast
 
 from kavka.protocol import codec
 from kavka.runtime.time_slicing import SlicedWork, run_slice
@@ -23,7 +24,34 @@ from kavka.runtime.time_slicing import SlicedWork, run_slice
 if TYPE_CHECKING:
     from kavka.protocol.schema import Message
 
-__all__ = ["SlicedWork", "encode", "run_slice"]
+__all__ = ["SlicedWork", "encode", "encode_parts", "lazy_array", "run_slice"]
+
+T = TypeVar("T")
+
+_PART_BYTES: Final = 1 << 20
+
+
+class _LazyArray:
+    """The two operations that an encoder needs of an array."""
+
+    def __init__(self, length: int, elements: Callable[[], Iterator[object]]) -> None:
+        self._length = length
+        self._elements = elements
+
+    def __len__(self) -> int:
+        return self._length
+
+    def __iter__(self) -> Iterator[object]:
+        return self._elements()
+
+
+def lazy_array(length: int, elements: Callable[[], Iterator[T]]) -> list[T]:
+    """Return an array for a response, whose elements exist only while they are being encoded.
+
+    A list of a million structs would stall the event loop when it is freed, and in each garbage
+    collection. ``elements`` must yield ``length`` structs that have no error code.
+    """
+    return cast("list[T]", _LazyArray(length, elements))
 
 
 def encode(message: "Message", version: int) -> SlicedWork[bytes]:
@@ -31,8 +59,20 @@ def encode(message: "Message", version: int) -> SlicedWork[bytes]:
 
     The message must not change until the encoding has finished.
     """
-    chunks = []
+    return b"".join((yield from encode_parts(message, version)))
+
+
+def encode_parts(message: "Message", version: int) -> SlicedWork[list[bytes]]:
+    """Work like :func:`encode`, but return one or more parts, which saves one long copy."""
+    parts = []
+    chunks: list[bytes] = []
+    size = 0
     for chunk in codec.encode_in_chunks(message, version):
+        if chunk and size >= _PART_BYTES:
+            parts.append(b"".join(chunks))
+            chunks.clear()
+            size = 0
         chunks.append(chunk)
+        size += len(chunk)
         yield
-    return b"".join(chunks)
+    return [*parts, b"".join(chunks)]

@@ -1,6 +1,7 @@
 """Helpers that run long work on the event loop in short slices, so that other work can run too."""
 
 import asyncio
+import heapq
 from collections.abc import (
     AsyncIterator,
     Awaitable,
@@ -12,10 +13,11 @@ from collections.abc import (
 )
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 
 T = TypeVar("T")
 R = TypeVar("R")
+Ordered = TypeVar("Ordered", bound=tuple[Any, ...])
 
 SlicedWork: TypeAlias = Generator[None, None, T]
 """Long work written as a generator, so that it can be paused to let the event loop run.
@@ -30,6 +32,7 @@ The work can take longer, because it can be paused only where it yields.
 """
 
 _UNTIMED: Final = 5  # steps at the start of a slice that run without reading the clock
+_SORTED_PER_STEP: Final = 500
 
 _PAUSE_PER_STEP: Final = 10  # so long work keeps about a tenth of the time
 _SHORT_SECONDS: Final = 0.05  # enough for most console pages
@@ -73,6 +76,25 @@ async def gather_in_batches(
         batch = items[start : start + at_once]
         results += await asyncio.gather(*map(call, batch), return_exceptions=True)
     return results
+
+
+async def map_in_batches(
+    call: Callable[[T], Awaitable[R]], items: Sequence[T], at_once: int = 100
+) -> list[R]:
+    """Work like :func:`gather_in_batches`, but raise the first error and start no further batch."""
+    results: list[R] = []
+    for start in range(0, len(items), at_once):
+        results += await asyncio.gather(*map(call, items[start : start + at_once]))
+    return results
+
+
+def sort_in_slices(items: Sequence[Ordered]) -> SlicedWork[Iterator[Ordered]]:
+    """Return an iterator over ``items`` in ascending order, each step of which is short."""
+    runs = []
+    for start in range(0, len(items), _SORTED_PER_STEP):
+        runs.append(sorted(items[start : start + _SORTED_PER_STEP]))
+        yield
+    return iter(heapq.merge(*runs))
 
 
 def run_slice(work: SlicedWork[T], now: Callable[[], float]) -> StopIteration | None:
