@@ -12,6 +12,7 @@ Versions:
 
 from typing import TYPE_CHECKING
 
+from kavka.broker.requests.time_slicing import SlicedWork
 from kavka.broker.security.acl.wire import NO_AUTHORIZER, filter_from
 from kavka.broker.security.authorization import DENIED_MESSAGES, Operation, require_cluster
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -28,7 +29,9 @@ if TYPE_CHECKING:
     from kavka.broker.security.acl.model import ResourcePattern
 
 
-def handle(broker: "Broker", request: "Request", body: DescribeAclsRequest) -> DescribeAclsResponse:
+def handle(
+    broker: "Broker", request: "Request", body: DescribeAclsRequest
+) -> SlicedWork[DescribeAclsResponse]:
     require_cluster(broker, request, Operation.DESCRIBE)
     acls = None if broker.authorizer is None else broker.authorizer.acls
     if acls is None:
@@ -39,7 +42,7 @@ def handle(broker: "Broker", request: "Request", body: DescribeAclsRequest) -> D
     except KafkaError as error:
         return DescribeAclsResponse(error_code=error.code, error_message=error.message)
     resources: dict[ResourcePattern, DescribeAclsResource] = {}
-    for pattern, entry in acls.find(acl_filter):
+    for pattern, entry in (yield from acls.table.find(acl_filter)):
         resource = resources.get(pattern)
         if resource is None:
             resource = resources[pattern] = DescribeAclsResource(
@@ -55,6 +58,7 @@ def handle(broker: "Broker", request: "Request", body: DescribeAclsRequest) -> D
                 permission_type=entry.permission,
             )
         )
+        yield
     return DescribeAclsResponse(resources=list(resources.values()))
 
 

@@ -12,7 +12,7 @@ Versions:
 
 from typing import TYPE_CHECKING
 
-from kavka.audit.log import audit, audit_each
+from kavka.audit.log import audit, audit_in_steps
 from kavka.broker.security.acl.wire import NO_AUTHORIZER, binding_from, description
 from kavka.broker.security.authorization import DENIED_MESSAGES, Operation, require_cluster
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -21,6 +21,7 @@ from kavka.protocol.messages.k30_create_acls import (
     CreateAclsRequest,
     CreateAclsResponse,
 )
+from kavka.runtime.time_slicing import iterate_in_slices
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -35,9 +36,11 @@ async def handle(
     acls = None if broker.authorizer is None else broker.authorizer.acls
     if acls is None:
         return _fail_all(ErrorCode.SECURITY_DISABLED, NO_AUTHORIZER, body)
-    results = [AclCreationResult() for _ in body.creations]
+    results: list[AclCreationResult] = []
     by_pattern: dict[ResourcePattern, dict[int, AclBinding]] = {}
-    for index, creation in enumerate(body.creations):
+    async for creation in iterate_in_slices(body.creations, 100):
+        index = len(results)
+        results.append(AclCreationResult())
         try:
             binding = binding_from(creation)
         except KafkaError as error:
@@ -56,7 +59,7 @@ async def handle(
         audit_entries = (
             (description(bindings[index]), results[index].error_code) for index in bindings
         )
-        audit_each(request, "CreateAcls", audit_entries)
+        await broker.scheduler.complete(audit_in_steps(request, "CreateAcls", audit_entries))
     return CreateAclsResponse(results=results)
 
 

@@ -10,9 +10,10 @@ Versions:
 * v3: Adds users as a resource type (KIP-373).
 """
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeAlias
 
-from kavka.audit.log import audit, audit_each
+from kavka.audit.log import audit, audit_in_steps
+from kavka.broker.requests.time_slicing import SlicedWork
 from kavka.broker.security.acl.nodes import is_valid_znode_name
 from kavka.broker.security.acl.wire import NO_AUTHORIZER, description, filter_from
 from kavka.broker.security.authorization import DENIED_MESSAGES, Operation, require_cluster
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
     from kavka.broker.security.acl.model import AclBinding, AclBindingFilter, ResourcePattern
     from kavka.broker.security.acl.store import AclStore
 
+_ResultsByAcl: TypeAlias = "dict[AclBinding, list[DeleteAclsFilterResult]]"
+
 
 async def handle(
     broker: "Broker", request: "Request", body: DeleteAclsRequest
@@ -42,22 +45,37 @@ async def handle(
         return _fail_all(ErrorCode.SECURITY_DISABLED, NO_AUTHORIZER, body)
     results = [DeleteAclsFilterResult() for _ in body.filters]
     # Evaluate all filters before removing anything.
-    by_pattern: dict[ResourcePattern, dict[AclBinding, list[DeleteAclsFilterResult]]] = {}
+    by_pattern = await broker.scheduler.complete(_evaluate(request, acls, body, results))
+    for pattern, by_binding in by_pattern.items():
+        await _remove(broker, request, acls, pattern, by_binding)
+    return DeleteAclsResponse(filter_results=results)
+
+
+def _evaluate(
+    request: "Request",
+    acls: "AclStore",
+    body: DeleteAclsRequest,
+    results: list[DeleteAclsFilterResult],
+) -> "SlicedWork[dict[ResourcePattern, _ResultsByAcl]]":
+    """Return the ACLs to delete, each with the results of the filters that select it."""
+    by_pattern: dict[ResourcePattern, _ResultsByAcl] = {}
     for result, requested in zip(results, body.filters, strict=True):
+        yield
         try:
             selection = filter_from(requested)
         except KafkaError as error:
             result.error_code, result.error_message = error.code, error.message
             audit(request, "DeleteAcls", requested.resource_name_filter or "*", error.code)
             continue
-        for binding in _selected(acls, selection):
+        for binding in (yield from _selected(acls, selection)):
             by_pattern.setdefault(binding.pattern, {}).setdefault(binding, []).append(result)
-    for pattern, by_binding in by_pattern.items():
-        await _remove(request, acls, pattern, by_binding)
-    return DeleteAclsResponse(filter_results=results)
+            yield
+    return by_pattern
 
 
-def _selected(acls: "AclStore", selection: "AclBindingFilter") -> "Sequence[AclBinding]":
+def _selected(
+    acls: "AclStore", selection: "AclBindingFilter"
+) -> "SlicedWork[Sequence[AclBinding]]":
     """Return the ACLs that match a filter.
 
     If the filter specifies exactly one ACL, that ACL is returned without checking this broker's
@@ -67,14 +85,15 @@ def _selected(acls: "AclStore", selection: "AclBindingFilter") -> "Sequence[AclB
     only = selection.only
     if only is not None and is_valid_znode_name(only.pattern.name):
         return [only]
-    return acls.find(selection)
+    return (yield from acls.table.find(selection))
 
 
 async def _remove(
+    broker: "Broker",
     request: "Request",
     acls: "AclStore",
     pattern: "ResourcePattern",
-    by_binding: "dict[AclBinding, list[DeleteAclsFilterResult]]",
+    by_binding: _ResultsByAcl,
 ) -> None:
     failure: KafkaError | None = None
     removed = entries = frozenset(binding.entry for binding in by_binding)
@@ -99,7 +118,8 @@ async def _remove(
         )
         for result in by_binding[binding]:
             result.matching_acls.append(matching)
-    audit_each(request, "DeleteAcls", ((description(binding), code) for binding in deleted))
+    audit_entries = ((description(binding), code) for binding in deleted)
+    await broker.scheduler.complete(audit_in_steps(request, "DeleteAcls", audit_entries))
 
 
 def _fail_all(code: ErrorCode, message: str | None, body: DeleteAclsRequest) -> DeleteAclsResponse:

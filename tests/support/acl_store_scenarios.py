@@ -20,6 +20,7 @@ from kavka.broker.security.acl.store import AclStore
 from kavka.replication.store.base import MetadataStore
 from kavka.replication.store.notifications import KEPT_MS
 from kavka.runtime.clock import Clock
+from tests.support.work import finish
 
 ALICE_READS = AclEntry("User:alice", "*", Operation.READ, Permission.ALLOW)
 BOB_DESCRIBES = AclEntry("User:bob", "10.0.0.7", Operation.DESCRIBE_CONFIGS, Permission.DENY)
@@ -112,7 +113,7 @@ async def what_was_added_is_found_by_others_until_it_is_removed(
         await second.acls.add(pattern, [ALL_OF_IT, BOB_DESCRIBES])
     assert len(second.all()) == 9  # visible immediately on the broker that made the change
     await wait(lambda: first.all() == second.all())
-    assert first.acls.find(AclBindingFilter(Resource.GROUP)) == sorted(
+    assert finish(first.acls.table.find(AclBindingFilter(Resource.GROUP))) == sorted(
         [AclBinding(BILLING, ALL_OF_IT), AclBinding(BILLING, BOB_DESCRIBES)]
     )
     gone = await first.acls.remove(BILLING, [ALL_OF_IT, ALICE_READS])

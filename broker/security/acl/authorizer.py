@@ -7,8 +7,9 @@ cached decision costs one dictionary lookup.
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from kavka.broker.security.acl.decision import AclTable, bare_host, decide, decide_any
+from kavka.broker.security.acl.decision import decide, decide_any
 from kavka.broker.security.acl.model import Operation, Resource
+from kavka.broker.security.acl.table import AclTable, bare_host
 from kavka.config.limits import ACL_DECISIONS_MAX
 
 if TYPE_CHECKING:
@@ -100,8 +101,7 @@ class Authorizer:
     ) -> bool:
         if self.acls is None or principal in self._super_users:
             return True
-        entries = self._table.matching(resource, name)
-        verdict = decide(entries, principal, bare_host(host), operation)
+        verdict = decide(self._table, principal, bare_host(host), operation, resource, name)
         return self.open_by_default if verdict is None else verdict
 
     def _decide_some(

@@ -5,6 +5,7 @@ Filters match like Kafka's ``ResourcePatternFilter`` and ``AccessControlEntryFil
 
 import re
 from enum import IntEnum
+from functools import cache
 from typing import Final, NamedTuple
 
 CLUSTER_NAME: Final = "kafka-cluster"
@@ -34,7 +35,7 @@ class Resource(IntEnum):
     @property
     def kafka_name(self) -> str:
         """The name in znode paths and in messages, such as ``TransactionalId``."""
-        return _camel_case(self)
+        return _camel_case(self._name_)
 
 
 class Operation(IntEnum):
@@ -60,7 +61,7 @@ class Operation(IntEnum):
     @property
     def kafka_name(self) -> str:
         """The name in znode data, such as ``DescribeConfigs``."""
-        return _camel_case(self)
+        return _camel_case(self._name_)
 
 
 class Permission(IntEnum):
@@ -74,7 +75,7 @@ class Permission(IntEnum):
     @property
     def kafka_name(self) -> str:
         """The name in znode data, such as ``Allow``."""
-        return _camel_case(self)
+        return _camel_case(self._name_)
 
 
 class PatternType(IntEnum):
@@ -87,8 +88,9 @@ class PatternType(IntEnum):
     PREFIXED = 4
 
 
-def _camel_case(member: IntEnum) -> str:
-    return "".join(part.capitalize() for part in member.name.split("_"))
+@cache
+def _camel_case(name: str) -> str:
+    return "".join(part.capitalize() for part in name.split("_"))
 
 
 class ResourcePattern(NamedTuple):

@@ -10,14 +10,12 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from kavka.broker.security.acl import nodes
-from kavka.broker.security.acl.decision import AclTable
 from kavka.broker.security.acl.model import (
-    AclBinding,
-    AclBindingFilter,
     AclEntry,
     PatternType,
     ResourcePattern,
 )
+from kavka.broker.security.acl.table import AclTable
 from kavka.config.limits import ACL_NODE_BYTES_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication.controller.operations import store_failure, store_timeout
@@ -39,6 +37,7 @@ from kavka.replication.store.sizes import check_child_limit
 from kavka.replication.znodes import BadNode
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.time_slicing import iterate_in_slices, map_in_batches
 
 log = get_logger("kavka.acl")
 
@@ -100,18 +99,6 @@ class AclStore:
         """Wait until the notifications received so far have been applied."""
         for changes in self._changes.values():
             await changes.settled()
-
-    # -- queries ------------------------------------------------------------------------------
-
-    def find(self, acl_filter: AclBindingFilter) -> list[AclBinding]:
-        """Return the ACLs that a filter selects, sorted by pattern."""
-        return sorted(
-            AclBinding(pattern, entry)
-            for pattern in self.table
-            if acl_filter.matches_pattern(pattern)
-            for entry in self.table.entries(pattern)
-            if acl_filter.matches_entry(entry)
-        )
 
     # -- changes ------------------------------------------------------------------------------
 
@@ -198,7 +185,7 @@ class AclStore:
     async def _load(self) -> None:
         """Load all valid ACLs. Raises StoreError, or BadNode at the end if a znode is invalid."""
         invalid: list[BadNode] = []
-        patterns: list[ResourcePattern] = []
+        patterns: dict[ResourcePattern, None] = {}
         for kind, root in nodes.ROOTS.items():
             for word in await self._store.children(root):
                 resource = nodes.RESOURCES.get(word)
@@ -207,7 +194,8 @@ class AclStore:
                     invalid.append(BadNode(problem))
                     continue
                 names = await self._store.children(f"{root}/{word}")
-                patterns.extend(ResourcePattern(resource, name, kind) for name in names)
+                async for name in iterate_in_slices(names, 500):
+                    patterns[ResourcePattern(resource, name, kind)] = None
 
         async def refresh(pattern: ResourcePattern) -> None:
             try:
@@ -216,7 +204,9 @@ class AclStore:
                 invalid.append(error)
 
         # Known patterns are refreshed too, in case they have been deleted.
-        await asyncio.gather(*map(refresh, dict.fromkeys((*patterns, *self.table))))
+        async for pattern in iterate_in_slices(self.table, 500):
+            patterns[pattern] = None
+        await map_in_batches(refresh, [*patterns])
         if invalid:
             raise invalid[0]
 

@@ -1,12 +1,13 @@
 """ACL evaluation, compared with a model that implements the rules literally."""
 
+import random
 from dataclasses import dataclass
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kavka.broker.security.acl.decision import AclTable, bare_host, decide, decide_any
+from kavka.broker.security.acl.decision import decide, decide_any
 from kavka.broker.security.acl.model import (
     WILDCARD,
     WILDCARD_PRINCIPAL,
@@ -19,7 +20,9 @@ from kavka.broker.security.acl.model import (
     Resource,
     ResourcePattern,
 )
+from kavka.broker.security.acl.table import AclTable, bare_host
 from tests.support.scale import scaled
+from tests.support.work import counted_calls, finish
 
 ALLOW, DENY = Permission.ALLOW, Permission.DENY
 LITERAL, PREFIXED = PatternType.LITERAL, PatternType.PREFIXED
@@ -109,9 +112,8 @@ def test_decisions_match_the_model(
     resource: Resource,
     name: str,
 ) -> None:
-    about = table_of(acls).matching(resource, name)
     expected = Model(acls).decide(principal, host, operation, resource, name)
-    assert decide(about, principal, host, operation) is expected
+    assert decide(table_of(acls), principal, host, operation, resource, name) is expected
 
 
 @settings(deadline=None, max_examples=scaled(200))
@@ -208,5 +210,99 @@ def test_hosts_are_normalized_to_javas_notation(text: str, bare: str) -> None:
 def test_an_ipv6_host_matches_in_any_notation() -> None:
     for spelled in ("::1", "0:0:0:0:0:0:0:1"):
         acl = AclEntry("User:a", spelled, Operation.READ, ALLOW)
-        assert decide([acl], "User:a", bare_host("/::1"), Operation.READ)
-        assert not decide([acl], "User:a", bare_host("/::2"), Operation.READ)
+        table = table_of({AclBinding(ResourcePattern(TOPIC, "t"), acl)})
+        assert decide(table, "User:a", bare_host("/::1"), Operation.READ, TOPIC, "t")
+        assert not decide(table, "User:a", bare_host("/::2"), Operation.READ, TOPIC, "t")
+
+
+def scan_for_any(acls: set[AclBinding], principal: str, host: str, is_open: bool) -> bool:
+    """Return whether the client may write to some topic, by looking at every ACL."""
+    found: dict[Permission, list[ResourcePattern]] = {ALLOW: [], DENY: []}
+    for pattern, entry in acls:
+        is_client = entry.principal in (principal, "User:*") and entry.host in (host, "*")
+        is_write = entry.operation in (Operation.WRITE, Operation.ALL)
+        if pattern.resource is TOPIC and is_client and is_write:
+            found[entry.permission].append(pattern)
+    if ResourcePattern(TOPIC, WILDCARD) in found[DENY]:
+        return False
+    if is_open or ResourcePattern(TOPIC, WILDCARD) in found[ALLOW]:
+        return True
+    prefixes = tuple(each.name for each in found[DENY] if each.type is PREFIXED)
+    return any(
+        each not in found[DENY] and not each.name.startswith(prefixes) for each in found[ALLOW]
+    )
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_the_indexes_agree_with_a_scan_after_every_change(seed: int) -> None:
+    rng = random.Random(seed)
+    pick = rng.choice
+    hosts = [HOSTS[0], "::1", "0::1", "::ffff:10.0.0.1"]
+    bare = {host: bare_host(host) for host in (*hosts, WILDCARD)}
+    operations = [Operation.WRITE, Operation.READ, Operation.DESCRIBE]
+    names = [*NAMES, WILDCARD]
+    table = AclTable()
+    acls: set[AclBinding] = set()
+    for _ in range(300):
+        pattern = ResourcePattern(pick([TOPIC, GROUP]), pick(names), pick([LITERAL, PREFIXED]))
+        acls -= {acl for acl in sorted(acls) if acl.pattern == pattern and rng.random() < 0.7}
+        for _ in range(pick([0, 0, 1, seed])):
+            client = pick([*PRINCIPALS, WILDCARD_PRINCIPAL]), pick([*hosts, WILDCARD])
+            entry = AclEntry(*client, pick([*operations, Operation.ALL]), pick([ALLOW, DENY]))
+            acls.add(AclBinding(pattern, entry))
+        table.replace(pattern, [acl.entry for acl in acls if acl.pattern == pattern])
+
+        normalized = {AclBinding(p, e._replace(host=bare[e.host])) for p, e in acls}
+        client = pick(PRINCIPALS), bare_host(pick(hosts))
+        query = *client, pick(operations), pick([TOPIC, GROUP]), pick([*names, "abcd", "z"])
+        assert decide(table, *query) is Model(normalized).decide(*query)
+        for is_open in (False, True):
+            decision = decide_any(table, *client, Operation.WRITE, TOPIC, open_by_default=is_open)
+            assert decision is scan_for_any(normalized, *client, is_open)
+        wanted = AclBindingFilter(
+            pick([Resource.ANY, TOPIC]),
+            pick([None, "abcd", *names]),
+            pick([PatternType.ANY, PatternType.MATCH, LITERAL, PREFIXED]),
+            pick([None, *PRINCIPALS]),
+        )
+        assert finish(table.find(wanted)) == sorted(filter(wanted.matches, acls))
+    for pattern in [*table]:
+        table.replace(pattern, ())
+    assert not table._by_client
+    assert not any(table._prefix_lengths.values())
+
+
+def crowded(count: int) -> AclTable:
+    """Return a table with many users on one pattern, and one user on many patterns."""
+    table = AclTable()
+    others = [AclEntry(f"User:{n}", "*", Operation.WRITE, ALLOW) for n in range(count)]
+    table.replace(ResourcePattern(TOPIC, WILDCARD), others)
+    own = AclEntry("User:a", "*", Operation.WRITE, ALLOW)
+    for n in range(count):
+        table.replace(ResourcePattern(TOPIC, f"t{n}"), [own])
+    return table
+
+
+def test_decisions_cost_the_same_with_many_acls() -> None:
+    def cost(table: AclTable) -> int:
+        query = table, "User:a", HOSTS[0], Operation.WRITE, TOPIC
+        with counted_calls() as calls:
+            assert decide(*query, "t1")
+            assert decide_any(*query, open_by_default=False)
+        return calls.total
+
+    assert cost(crowded(1_000)) <= cost(crowded(2))
+
+
+def test_a_search_runs_in_short_steps_and_ignores_later_changes() -> None:
+    table = crowded(1_200)
+    table.replace(ResourcePattern(TOPIC, WILDCARD), ())
+    expected = sorted(table.bindings())
+
+    def change() -> None:
+        calls.pause()
+        table.replace(ResourcePattern(TOPIC, "t999"), ())
+
+    with counted_calls() as calls:
+        assert finish(table.find(AclBindingFilter()), change) == expected
+    assert calls.longest < 200
