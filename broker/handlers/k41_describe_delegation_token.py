@@ -9,6 +9,7 @@ Versions:
 
 from typing import TYPE_CHECKING
 
+from kavka.broker.requests.time_slicing import SlicedWork
 from kavka.broker.security.authorization import Operation, Resource, would_allow
 from kavka.broker.security.token_requests import requester_of, require_authenticated, token_store
 from kavka.broker.security.tokens import DelegationToken, Principal
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 
 def handle(
     broker: "Broker", request: "Request", body: DescribeDelegationTokenRequest
-) -> DescribeDelegationTokenResponse:
+) -> SlicedWork[DescribeDelegationTokenResponse]:
     require_authenticated(request)
     store = token_store(broker.authentication)
     owners = None
@@ -39,10 +40,11 @@ def handle(
     def may_describe(token_id: str) -> bool:
         return would_allow(broker, request, Operation.DESCRIBE, Resource.DELEGATION_TOKEN, token_id)
 
-    visible_tokens = store.tokens.visible(requester_of(request), owners, may_describe)
-    return DescribeDelegationTokenResponse(
-        tokens=[_described(token, store.tokens.hmac_of(token.token_id)) for token in visible_tokens]
-    )
+    response = DescribeDelegationTokenResponse()
+    for token in (yield from store.tokens.visible(requester_of(request), owners, may_describe)):
+        response.tokens.append(_described(token, store.tokens.hmac_of(token.token_id)))
+        yield
+    return response
 
 
 def _described(token: DelegationToken, secret: bytes) -> DescribedDelegationToken:

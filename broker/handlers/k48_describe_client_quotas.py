@@ -8,9 +8,11 @@ Versions:
 * v1: Uses the flexible encoding (KIP-482).
 """
 
+from itertools import starmap
 from typing import TYPE_CHECKING
 
 from kavka.broker.quotas import admin
+from kavka.broker.requests.time_slicing import lazy_array
 from kavka.broker.security.authorization import Operation, require_cluster
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k48_describe_client_quotas import (
@@ -41,16 +43,14 @@ async def handle(
         return DescribeClientQuotasResponse(
             error_code=error.code, error_message=error.message, entries=None
         )
-    return DescribeClientQuotasResponse(
-        entries=[
-            EntryData(
-                entity=[
-                    EntityData(entity_type=kind, entity_name=name) for kind, name in entity.items()
-                ],
-                values=[ValueData(key=key, value=value) for key, value in quotas.items()],
-            )
-            for entity, quotas in matches
-        ]
+    entries = lazy_array(len(matches), lambda: starmap(_entry, matches))
+    return DescribeClientQuotasResponse(entries=entries)
+
+
+def _entry(entity: admin.Entity, quotas: dict[str, float]) -> EntryData:
+    return EntryData(
+        entity=[EntityData(entity_type=kind, entity_name=name) for kind, name in entity.items()],
+        values=[ValueData(key=key, value=value) for key, value in quotas.items()],
     )
 
 

@@ -21,6 +21,7 @@ from kavka.protocol.messages.k50_describe_user_scram_credentials import (
     DescribeUserScramCredentialsResponse,
     DescribeUserScramCredentialsResult,
 )
+from kavka.runtime.time_slicing import iterate_in_slices
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -38,7 +39,10 @@ async def handle(
     names = [user.name for user in body.users or ()]
     outcomes = await user_admin.read(broker.override_store, names)
     return DescribeUserScramCredentialsResponse(
-        results=[_result(name, outcome, with_salts) for name, outcome in outcomes.items()]
+        results=[
+            _result(name, outcomes[name], with_salts)
+            async for name in iterate_in_slices(outcomes, 100)
+        ]
     )
 
 

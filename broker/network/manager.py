@@ -10,6 +10,7 @@ from kavka.broker.network.context import ConnectionContext
 _DRAIN_POLL_SECONDS: Final = 0.005
 _SWEEP_SECONDS_MAX: Final = 5.0
 _SWEEP_SECONDS_MIN: Final = 0.05
+_CLOSED_PER_STEP: Final = 100
 
 
 class PendingHandshakes(Protocol):
@@ -44,17 +45,26 @@ class ConnectionManager(ConnectionContext[Connection, Service]):
         # Connection.active comes from the coarse clock, so it can be one interval too early.
         idle_since = self.now - self.limits.idle - interval
         contended = self.pool.contended
+        idle = []
         for connection in list(self.connections):
-            waiting = connection.is_waiting
-            if connection.active <= idle_since and not waiting:
-                connection.close("idle for longer than connections.max.idle.ms", logging.INFO)
+            if _is_idle(connection, idle_since):
+                idle.append(connection)
             elif contended and connection.is_stalled(interval):
                 connection.close("a large request stalled while other clients wait for memory")
+        self._close_idle(idle, idle_since)
         for connection in self.response_budget.find_stalled(interval):
             connection.close("responses were not read while other clients wait for memory")
         if self.handshakes is not None:
             self.handshakes.expire()
         self.pool.trim()
+
+    def _close_idle(self, connections: list[Connection], idle_since: float) -> None:
+        """Close those ``connections`` that are still idle, a few in each loop iteration."""
+        for connection in connections[:_CLOSED_PER_STEP]:
+            if not connection.closed and _is_idle(connection, idle_since):
+                connection.close("idle for longer than connections.max.idle.ms", logging.INFO)
+        if rest := connections[_CLOSED_PER_STEP:]:
+            self.loop.call_soon(self._close_idle, rest, idle_since)
 
     async def drain(self, timeout: float) -> None:
         """Wait until all ready responses are sent, or for at most ``timeout`` seconds."""
@@ -78,3 +88,7 @@ class ConnectionManager(ConnectionContext[Connection, Service]):
     def _on_sweep_timer(self) -> None:
         self.start()
         self.sweep()
+
+
+def _is_idle(connection: Connection, since: float) -> bool:
+    return connection.active <= since and not connection.is_waiting

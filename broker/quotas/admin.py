@@ -19,6 +19,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication.controller.operations import store_failure, store_timeout
 from kavka.replication.store.base import StoreError
 from kavka.replication.znodes import EntityType, desanitize, sanitize
+from kavka.runtime.time_slicing import iterate_in_slices
 
 if TYPE_CHECKING:
     from kavka.replication.controller.override_store import OverrideStore
@@ -107,11 +108,11 @@ async def describe(
                 nodes = await store.describe_all(entity_type)
         except StoreError as error:
             raise store_failure(error) from None
-        for node, overrides in nodes.items():
+        async for node in iterate_in_slices(nodes, 100):
             entity = _named(entity_type, node)
             if entity is None or (strict and entity.keys() != requested):
                 continue
-            quotas = _quotas(overrides, IP_QUOTAS if entity_type == "ips" else CLIENT_QUOTAS)
+            quotas = _quotas(nodes[node], IP_QUOTAS if entity_type == "ips" else CLIENT_QUOTAS)
             if quotas and all(component.matches(entity) for component in components):
                 found.append((entity, quotas))
     return found

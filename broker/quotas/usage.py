@@ -17,6 +17,7 @@ if clients keep using new client ids and addresses.
 
 _SWEEP_SECONDS: Final = 60.0
 _EARLY_SWEEP_SECONDS: Final = 1.0
+_SWEPT_PER_STEP: Final = 25_000
 
 K = TypeVar("K", bound=Hashable)
 C = TypeVar("C")  # the counter type: a rate or a token bucket
@@ -67,6 +68,7 @@ class UsageTable(Generic[K, C]):
         self._window_seconds = window.whole
         self._entries: dict[K, QuotaUsage[C]] = {}
         self._swept = 0.0
+        self._unswept: list[K] = []  # the keys that the current sweep has yet to check
         self.generation = 0
         """The number of times that expired entries have been removed from the table.
 
@@ -85,14 +87,18 @@ class UsageTable(Generic[K, C]):
         return usage
 
     def _sweep(self, now: float) -> None:
+        """Remove idle entries, if that is due. A large table takes several calls."""
         is_large = len(self._entries) >= EARLY_EXPIRY_ENTRIES
-        if now - self._swept < (_EARLY_SWEEP_SECONDS if is_large else _SWEEP_SECONDS):
-            return
-        self._swept = now
+        if not self._unswept:
+            if now - self._swept < (_EARLY_SWEEP_SECONDS if is_large else _SWEEP_SECONDS):
+                return
+            self._swept = now
+            self._unswept = [*self._entries]
+        keys = self._unswept[-_SWEPT_PER_STEP:]
+        del self._unswept[-_SWEPT_PER_STEP:]
         max_idle = self._window_seconds if is_large else EXPIRE_SECONDS
-        kept = {
-            key: usage for key, usage in self._entries.items() if now - usage.last_used < max_idle
-        }
-        if len(kept) < len(self._entries):
+        idle = [key for key in keys if now - self._entries[key].last_used >= max_idle]
+        for key in idle:
+            del self._entries[key]
+        if idle:
             self.generation += 1
-        self._entries = kept

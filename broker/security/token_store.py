@@ -33,6 +33,7 @@ from kavka.replication.znodes import BadNode, desanitize, sanitize
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
+from kavka.runtime.time_slicing import map_in_batches
 
 log = get_logger("kavka.security")
 
@@ -134,7 +135,7 @@ class DelegationTokenStore:
     async def _load(self) -> None:
         known = [token.token_id for token in self.tokens]
         stored = await self._store.children(TOKENS)
-        await asyncio.gather(*map(self._refresh, dict.fromkeys((*stored, *known))))
+        await map_in_batches(self._refresh, [*dict.fromkeys((*stored, *known))])
 
     async def _on_notification(self, path: str, data: bytes) -> None:
         await self._refresh(data.decode("utf-8", "replace"))

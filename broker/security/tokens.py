@@ -14,6 +14,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.sasl import scram
 from kavka.protocol.sasl.scram import ScramCredential, ScramMechanism
 from kavka.runtime.clock_jumps import expiry_time_ms
+from kavka.runtime.time_slicing import SlicedWork
 
 if TYPE_CHECKING:
     from kavka.runtime.clock import Clock
@@ -54,12 +55,17 @@ class DelegationToken(NamedTuple):
         """The name of the user that the token authenticates as."""
         return self.owner.name
 
+    @property
+    def principals(self) -> tuple[Principal, ...]:
+        """The owner, the requester and the renewers."""
+        return self.owner, self.requester, *self.renewers
+
     def is_owner_or_renewer(self, principal: Principal) -> bool:
         """Return whether ``principal`` is the owner, the requester or a renewer.
 
         These principals may renew, expire and describe the token.
         """
-        return principal in (self.owner, self.requester) or principal in self.renewers
+        return principal in self.principals
 
 
 class DelegationTokenCache:
@@ -184,18 +190,20 @@ class DelegationTokenCache:
         caller: Principal,
         owners: Sequence[Principal] | None,
         may_describe: Callable[[str], bool],
-    ) -> list[DelegationToken]:
+    ) -> SlicedWork[list[DelegationToken]]:
         """Return the tokens that ``caller`` may describe.
 
         If ``owners`` is not None, a token is returned only if one of these principals is the
         token's owner, requester or renewer.
         """
-        return [
-            token
-            for token in self._tokens.values()
-            if (owners is None or any(map(token.is_owner_or_renewer, owners)))
-            and (token.is_owner_or_renewer(caller) or may_describe(token.token_id))
-        ]
+        requested = frozenset(owners or ())
+        found = []
+        for token in [*self._tokens.values()]:
+            is_requested = owners is None or not requested.isdisjoint(token.principals)
+            if is_requested and (token.is_owner_or_renewer(caller) or may_describe(token.token_id)):
+                found.append(token)
+            yield
+        return found
 
     def expired_tokens(self) -> list[DelegationToken]:
         """Return the expired tokens that may be deleted."""

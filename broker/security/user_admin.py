@@ -14,6 +14,7 @@ from kavka.protocol.sasl.scram import ScramCredential, ScramError, ScramMechanis
 from kavka.replication.controller.operations import store_failure, store_timeout
 from kavka.replication.store.base import StoreError
 from kavka.replication.znodes import desanitize, sanitize
+from kavka.runtime.time_slicing import iterate_in_slices
 
 if TYPE_CHECKING:
     from kavka.replication.controller.override_store import OverrideStore
@@ -71,20 +72,26 @@ async def read(store: "OverrideStore", users: Sequence[str]) -> dict[str, Creden
     """
     try:
         if not users:
-            async with store_timeout():
-                nodes = await store.describe_all("users")
-            named = [
-                (name, overrides)
-                for node, overrides in nodes.items()
-                if "/" not in node and (name := desanitize(node)) is not None
-            ]
-            return {name: found for name, overrides in named if (found := _described(overrides))}
+            return await _read_all(store)
         results: dict[str, Credentials | KafkaError] = {}
         for name, times in Counter(users).items():
             results[name] = await _describe_one(store, name, times)
         return results
     except StoreError as error:
         raise store_failure(error) from None
+
+
+async def _read_all(store: "OverrideStore") -> dict[str, Credentials | KafkaError]:
+    async with store_timeout():
+        nodes = await store.describe_all("users")
+    results: dict[str, Credentials | KafkaError] = {}
+    async for node in iterate_in_slices(nodes, 100):
+        name = desanitize(node)
+        if name is None or "/" in node:
+            continue  # the default user and (user, client id) entities have only quotas
+        if found := _described(nodes[node]):
+            results[name] = found
+    return results
 
 
 async def _describe_one(store: "OverrideStore", name: str, times: int) -> Credentials | KafkaError:

@@ -8,7 +8,8 @@ is unreachable.
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
+from itertools import chain
 from typing import TYPE_CHECKING, Final, get_args
 
 from kavka.replication import znodes
@@ -33,6 +34,7 @@ from kavka.replication.znodes import BadNode, EntityType
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
+from kavka.runtime.time_slicing import iterate_in_slices, map_in_batches
 
 if TYPE_CHECKING:
     from kavka.replication.store.monitor import StoreMonitor
@@ -43,6 +45,7 @@ Subscriber = Callable[[str, Mapping[str, str]], None]
 
 _CHANGE_PREFIX: Final = "config_change_"
 _TOPICS_PER_BATCH: Final = 50  # concurrent reads; starting thousands would block the event loop
+_ENTITIES_PER_STEP: Final = 200
 _NO_OVERRIDES: Final[Mapping[str, str]] = {}
 _NO_NODE: Final = -2  # the version of a znode that does not exist
 _ENTITY_TYPES: Final[tuple[EntityType, ...]] = get_args(EntityType)
@@ -65,6 +68,8 @@ class OverrideStore:
             store, clock, znodes.CONFIG_CHANGES, _CHANGE_PREFIX, self._on_notification, self._reload
         )
         self._processing: asyncio.Task[None] | None = None
+        # Changes wait for the first load, which would overwrite them with what it read earlier.
+        self._loading = asyncio.Lock()
         self._changed_again = False
         self._closed = False
         self.first_session = 0
@@ -80,6 +85,10 @@ class OverrideStore:
         """
         await across_sessions(lambda: self._changes.skip_existing(self._on_change))
         self.first_session = self._store.session_id
+        async with self._loading:
+            await self._load()
+
+    async def _load(self) -> None:
         loaded = await asyncio.gather(*(self.read_all(kind) for kind in _ENTITY_TYPES))
         for kind, entities in zip(_ENTITY_TYPES, loaded, strict=True):
             for name, overrides in entities.items():
@@ -145,25 +154,31 @@ class OverrideStore:
 
         The key for a user and client pair is ``user/clients/client``. Raises StoreError.
         """
-        names = await self._children(f"{znodes.CONFIG}/{entity_type}")
-        read = await asyncio.gather(*(self._read_node(entity_type, name) for name in names))
-        found = {}
+        found: dict[str, dict[str, str]] = {}
         parents = []
-        for name, (overrides, children) in zip(names, read, strict=True):
+        names = await self._children(f"{znodes.CONFIG}/{entity_type}")
+        async for name, overrides, children in self._read_nodes(entity_type, names):
             found[name] = overrides
             if children and entity_type == "users":
                 parents.append(name)
-        clients = await asyncio.gather(
-            *(self._children(f"{znodes.CONFIG}/users/{user}/clients") for user in parents)
-        )
-        pairs = [
-            f"{user}/clients/{client}"
-            for user, of_user in zip(parents, clients, strict=True)
-            for client in of_user
-        ]
-        read = await asyncio.gather(*(self._read_node(entity_type, pair) for pair in pairs))
-        found.update((pair, overrides) for pair, (overrides, _) in zip(pairs, read, strict=True))
+        pairs = [*chain.from_iterable(await map_in_batches(self._pairs_of, parents))]
+        async for pair, overrides, _ in self._read_nodes(entity_type, pairs):
+            found[pair] = overrides
         return found
+
+    async def _pairs_of(self, user: str) -> list[str]:
+        clients = await self._children(f"{znodes.CONFIG}/users/{user}/clients")
+        return [f"{user}/clients/{client}" for client in clients]
+
+    async def _read_nodes(
+        self, entity_type: EntityType, names: list[str]
+    ) -> AsyncIterator[tuple[str, dict[str, str], int]]:
+        """Yield each entity's name, its overrides and the number of children of its znode."""
+        for start in range(0, len(names), _ENTITIES_PER_STEP):
+            batch = names[start : start + _ENTITIES_PER_STEP]
+            read = await asyncio.gather(*(self._read_node(entity_type, name) for name in batch))
+            for name, (overrides, children) in zip(batch, read, strict=True):
+                yield name, overrides, children
 
     async def describe(self, entity_type: EntityType, name: str) -> Mapping[str, str]:
         """Return an entity's overrides, from the cache if ZooKeeper is unreachable.
@@ -330,7 +345,8 @@ class OverrideStore:
             return  # resume() reads the changes in the next session
 
     async def _process_changes(self) -> None:
-        await self._changes.read(self._on_change)
+        async with self._loading:
+            await self._changes.read(self._on_change)
 
     async def _on_notification(self, path: str, data: bytes) -> None:
         try:
@@ -345,7 +361,8 @@ class OverrideStore:
         for kind in _ENTITY_TYPES:
             stored, cached = await self.read_all(kind), self._cache[kind]
             # A topic without a znode is being deleted, and must not get the default retention.
-            for name in list(stored if kind == "topics" else {**cached, **stored}):
+            names = stored if kind == "topics" else {**cached, **stored}
+            async for name in iterate_in_slices(names, _ENTITIES_PER_STEP):
                 if stored.get(name, _NO_OVERRIDES) != cached.get(name, _NO_OVERRIDES):
                     await self._reread(kind, name)  # ``stored`` may be outdated by now
 

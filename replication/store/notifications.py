@@ -56,21 +56,22 @@ class NotificationReader:
         self._handle = handle
         self._reload = reload
         self._next = 0
-        self._first_seen: dict[str, float] = {}  # monotonic time by path, in sequence order
+        self._paths: dict[int, str] = {}  # of the listed notifications, by number
+        self._first_seen: dict[str, float] = {}  # monotonic time by name, oldest first
         self._lock = asyncio.Lock()
 
     async def skip_existing(self, watch: Callable[[WatchEvent], None]) -> None:
         """Set ``watch``, and move past all existing notifications. Raises StoreError."""
         async with self._lock:
-            _, self._next = await self._list(watch)
+            self._next = await self._list(watch)
 
     async def read(self, watch: Callable[[WatchEvent], None]) -> None:
         """Set ``watch``, handle new notifications and delete old ones. Raises StoreError."""
         async with self._lock:
-            paths, end = await self._list(watch)
+            end = await self._list(watch)
             while self._next < end:
                 # A notification that is not listed may have been created since the listing.
-                path = paths.get(self._next, f"{self._path}/{self._prefix}{self._next:010d}")
+                path = self._paths.get(self._next, f"{self._path}/{self._prefix}{self._next:010d}")
                 try:
                     data, _ = await self._store.get(path)
                 except NoNode:
@@ -83,15 +84,26 @@ class NotificationReader:
                 self._next = end
             await self._purge()
 
-    async def _list(self, watch: Callable[[WatchEvent], None]) -> tuple[dict[int, str], int]:
-        """Return the notifications' paths by number, and the number that the next one will get."""
-        paths = by_sequence_number(self._path, await self._store.children(self._path, watch))
-        now = self._clock.monotonic()
-        self._first_seen = {path: self._first_seen.get(path, now) for path in paths.values()}
+    async def _list(self, watch: Callable[[WatchEvent], None]) -> int:
+        """List the notifications, and return the number that the next one will get."""
+        self._note_listed({*await self._store.children(self._path, watch)})
         # The names would not show that the newest notifications were deleted. A sequence number
         # counts the children ever created, and cversion counts creations plus deletions.
         _, stat = await self._store.get(self._path)
-        return paths, (stat.cversion + stat.num_children) // 2
+        return (stat.cversion + stat.num_children) // 2
+
+    def _note_listed(self, names: set[str]) -> None:
+        """Apply a listing. Each change lists all notifications, so parse only the difference."""
+        gone = self._first_seen.keys() - names
+        for name in gone:
+            del self._first_seen[name]
+        for number in by_sequence_number(self._path, gone):
+            self._paths.pop(number, None)
+        new = by_sequence_number(self._path, names.difference(self._first_seen))
+        self._paths.update(new)
+        now = self._clock.monotonic()
+        for path in new.values():
+            self._first_seen[path.rpartition("/")[2]] = now
 
     async def _handle_one(self, path: str, data: bytes) -> None:
         try:
@@ -104,10 +116,11 @@ class NotificationReader:
     async def _purge(self) -> None:
         oldest = self._clock.monotonic() - KEPT_MS / 1000
         excess = len(self._first_seen) - KEPT_MAX
-        for index, (path, seen) in enumerate(self._first_seen.items()):
-            if seen < oldest or index < excess:
-                with contextlib.suppress(NoNode):  # another broker was first
-                    await self._store.delete(path)
+        for index, (name, seen) in enumerate(self._first_seen.items()):
+            if seen >= oldest and index >= excess:
+                return
+            with contextlib.suppress(NoNode):  # another broker was first
+                await self._store.delete(f"{self._path}/{name}")
 
 
 class ChangeNotificationListener:

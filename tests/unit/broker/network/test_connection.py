@@ -365,6 +365,18 @@ def test_idle_connections_are_closed_and_busy_ones_are_not(make_network, lines) 
     assert "idle for longer than connections.max.idle.ms" in lines()[0]
 
 
+def test_many_idle_connections_are_closed_in_steps(make_network, monkeypatch) -> None:
+    monkeypatch.setattr("kavka.broker.network.manager._CLOSED_PER_STEP", 2)
+    network = make_network(idle=10.0)
+    connections = [network.client()[1] for _ in range(6)]
+    network.clock.advance(60.0)
+    network.manager.sweep()
+    assert sum(each.closed for each in connections) == 2
+    connections[-1].active = network.manager.now
+    network.loop.settle()
+    assert [each.closed for each in connections] == [True] * 5 + [False]
+
+
 def test_a_connection_that_waits_for_its_turn_is_not_idle(make_network) -> None:
     network = make_network(idle=10.0)
     clients = [network.client()[0] for _ in range(5)]

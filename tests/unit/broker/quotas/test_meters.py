@@ -180,3 +180,17 @@ def test_usage_expires_sooner_when_there_are_many_clients() -> None:
     assert len(remembered) == usage.EARLY_EXPIRY_ENTRIES + 1  # still within the window
     remembered.find(-2, 100.0 + WINDOW.whole)
     assert len(remembered) == 2
+
+
+def test_a_large_usage_table_is_swept_in_steps(monkeypatch) -> None:
+    monkeypatch.setattr(usage, "_SWEPT_PER_STEP", 10)
+    remembered: UsageTable[int, Rate] = UsageTable(WINDOW.rate, WINDOW)
+    for number in range(20):
+        remembered.find(number, 100.0)
+    later = 100.0 + usage.EXPIRE_SECONDS
+    remembered.find(-1, later)
+    assert len(remembered) == 11
+    used = remembered.find(0, later)
+    remembered.find(-2, later)
+    assert len(remembered) == 3
+    assert remembered.find(0, later) is used

@@ -15,6 +15,7 @@ from kavka.replication.store import sizes
 from kavka.replication.store.local import LocalStore
 from kavka.replication.znodes import BadNode
 from kavka.runtime.clock import ManualClock
+from tests.support.work import finish
 
 ALICE, BOB, CAROL = (Principal("User", name) for name in ("alice", "bob", "carol"))
 LIFE, RENEWAL = 1000_000, 100_000
@@ -109,7 +110,7 @@ def test_tokens_are_visible_only_to_permitted_principals() -> None:
     def seen(
         who: Principal, owners: list[Principal] | None, allowed: tuple[str, ...] = ()
     ) -> set[str]:
-        found = tokens.visible(who, owners, lambda token_id: token_id in allowed)
+        found = finish(tokens.visible(who, owners, lambda token_id: token_id in allowed))
         return {token.token_id for token in found}
 
     assert seen(ALICE, None) == {"a"}

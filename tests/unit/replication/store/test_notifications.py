@@ -17,6 +17,7 @@ from kavka.replication.store.base import Create, Delete, MetadataStore, SetData,
 from kavka.replication.store.in_memory import SharedTree
 from kavka.runtime.clock import ManualClock
 from tests.support.acl_store_scenarios import ALICE_READS, ORDERS
+from tests.support.work import calls_on_loop
 
 
 @asynccontextmanager
@@ -114,5 +115,57 @@ def test_a_failed_reload_is_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
                 await store.exists("/")
                 await listener.settled()
             assert calls == ["reload", "reload", "handle"]
+
+    asyncio.run(scenario())
+
+
+def test_a_change_does_not_parse_the_earlier_notifications() -> None:
+    async def scenario() -> None:
+        async with new_store() as store:
+            overrides = OverrideStore(store, ManualClock())
+            earlier = Create(f"{znodes.CONFIG_CHANGES}/config_change_", b"", sequence=True)
+            await store.multi([earlier] * 1_000)
+            await overrides.start()
+            assert (await calls_on_loop(overrides.resume())).total < 1_000
+            await overrides.stop()
+
+    asyncio.run(scenario())
+
+
+def test_many_users_and_acls_are_read_in_batches() -> None:
+    async def scenario() -> None:
+        async with new_store() as store:
+            acls = AclStore(store, ManualClock(), random.Random(1))
+            await acls.start()
+            for parent in ("/config/users", "/kafka-acl/Topic"):
+                await store.multi([Create(f"{parent}/{n}", b"") for n in range(1_500)])
+            for work in (OverrideStore(store, ManualClock()).read_all("users"), acls._reload()):
+                calls = await calls_on_loop(work)
+                assert calls.longest < calls.total / 6
+            await acls.stop()
+
+    asyncio.run(scenario())
+
+
+def test_a_change_during_the_first_load_is_not_overwritten(monkeypatch) -> None:
+    async def scenario() -> None:
+        async with new_store() as store:
+            other = OverrideStore(store, ManualClock())
+            await other.alter("users", "alice", {"SCRAM-SHA-256": "revoked"})
+            starting = OverrideStore(store, ManualClock())
+
+            async def read_then_revoke(kind):
+                found = await other.read_all(kind)
+                if kind == "users":
+                    await other.alter("users", "alice", {})
+                    for _ in range(100):  # the further batches of a long load
+                        await other.read("users", "bob")
+                return found
+
+            monkeypatch.setattr(starting, "read_all", read_then_revoke)
+            await starting.start()
+            await starting.resume()
+            assert starting.cached("users") == {}
+            await starting.stop()
 
     asyncio.run(scenario())
