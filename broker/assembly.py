@@ -466,8 +466,7 @@ async def _close_store(opening: "asyncio.Future[MetadataStore]") -> None:
 
 
 def _highest_producer_id(logs: LogManager) -> int:
-    ids = (entry.producer_id for each in logs for entry in each.producers.entries())
-    return max(ids, default=-1)
+    return max((each.producers.highest_id() for each in logs), default=-1)
 
 
 def _topic_id_on_disk(logs: LogManager, topic: str) -> bytes | None:

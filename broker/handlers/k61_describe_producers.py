@@ -5,7 +5,7 @@ A partition that is listed several times is described only once, which bounds th
 
 from typing import TYPE_CHECKING
 
-from kavka.broker.requests.time_slicing import SlicedWork
+from kavka.broker.requests.time_slicing import SlicedWork, lazy_array
 from kavka.broker.security.authorization import Operation, Resource, denied_among
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k61_describe_producers import (
@@ -16,13 +16,22 @@ from kavka.protocol.messages.k61_describe_producers import (
     TopicResponse,
 )
 from kavka.protocol.topics import require_topic_name
+from kavka.storage.producers.entry import ProducerRow, read_rows
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.requests.request import Request
+    from kavka.storage.log.log import Log
 
 
-def handle(
+async def handle(
+    broker: "Broker", request: "Request", body: DescribeProducersRequest
+) -> DescribeProducersResponse:
+    # A coroutine's response is encoded in time slices, however quickly it was built.
+    return await broker.scheduler.complete(_describe(broker, request, body))
+
+
+def _describe(
     broker: "Broker", request: "Request", body: DescribeProducersRequest
 ) -> SlicedWork[DescribeProducersResponse]:
     denied = denied_among(
@@ -38,17 +47,7 @@ def handle(
                     raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
                 require_topic_name(topic.name)
                 partition = broker.replicas.partition(topic.name, index)
-                partition_result.active_producers.extend(
-                    ProducerState(
-                        producer_id=producer.producer_id,
-                        producer_epoch=producer.epoch,
-                        last_sequence=producer.last_sequence,
-                        last_timestamp=producer.last_timestamp,
-                        coordinator_epoch=producer.coordinator_epoch,
-                        current_txn_start_offset=producer.txn_first_offset,
-                    )
-                    for producer in partition.log.producers.entries()
-                )
+                partition_result.active_producers = _producers_of(partition.log)
             except KafkaError as error:
                 partition_result.error_code = error.code
                 partition_result.error_message = error.message
@@ -56,3 +55,19 @@ def handle(
             yield
         response.topics.append(result)
     return response
+
+
+def _producers_of(log: "Log") -> list[ProducerState]:
+    rows = log.producers.rows()
+    return lazy_array(len(log.producers), lambda: map(_producer, read_rows(rows)))
+
+
+def _producer(row: ProducerRow) -> ProducerState:
+    return ProducerState(
+        producer_id=row.producer_id,
+        producer_epoch=row.epoch,
+        last_sequence=row.last_sequence,
+        last_timestamp=row.last_timestamp,
+        coordinator_epoch=row.coordinator_epoch,
+        current_txn_start_offset=row.txn_first_offset,
+    )

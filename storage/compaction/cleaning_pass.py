@@ -16,7 +16,7 @@ from kavka.storage.compaction.job import (
     CleaningAborted,
     CleaningFailed,
     CleaningJob,
-    ProducerLastBatch,
+    PackedLastBatches,
     SourceSegment,
 )
 from kavka.storage.compaction.swap import Swap
@@ -62,10 +62,7 @@ def make_job(
         first_dirty=found.first_dirty,
         first_uncleanable=end,
         aborted=b"".join(each.txn_index.encoded() for each in segments),
-        producers=tuple(
-            ProducerLastBatch(entry.producer_id, entry.epoch, entry.last_offset)
-            for entry in cleaned.producers.entries()
-        ),
+        producers=PackedLastBatches(cleaned.producers.rows()),
         now_ms=expiry_time_ms(cleaned.clock),
         # New delete horizons must also hold if a jump of the clock turns out to be right.
         delete_retention_ms=topic.delete_retention_ms + jump_ms(cleaned.clock),

@@ -5,12 +5,14 @@ Messages are plain values that are sent between processes, so they must be pickl
 
 import os
 import traceback
+from collections.abc import Iterable, Iterator
 from threading import Event
 from typing import Final, NamedTuple
 
 from kavka.runtime.clock import Clock
 from kavka.storage.encryption.keys import Keyring
 from kavka.storage.fs import is_transient
+from kavka.storage.producers.entry import read_rows
 
 WINDOW: Final = 1.0  # seconds of idle time that count towards a burst
 SHORTEST: Final = 0.001  # seconds; shorter pauses are deferred and added up
@@ -61,6 +63,17 @@ class ProducerLastBatch(NamedTuple):
     last_offset: int  # of its last data batch; -1 if the log has only a marker for it
 
 
+class PackedLastBatches:
+    """The last batches of a log's producers, as rows that only the worker decodes."""
+
+    def __init__(self, rows: list[bytes]) -> None:
+        self._rows = rows
+
+    def __iter__(self) -> Iterator[ProducerLastBatch]:
+        for row in read_rows(self._rows):
+            yield ProducerLastBatch(row.producer_id, row.epoch, row.last_offset)
+
+
 class CleaningJob(NamedTuple):
     """The input of one cleaning pass."""
 
@@ -70,7 +83,7 @@ class CleaningJob(NamedTuple):
     first_dirty: int  # first offset that has not been cleaned yet
     first_uncleanable: int  # base offset of a segment
     aborted: bytes  # all transaction indexes, from memory, because only startup checks their files
-    producers: tuple[ProducerLastBatch, ...]
+    producers: Iterable[ProducerLastBatch]
     now_ms: int  # existing delete horizons are compared with it, and new ones count from it
     delete_retention_ms: int
     hold_ms: int  # how long tombstones and markers stay past their horizon

@@ -84,7 +84,7 @@ def replay_batch(
 
 def skip_in_replay(producers: ProducerStateManager, segment: Segment, found: Damage) -> None:
     """Mark damage that the producer state had to do without. It may hide transaction markers."""
-    begun = (each.txn_first_offset for each in producers.entries() if each.txn_first_offset >= 0)
+    begun = (first_offset for first_offset, _ in producers.open_transactions())
     segment.mark(found._replace(unreplayed_from=min([found.base_offset, *begun])))
 
 

@@ -4,7 +4,9 @@ These functions destroy records. Unless the leader has deleted those records on 
 go through ``maintenance/truncated.py``, which sets them aside first.
 """
 
+from collections.abc import Iterable
 from contextlib import suppress
+from itertools import chain
 from typing import Final
 
 from kavka.protocol.errors import KafkaError
@@ -16,8 +18,8 @@ from kavka.storage.log.log import Log
 from kavka.storage.log.replay import is_suspect, rebuild_producers, replay_batch
 from kavka.storage.log.walk import walk
 from kavka.storage.producers.entry import ProducerEntry
-from kavka.storage.producers.snapshots import CorruptSnapshot, decode_snapshot
-from kavka.storage.producers.state import ProducerState
+from kavka.storage.producers.snapshots import CorruptSnapshot, snapshot_entries
+from kavka.storage.producers.state import ProducerState, saved_entries
 
 _BYTES_PER_STEP: Final = 1 << 19
 
@@ -36,17 +38,33 @@ def prepare_truncation(log: Log, offset: int) -> SlicedWork[None]:
 def _prepare_producers(log: Log, offset: int) -> SlicedWork[None]:
     log.health.require_online()
     producers = log.producers
-    with log.health.during("read a snapshot of"):
-        start, entries = _snapshot_before(log, offset)
-        savepoint = log.savepoints.find(log.segments, offset)
     state = ProducerState(producers.name, expiration_ms=producers.expiration_ms)
+    producers.prepared = state  # a reload ignores it until it has an end offset
+    for _ in chain(_restore_before(log, state, offset), _replay_to(log, state, offset)):
+        yield
+        is_restored = state.end_offset >= 0
+        is_deleted = is_restored and log.log_start_offset > state.end_offset
+        if producers.prepared is not state or is_deleted:
+            return
+        log.health.require_online()
+
+
+def _restore_before(log: Log, state: ProducerState, offset: int) -> SlicedWork[None]:
+    """Load the newest savepoint or snapshot that is not past ``offset`` into ``state``."""
+    with log.health.during("read a snapshot of"):
+        savepoint = log.savepoints.find(log.segments, offset)
+        start, entries = _snapshot_before(log, offset)
     if savepoint is not None and savepoint.offset >= start:
-        start = savepoint.offset
-        state.restore_saved(start, savepoint.producers)
+        yield from state.restore_in_steps(saved_entries(savepoint.producers), savepoint.offset)
     else:
-        state.restore(entries, start)
-        state.remove_expired(expiry_time_ms(log.clock))
-    producers.prepared = state
+        yield from state.restore_in_steps(map(ProducerEntry.pack, entries), start)
+        yield from state.remove_expired_in_steps(expiry_time_ms(log.clock))
+
+
+def _replay_to(log: Log, state: ProducerState, offset: int) -> SlicedWork[None]:
+    start = state.end_offset
+    if start < log.log_start_offset:
+        return
     for segment, batches in walk(log, start, offset, step_bytes=_BYTES_PER_STEP):
         reader = None
         with log.health.during("read"):
@@ -60,17 +78,15 @@ def _prepare_producers(log: Log, offset: int) -> SlicedWork[None]:
                 state.end_offset = batch.last_offset + 1
         state.on_high_watermark(state.end_offset)  # otherwise completed transactions pile up
         yield
-        if producers.prepared is not state or log.log_start_offset > state.end_offset:
-            return
 
 
-def _snapshot_before(log: Log, offset: int) -> tuple[int, list[ProducerEntry]]:
+def _snapshot_before(log: Log, offset: int) -> tuple[int, Iterable[ProducerEntry]]:
     """Return the offset and producers of the newest snapshot that is not past ``offset``."""
     snapshots = log.producers.snapshots
     for found in reversed(snapshots.offsets()):
         if log.log_start_offset <= found <= offset:
             with suppress(CorruptSnapshot):
-                return found, decode_snapshot(log.fs.read_bytes(snapshots.path(found)))
+                return found, snapshot_entries(log.fs.read_bytes(snapshots.path(found)))
     return log.log_start_offset, []
 
 

@@ -23,7 +23,6 @@ from kavka.storage.open_files import OpenFiles
 log = get_logger("kavka.storage.upkeep.upkeep")
 
 FLUSH_CHECK: Final = 1.0  # seconds
-_PRODUCERS_PER_STEP: Final = 500
 
 
 class MaintenanceLogManager(RetentionLogManager, Protocol):
@@ -195,9 +194,8 @@ class LogMaintenance:
 
         def steps() -> Iterator[object]:
             for each in [*self._logs]:
-                ids = each.producers.ids()
-                for at in range(0, len(ids) or 1, _PRODUCERS_PER_STEP):
-                    yield each.producers.remove_expired(now_ms, ids[at : at + _PRODUCERS_PER_STEP])
+                yield from each.producers.remove_expired_in_steps(now_ms)
+                yield None
 
         async for _ in iterate_timed(steps(), self._clock.monotonic):
             pass

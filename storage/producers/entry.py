@@ -1,10 +1,10 @@
 """Data types for producer state: a producer's entry, its recent batches and append results."""
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from enum import Enum
 from itertools import starmap
 from struct import Struct
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from kavka.protocol.records.batch import MAX_SEQUENCE, NO_SEQUENCE, NO_TIMESTAMP, BatchHeader
 
@@ -54,6 +54,34 @@ class BatchMetadata(NamedTuple):
 _PACKED: Final = Struct("<iiqiq")  # the fields of BatchMetadata
 _OLDER_BATCHES: Final = slice(-(BATCHES_KEPT - 1) * _PACKED.size, None)  # kept when one is added
 _SAVED: Final = Struct("<qhqiqB")  # see save_entries; the last field is the length of the batches
+_MARKER_OFFSET: Final = Struct("<q")
+_NO_MARKER: Final = _MARKER_OFFSET.pack(NO_OFFSET)
+_NO_BATCH: Final = BatchMetadata(NO_SEQUENCE, NO_SEQUENCE, NO_OFFSET, 0, NO_TIMESTAMP)
+
+PackedEntry: TypeAlias = tuple[int, int, int, bytes, bytes]
+"""An entry's producer id, last timestamp, transaction's first offset, row and history."""
+
+ROW: Final = Struct(">qhiqiqiq")
+"""The encoding of a :class:`ProducerRow`."""
+
+
+class ProducerRow(NamedTuple):
+    """The part of a producer's state that a snapshot holds."""
+
+    producer_id: int
+    epoch: int
+    last_sequence: int
+    last_offset: int
+    offset_delta: int
+    last_timestamp: int
+    coordinator_epoch: int
+    txn_first_offset: int
+
+
+def read_rows(parts: Iterable[bytes]) -> Iterator[ProducerRow]:
+    """Decode the rows in ``parts``, each of which holds a whole number of them."""
+    for part in parts:
+        yield from map(ProducerRow._make, ROW.iter_unpack(part))
 
 
 class Duplicate(NamedTuple):
@@ -135,6 +163,42 @@ class ProducerEntry:
         batches = self._batches
         return _PACKED.unpack_from(batches, -_PACKED.size)[2:4] if batches else (NO_OFFSET, 0)
 
+    def pack(self) -> PackedEntry:
+        """Return the entry in the form in which a table stores idle producers."""
+        row, history = self.pack_row(), self.pack_history()
+        return self.producer_id, self.last_timestamp, self.txn_first_offset, row, history
+
+    def pack_row(self) -> bytes:
+        """Return the entry's row in a snapshot."""
+        last_offset, delta = self.last_span()
+        return ROW.pack(
+            self.producer_id,
+            self.epoch,
+            self.last_sequence,
+            last_offset,
+            delta,
+            self.last_timestamp,
+            self.coordinator_epoch,
+            self.txn_first_offset,
+        )
+
+    def pack_history(self) -> bytes:
+        """Return the state that the row lacks: the last marker's offset and the recent batches."""
+        return _MARKER_OFFSET.pack(self.last_marker_offset) + self._batches
+
+    @classmethod
+    def unpack(cls, row: bytes, history: bytes) -> "ProducerEntry":
+        """Return the entry for the results of :meth:`pack_row` and :meth:`pack_history`."""
+        producer_id, epoch, sequence, _, _, timestamp, coordinator, txn = ROW.unpack(row)
+        entry = cls(producer_id, epoch)  # keyword arguments are slower
+        entry.last_sequence = sequence
+        entry.last_timestamp = timestamp
+        entry.coordinator_epoch = coordinator
+        entry.txn_first_offset = txn
+        (entry.last_marker_offset,) = _MARKER_OFFSET.unpack_from(history)
+        entry._batches = history[_MARKER_OFFSET.size :]
+        return entry
+
     def copy(self) -> "ProducerEntry":
         """Return an independent copy."""
         return ProducerEntry(
@@ -196,25 +260,23 @@ class ProducerEntry:
         return f"ProducerEntry({fields})"
 
 
-def save_entries(entries: Collection[ProducerEntry]) -> Iterator[bytes]:
-    """Copy the entries now, and return an iterator that encodes them in any thread."""
-    fields: list[Any] = []  # flat, because a tuple for each entry would set off garbage collections
-    for each in entries:
-        fields += each.producer_id, each.epoch, each.last_timestamp
-        fields += each.coordinator_epoch, each.txn_first_offset, each._batches
-    rows = zip(*[iter(fields)] * 6, strict=True)
-    return (_SAVED.pack(*row[:-1], len(row[-1])) + row[-1] for row in rows)
+def save_entries(rows: bytes, histories: Iterable[bytes]) -> bytes:
+    """Convert packed entries to the format of a savepoint."""
+    parts = []
+    for row, history in zip(ROW.iter_unpack(rows), histories, strict=True):
+        producer_id, epoch, _, _, _, timestamp, coordinator, txn = row
+        batches = history[_MARKER_OFFSET.size :]
+        parts.append(_SAVED.pack(producer_id, epoch, timestamp, coordinator, txn, len(batches)))
+        parts.append(batches)
+    return b"".join(parts)
 
 
-def load_entries(data: bytes, at: int) -> Iterator[ProducerEntry]:
+def load_entries(data: bytes, at: int) -> Iterator[PackedEntry]:
     """Decode the output of :func:`save_entries`, from the index ``at``."""
     while at < len(data):
         producer_id, epoch, timestamp, coordinator, txn, size = _SAVED.unpack_from(data, at)
         at += _SAVED.size + size
-        entry = ProducerEntry(producer_id, epoch)  # keyword arguments are slower
-        entry.last_timestamp, entry.coordinator_epoch = timestamp, coordinator
-        entry.txn_first_offset = txn
-        if size:
-            entry._batches = data[at - size : at]
-            entry.last_sequence = _PACKED.unpack_from(data, at - _PACKED.size)[1]
-        yield entry
+        last_batch = _PACKED.unpack_from(data, at - _PACKED.size) if size else _NO_BATCH
+        _, sequence, offset, delta, _ = last_batch
+        row = ROW.pack(producer_id, epoch, sequence, offset, delta, timestamp, coordinator, txn)
+        yield producer_id, timestamp, txn, row, _NO_MARKER + data[at - size : at]

@@ -8,7 +8,7 @@ from kavka.storage.producers.entry import (
     Marker,
     ProducerEntry,
 )
-from kavka.storage.producers.snapshots import SnapshotFiles, encode_snapshot
+from kavka.storage.producers.snapshots import SnapshotFiles, encode_snapshot, snapshot_parts
 from kavka.storage.producers.state import ProducerState
 
 __all__ = [
@@ -76,7 +76,7 @@ class ProducerStateManager(ProducerState):
         prepared, self.prepared = self.prepared, None
         stored = max(log_start_offset, self._snapshot_offset, saved[0] if saved else 0)
         if prepared is not None and stored <= prepared.end_offset <= log_end_offset:
-            self.restore(prepared.entries(), prepared.end_offset)
+            self.take_over(prepared)
         elif self.end_offset != log_end_offset:
             if saved is not None and not log_start_offset <= saved[0] <= log_end_offset:
                 saved = None
@@ -100,7 +100,7 @@ class ProducerStateManager(ProducerState):
         """
         if self.end_offset <= self._snapshot_offset:
             return False
-        self.snapshots.write(self.end_offset, encode_snapshot(self.entries()))
+        self.snapshots.write(self.end_offset, *snapshot_parts(self.rows()))
         self._snapshot_offset = self.end_offset
         return True
 

@@ -8,7 +8,7 @@ An entry's timestamp is that of the last batch or marker. (Kafka 2.3 stores the 
 producer known only from a marker expires immediately there.)
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from struct import Struct
 from typing import Final
 
@@ -17,16 +17,14 @@ from kavka.protocol.records.crc import crc32c
 from kavka.runtime.loggers import get_logger
 from kavka.storage.fs import FileSystem
 from kavka.storage.names import DELETED_SUFFIX, SNAPSHOT_SUFFIX, parse_segment_file, segment_file
-from kavka.storage.producers.entry import BatchMetadata, ProducerEntry
+from kavka.storage.producers.entry import ROW, BatchMetadata, ProducerEntry
 
 log = get_logger("kavka.storage.producers.producers")
 
+_PARTS_PER_WRITE: Final = 64  # few enough for their copy to stay in the CPU's cache
 _VERSION: Final = 1
 _HEADER: Final = Struct(">hI")
 _COUNT: Final = Struct(">i")
-# producer id, epoch, last sequence, last offset, offset delta, timestamp, coordinator epoch,
-# first offset of the open transaction
-_ENTRY: Final = Struct(">qhiqiqiq")
 
 
 class CorruptSnapshot(Exception):
@@ -38,56 +36,50 @@ class CorruptSnapshot(Exception):
 
 def encode_snapshot(entries: Iterable[ProducerEntry]) -> bytes:
     """Return the contents of a snapshot file."""
-    packed = []
-    for entry in entries:
-        last_offset, delta = entry.last_span()
-        packed.append(
-            _ENTRY.pack(
-                entry.producer_id,
-                entry.epoch,
-                entry.last_sequence,
-                last_offset,
-                delta,
-                entry.last_timestamp,
-                entry.coordinator_epoch,
-                entry.txn_first_offset,
-            )
-        )
-    body = b"".join([_COUNT.pack(len(packed)), *packed])
-    return _HEADER.pack(_VERSION, crc32c(body)) + body
+    return b"".join(snapshot_parts([entry.pack_row() for entry in entries]))
+
+
+def snapshot_parts(rows: Sequence[bytes]) -> list[bytes]:
+    """Return the contents of a snapshot file in parts, without copying ``rows``."""
+    count = _COUNT.pack(sum(map(len, rows)) // ROW.size)
+    crc = crc32c(count)
+    for part in rows:
+        crc = crc32c(part, crc)
+    return [_HEADER.pack(_VERSION, crc) + count, *rows]
 
 
 def decode_snapshot(data: bytes) -> list[ProducerEntry]:
     """Decode a snapshot file. Raises CorruptSnapshot."""
+    return [*snapshot_entries(data)]
+
+
+def snapshot_entries(data: bytes) -> Iterator[ProducerEntry]:
+    """Verify a snapshot file, and return an iterator that decodes it. Raises CorruptSnapshot."""
     if len(data) < _HEADER.size + _COUNT.size:
         raise CorruptSnapshot(f"the snapshot is too short ({len(data)} bytes)")
     version, crc = _HEADER.unpack_from(data)
     if version != _VERSION:
         raise CorruptSnapshot(f"unknown version {version}")
-    body = data[_HEADER.size :]
+    body = memoryview(data)[_HEADER.size :]
     if crc32c(body) != crc:
         raise CorruptSnapshot("the checksum does not match")
     (count,) = _COUNT.unpack_from(body)
-    if count < 0 or len(body) != _COUNT.size + count * _ENTRY.size:
+    if count < 0 or len(body) != _COUNT.size + count * ROW.size:
         raise CorruptSnapshot(f"{len(data)} bytes cannot hold {count} entries")
-    entries = []
-    for fields in _ENTRY.iter_unpack(body[_COUNT.size :]):
-        (producer_id, epoch, last_sequence, last_offset, delta, timestamp, coordinator, txn) = (
-            fields
-        )
-        entries.append(
-            ProducerEntry(
-                producer_id,
-                epoch,
-                batches=[_last_batch(last_sequence, last_offset, delta, timestamp)]
-                if last_offset >= 0
-                else (),
-                last_timestamp=timestamp,
-                coordinator_epoch=coordinator,
-                txn_first_offset=txn,
-            )
-        )
-    return entries
+    return map(_entry, ROW.iter_unpack(body[_COUNT.size :]))
+
+
+def _entry(row: tuple[int, ...]) -> ProducerEntry:
+    producer_id, epoch, last_sequence, last_offset, delta, timestamp, coordinator, txn = row
+    has_batch = last_offset >= 0
+    return ProducerEntry(
+        producer_id,
+        epoch,
+        batches=[_last_batch(last_sequence, last_offset, delta, timestamp)] if has_batch else (),
+        last_timestamp=timestamp,
+        coordinator_epoch=coordinator,
+        txn_first_offset=txn,
+    )
 
 
 def _last_batch(last_sequence: int, last_offset: int, delta: int, timestamp: int) -> BatchMetadata:
@@ -121,7 +113,7 @@ class SnapshotFiles:
         """Return the path of the snapshot for ``offset``, whether or not it exists."""
         return f"{self.directory}/{segment_file(offset, SNAPSHOT_SUFFIX)}"
 
-    def write(self, offset: int, data: bytes) -> None:
+    def write(self, offset: int, *parts: bytes) -> None:
         """Write an encoded snapshot. Raises OSError.
 
         The file is not synced: the CRC detects a torn write, and the state can be rebuilt from the
@@ -131,7 +123,11 @@ class SnapshotFiles:
         file = self._fs.open(self.path(offset), write=True, create=True)
         try:
             self._fs.truncate(file, 0)
-            self._fs.pwrite(file, data, 0)
+            position = 0
+            for start in range(0, len(parts), _PARTS_PER_WRITE):
+                data = b"".join(parts[start : start + _PARTS_PER_WRITE])
+                self._fs.pwrite(file, data, position)
+                position += len(data)
         finally:
             file.close()
 

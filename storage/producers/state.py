@@ -21,11 +21,13 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import (
     CONTROL_MASK,
     MAX_SEQUENCE,
+    NO_TIMESTAMP,
     TRANSACTIONAL_MASK,
     BatchHeader,
     HeaderFields,
 )
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.time_slicing import SlicedWork
 from kavka.storage.producers.entry import (
     MAX_EPOCH,
     NO_OFFSET,
@@ -33,10 +35,12 @@ from kavka.storage.producers.entry import (
     CompletedTxn,
     Duplicate,
     Marker,
+    PackedEntry,
     ProducerEntry,
     load_entries,
     save_entries,
 )
+from kavka.storage.producers.table import ProducerTable
 
 log = get_logger("kavka.storage.producers.producers")
 
@@ -46,6 +50,7 @@ FIRST_SEQUENCES_MAX: Final = 1_000
 Above this limit, the oldest entry is evicted.
 """
 
+_EXPIRED_PER_STEP: Final = 250
 _COUNT: Final = Struct("<i")
 _UNREPLICATED: Final = Struct("<qq")
 _KIND_MASK: Final = TRANSACTIONAL_MASK | CONTROL_MASK
@@ -92,7 +97,7 @@ class ProducerState:
         smaller of this offset and the high watermark.
         """
         self._log_start = 0
-        self._entries: dict[int, ProducerEntry] = {}
+        self._entries = ProducerTable()
         self._first_sequences: dict[int, tuple[int, int]] = {}  # producer id → epoch, sequence
         self._ongoing: dict[int, int] = {}  # first offset → producer id, ascending
         # (first offset, marker offset) of completed transactions, in marker order
@@ -143,11 +148,11 @@ class ProducerState:
     ) -> ProducerEntry | None:
         """Return the producer's entry if a batch is simply its next one in sequence, or None.
 
-        This is the fast path for the usual append: a data batch from a known producer that neither
+        This is the fast path for the usual append: a data batch of an active producer that neither
         changes the producer epoch nor opens a transaction. Such a batch would pass :meth:`check`,
         and :meth:`update` would only add it to the returned entry.
         """
-        entry = self._entries.get(producer_id)
+        entry = self._entries.active.get(producer_id)
         if (
             entry is not None
             and base_sequence == entry.last_sequence + 1
@@ -363,7 +368,7 @@ class ProducerState:
         the same.
         """
         producer_id = header.producer_id
-        entry = self._entries.get(producer_id)
+        entry = self._entries.activate(producer_id)
         if header.attributes & CONTROL_MASK:
             if marker is None:  # emptied by compaction: the transaction is gone from the log
                 return None
@@ -391,7 +396,8 @@ class ProducerState:
     def _add_entry(self, header: BatchHeader) -> ProducerEntry:
         producer_id = header.producer_id
         self._first_sequences.pop(producer_id, None)
-        entry = self._entries[producer_id] = ProducerEntry(producer_id, header.producer_epoch)
+        entry = ProducerEntry(producer_id, header.producer_epoch)
+        self._entries.add(entry)
         return entry
 
     def _end_transaction(
@@ -441,16 +447,23 @@ class ProducerState:
         from the first call of this method after the append. ``among`` limits the check to some ids.
         """
         expired = []
-        for producer_id in self._entries if among is None else among:
-            if (entry := self._entries.get(producer_id)) is None:
-                continue
+        latest_ms = max(now_ms - self.expiration_ms, NO_TIMESTAMP)
+        for entry in self._entries.idle_since(latest_ms, self.ids() if among is None else among):
             if entry.last_timestamp < 0:
                 entry.last_timestamp = now_ms
+                self._entries.add(entry)
             elif self._is_expired(entry, now_ms):
-                expired.append(producer_id)
-        for producer_id in expired:
-            del self._entries[producer_id]
+                expired.append(entry.producer_id)
+                self._entries.remove(entry.producer_id)
         return expired
+
+    def remove_expired_in_steps(self, now_ms: int) -> SlicedWork[None]:
+        """Work like :meth:`remove_expired`, but pause after every few producers."""
+        ids = self.ids()
+        while ids:
+            self.remove_expired(now_ms, ids[-_EXPIRED_PER_STEP:])
+            del ids[-_EXPIRED_PER_STEP:]
+            yield
 
     def on_log_start(self, log_start_offset: int) -> None:
         """Apply a new log start offset. Producers whose records were deleted are kept."""
@@ -474,10 +487,26 @@ class ProducerState:
         marker is below ``end_offset``. Otherwise it is forgotten, because the marker has been
         truncated or will be replayed.
         """
+        for _ in self.restore_in_steps(map(ProducerEntry.pack, entries), end_offset):
+            pass
+
+    def restore_in_steps(self, entries: Iterable[PackedEntry], end_offset: int) -> SlicedWork[None]:
+        """Work like :meth:`restore`, but with pauses. Only the last step changes the state."""
+        table = ProducerTable()
+        begun = []
+        for step in table.load(entries):
+            begun += [(first, producer_id) for producer_id, _, first, _, _ in step if first >= 0]
+            yield
+        self._replace(table, dict(sorted(begun)), end_offset)
+
+    def take_over(self, other: "ProducerState") -> None:
+        """Like :meth:`restore`, for the producers of ``other``, which must not be used again."""
+        self._replace(other._entries, other._ongoing, other.end_offset)
+
+    def _replace(self, table: ProducerTable, ongoing: dict[int, int], end_offset: int) -> None:
         self._first_sequences.clear()
-        self._entries = {entry.producer_id: entry for entry in entries}
-        begun = [entry for entry in self._entries.values() if entry.txn_first_offset >= 0]
-        self._ongoing = dict(sorted((each.txn_first_offset, each.producer_id) for each in begun))
+        self._entries = table
+        self._ongoing = ongoing
         while self._unreplicated and self._unreplicated[-1][1] >= end_offset:
             self._unreplicated.pop()
         self.end_offset = end_offset
@@ -486,15 +515,17 @@ class ProducerState:
     def save(self) -> Iterator[bytes]:
         """Return the present state for a savepoint, in parts that any thread may consume later."""
         ended = [*self._unreplicated]
-        entries = save_entries(self._entries.values())
+        packed = self._entries.packed()
+        entries = map(save_entries, packed.rows, packed.histories)
         return chain([_COUNT.pack(len(ended))], starmap(_UNREPLICATED.pack, ended), entries)
 
     def restore_saved(self, end_offset: int, data: bytes) -> None:
         """Like :meth:`restore`, for the state that :meth:`save` returned at ``end_offset``."""
-        end = _COUNT.size + _COUNT.unpack_from(data)[0] * _UNREPLICATED.size
+        end = _saved_entries_start(data)
         if self.end_offset < end_offset:  # otherwise it is known which have been replicated since
             self._unreplicated = deque(_UNREPLICATED.iter_unpack(data[_COUNT.size : end]))
-        self.restore(load_entries(data, end), end_offset)
+        for _ in self.restore_in_steps(saved_entries(data), end_offset):
+            pass
 
     def _is_expired(self, entry: ProducerEntry, now_ms: int) -> bool:
         return entry.txn_first_offset < 0 and now_ms - entry.last_timestamp >= self.expiration_ms
@@ -527,8 +558,16 @@ class ProducerState:
         return NO_OFFSET if entry is None else entry.last_marker_offset
 
     def entries(self) -> Iterator[ProducerEntry]:
-        """Return all producers, for DescribeProducers, snapshots and the log cleaner."""
-        return iter(self._entries.values())
+        """Return all producers. This is slow if there are many; see :meth:`rows`."""
+        return filter(None, map(self._entries.get, self._entries))
+
+    def rows(self) -> list[bytes]:
+        """Return the present state of all producers, for a snapshot or ``read_rows``."""
+        return self._entries.packed().rows
+
+    def highest_id(self) -> int:
+        """Return the highest producer id, or -1."""
+        return max(self._entries, default=-1)
 
     def ids(self) -> list[int]:
         """Return the ids of all producers."""
@@ -536,3 +575,13 @@ class ProducerState:
 
     def __len__(self) -> int:
         return len(self._entries)
+
+
+def saved_entries(data: bytes) -> Iterator[PackedEntry]:
+    """Decode the producers in the output of :meth:`ProducerState.save`."""
+    return load_entries(data, _saved_entries_start(data))
+
+
+def _saved_entries_start(data: bytes) -> int:
+    unreplicated: int = _COUNT.unpack_from(data)[0]
+    return _COUNT.size + unreplicated * _UNREPLICATED.size

@@ -133,7 +133,7 @@ async def _survey(logs: LogManager, config: BrokerConfig, fs: FileSystem) -> Sur
     await logs.start(lambda topic: keep_all)
     if reasons := directories.offline_reasons():
         raise LogDirectoryError(f"{reasons}; repair it, or remove it from log.dirs")
-    producer_ids = (entry.producer_id for each in logs for entry in each.producers.entries())
+    producer_ids = (producer_id for each in logs for producer_id in each.producers.ids())
     encrypted = {each.topic_partition.topic for each in logs if _ends_encrypted(each)}
     saved = read_rules(directories, fs)
     has_key = len(logs.key_manager.keys) > 0
