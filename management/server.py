@@ -41,7 +41,7 @@ from kavka.runtime.supervision import start_restarting
 if TYPE_CHECKING:
     from concurrent.futures import Future
 
-    from starlette.types import ASGIApp, Receive, Scope, Send
+    from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
     from kavka.config.broker import BrokerConfig
     from kavka.config.source_rules import SourceRules
@@ -58,6 +58,29 @@ _STREAMS_SECONDS_MAX: Final = 3.0  # graceful shutdown: wait for streaming respo
 _NEXT_REQUEST_SECONDS: Final = 0.5
 _POLL_SECONDS: Final = 0.05
 _V4_IN_V6: Final = "::ffff:"
+_CHUNK_BYTES: Final = 64 * 1024
+
+
+def _in_chunks(application: "ASGIApp") -> "ASGIApp":
+    """Wrap ``application`` to send a large body in chunks, each of which waits for the client.
+
+    uvicorn would buffer the whole body, and treat the connection as idle while the client reads.
+    """
+
+    async def serve_request(scope: "Scope", receive: "Receive", send: "Send") -> None:
+        await application(scope, receive, partial(_send_in_chunks, send))
+
+    return serve_request
+
+
+async def _send_in_chunks(send: "Send", message: "Message") -> None:
+    body = message.get("body", b"")
+    if len(body) <= _CHUNK_BYTES:
+        await send(message)
+        return
+    for start in range(0, len(body), _CHUNK_BYTES):
+        await send({**message, "body": body[start : start + _CHUNK_BYTES], "more_body": True})
+    await send({**message, "body": b""})
 
 
 class HttpConnection(H11Protocol):
@@ -86,6 +109,10 @@ class HttpConnection(H11Protocol):
         """
         return self.idle and self.idle_since > since and not self.transport.is_closing()
 
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
+        transport.set_write_buffer_limits(_CHUNK_BYTES)  # with TLS, the default is much higher
+        super().connection_made(transport)
+
     def data_received(self, data: bytes) -> None:
         was_idle = self.idle
         super().data_received(data)
@@ -96,6 +123,10 @@ class HttpConnection(H11Protocol):
         super().connection_lost(exc)
         if not self._on_end.done():
             self._on_end.set_result(None)
+
+    def resume_writing(self) -> None:
+        self._stalled_since = self.loop.time()  # the buffer may refill to the same size
+        super().resume_writing()
 
     def on_response_complete(self) -> None:
         self.idle_since = self.loop.time()
@@ -109,6 +140,8 @@ class HttpConnection(H11Protocol):
         elif now - self._stalled_since > CONSOLE_STALL_SECONDS_MAX:
             return True
         if self.idle:
+            if buffered:
+                self.idle_since = now  # the client is still reading
             return now - self.idle_since > CONSOLE_HEAD_SECONDS_MAX
         return self.cycle.more_body and now - self._request_started > CONSOLE_BODY_SECONDS_MAX
 
@@ -124,7 +157,7 @@ class Server:
     ) -> None:
         """Create the server. ``sources`` restricts client addresses; None allows all."""
         config = Config(
-            application,
+            _in_chunks(application),
             lifespan="off",
             interface="asgi3",
             ws="none",
@@ -239,6 +272,7 @@ class Server:
             sock.close()
             return
         sock.setblocking(False)
+        platform.limit_unsent(sock, 2 * _CHUNK_BYTES)
         self.connections += 1
         task = self._loop.create_task(self._serve(sock))
         self._tasks.add(task)

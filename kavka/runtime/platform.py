@@ -82,6 +82,17 @@ _KEEPALIVE_OPTIONS: Final[tuple[int | None, ...]] = (
 )
 
 
+def limit_unsent(sock: socket.socket, size: int) -> None:
+    """Make the kernel queue only about ``size`` unsent bytes for ``sock``, if it can.
+
+    Otherwise it may queue megabytes, and the sender sees a slow reader's progress only rarely.
+    """
+    option = getattr(socket, "TCP_NOTSENT_LOWAT", None)
+    if option is not None:
+        with contextlib.suppress(OSError):
+            sock.setsockopt(socket.IPPROTO_TCP, option, size)
+
+
 def enable_keepalive(sock: socket.socket, idle: int, interval: int, count: int) -> None:
     """Turn on TCP keepalive for ``sock``. ``idle`` and ``interval`` are in seconds.
 
