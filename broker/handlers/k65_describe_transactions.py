@@ -2,6 +2,7 @@
 
 from typing import TYPE_CHECKING
 
+from kavka.broker.requests.time_slicing import SlicedWork
 from kavka.broker.security.authorization import Operation, Resource, is_allowed, would_allow
 from kavka.broker.transactions.records import by_topic
 from kavka.protocol.errors import ErrorCode
@@ -19,10 +20,11 @@ if TYPE_CHECKING:
 
 def handle(
     broker: "Broker", request: "Request", body: DescribeTransactionsRequest
-) -> DescribeTransactionsResponse:
+) -> SlicedWork[DescribeTransactionsResponse]:
     describe = Operation.DESCRIBE
     response = DescribeTransactionsResponse()
     for transactional_id in body.transactional_ids:
+        yield
         result = TransactionState(transactional_id=transactional_id)
         response.transaction_states.append(result)
         if not is_allowed(broker, request, describe, Resource.TRANSACTIONAL_ID, transactional_id):

@@ -9,7 +9,7 @@ Versions:
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from kavka.broker.requests.time_slicing import SlicedWork
+from kavka.broker.requests.time_slicing import SlicedWork, lazy_array
 from kavka.broker.security.authorization import Operation, Resource, would_allow
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k66_list_transactions import (
@@ -21,6 +21,7 @@ from kavka.protocol.messages.k66_list_transactions import (
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.requests.request import Request
+    from kavka.broker.transactions.model import TransactionImage
 
 
 def handle(
@@ -31,23 +32,29 @@ def handle(
     listing = broker.transactions.list_transactions(
         body.state_filters, body.producer_id_filters, body.duration_filter
     )
-    response = ListTransactionsResponse(
-        error_code=listing.error, unknown_state_filters=listing.unknown_states
-    )
-    # Read all states now, so that they still satisfy the filters after a time slice.
-    for name, image in [(each.transactional_id, each.current) for each in listing.transactions]:
-        if would_allow(broker, request, Operation.DESCRIBE, Resource.TRANSACTIONAL_ID, name) and (
-            matches is None or matches(name)
-        ):
-            response.transaction_states.append(
-                TransactionState(
-                    transactional_id=name,
-                    producer_id=image.producer_id,
-                    transaction_state=image.state.label,
-                )
-            )
+    names = []
+    images = []
+    for transaction in listing.candidates:
         yield
-    return response
+        name = transaction.transactional_id
+        if not listing.matches(transaction):
+            continue
+        if not would_allow(broker, request, Operation.DESCRIBE, Resource.TRANSACTIONAL_ID, name):
+            continue
+        if matches is None or matches(name):
+            names.append(name)
+            images.append(transaction.current)  # a later state might not satisfy the filters
+    return ListTransactionsResponse(
+        error_code=listing.error,
+        unknown_state_filters=listing.unknown_states,
+        transaction_states=lazy_array(len(names), lambda: map(_listed, names, images)),
+    )
+
+
+def _listed(name: str, image: "TransactionImage") -> TransactionState:
+    return TransactionState(
+        transactional_id=name, producer_id=image.producer_id, transaction_state=image.state.label
+    )
 
 
 def _compile(pattern: str) -> Callable[[str], bool]:

@@ -18,6 +18,7 @@ from kavka.broker.coordination.journal import Journal
 from kavka.broker.coordination.ownership import Offload, PartitionOwnership, partition_for
 from kavka.broker.coordination.state_log import ReplicaStateLog, StateLog, write_error
 from kavka.broker.coordination.timers import CallLater, call_later_on, offload_from
+from kavka.broker.coordination.work_queue import WorkQueue
 from kavka.broker.transactions import records
 from kavka.broker.transactions.expiration import TransactionExpiration
 from kavka.broker.transactions.loading import TransactionPartition, TransactionReplay
@@ -40,6 +41,7 @@ from kavka.broker.transactions.model import (
     TransactionSettings,
     WriteMarkers,
 )
+from kavka.broker.transactions.table import TransactionTable
 from kavka.broker.transactions.transaction import Transaction, is_running
 from kavka.config import limits
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -59,11 +61,17 @@ _UNCOMPRESSED: Final = 0  # Kafka's loader expects uncompressed batches
 
 
 class TransactionListing(NamedTuple):
-    """The result of a ListTransactions request."""
+    """The result of a ListTransactions request, which the caller can filter in time slices."""
 
     error: ErrorCode
     unknown_states: list[str]
-    transactions: list[Transaction]
+    candidates: list[Transaction]
+    matches: Callable[[Transaction], bool] = lambda _: False
+
+    @property
+    def transactions(self) -> list[Transaction]:
+        """The candidates that match, filtered at once."""
+        return [each for each in self.candidates if self.matches(each)]
 
 
 class TransactionCoordinator:
@@ -96,6 +104,7 @@ class TransactionCoordinator:
         self._call_later = call_later
         self._partition_count = partition_count
         self._keep = keep
+        self._unloading = WorkQueue(call_later)
         self._active = False
         # Kafka uses the transaction timeout for these writes, but that can be as low as 1 ms.
         self._journal = Journal(state_log, clock, _UNCOMPRESSED, settings.request_timeout_ms, log)
@@ -191,7 +200,13 @@ class TransactionCoordinator:
         This method does not need to answer the requests that are waiting for a write to be
         replicated. The leader change makes their wait fail, which sends them an error response.
         """
-        self._owned.resigned(partition)
+        owned = self._owned.resigned(partition)
+        if owned is None:
+            return
+        unloaded = owned.transactions
+        owned.transactions = TransactionTable()  # a periodic check may be between two slices
+        if self._active and unloaded.by_id:
+            self._unloading.add(unloaded.release())
 
     def _on_loaded(self, owned: TransactionPartition, replay: TransactionReplay) -> int:
         if replay.unknown_records:
@@ -201,7 +216,7 @@ class TransactionCoordinator:
                 replay.unknown_records,
             )
         self._await_replicas(owned, replay)
-        return len(replay.images)
+        return len(replay.transactions.by_id)
 
     def _await_replicas(self, owned: TransactionPartition, replay: TransactionReplay) -> None:
         """Start serving a loaded partition once all of its records are replicated.
@@ -223,9 +238,9 @@ class TransactionCoordinator:
 
     def _activate(self, owned: TransactionPartition, replay: TransactionReplay) -> None:
         owned.is_replicated = True
-        for transactional_id, image in replay.images.items():
-            owned.transactions[transactional_id] = Transaction(transactional_id, image)
-        prepared = [t for t in owned.transactions.values() if t.current.state.is_prepared]
+        owned.transactions = replay.transactions
+        unfinished = owned.transactions.unfinished.values()
+        prepared = [each for each in unfinished if each.current.state.is_prepared]
         if prepared:
             log.info(
                 "Resumed prepared transactions partition=%d transactions=%d",
@@ -270,7 +285,7 @@ class TransactionCoordinator:
         if error is not ErrorCode.NONE:
             return error, None, None
         owned = self._owner_of(transactional_id)
-        return error, owned, owned.transactions.get(transactional_id)
+        return error, owned, owned.transactions.by_id.get(transactional_id)
 
     # -- requests -----------------------------------------------------------------------------
 
@@ -302,7 +317,7 @@ class TransactionCoordinator:
         if transaction is None:
             assert fresh_id is not None
             transaction = Transaction.new(transactional_id, fresh_id, timeout_ms, now_ms)
-            owned.transactions[transactional_id] = transaction
+            owned.transactions.put(transaction)
         future: asyncio.Future[ProducerResult] = asyncio.get_running_loop().create_future()
 
         def set_result(result: ProducerResult) -> None:
@@ -452,16 +467,11 @@ class TransactionCoordinator:
                 )
             )
 
-        return TransactionListing(
-            ErrorCode.NONE,
-            [state for state in states if state not in BY_LABEL],
-            [
-                transaction
-                for owned in self._owned
-                for transaction in owned.transactions.values()
-                if matches(transaction)
-            ],
-        )
+        candidates: list[Transaction] = []
+        for owned in self._owned:
+            candidates += owned.transactions.by_id.values()
+        unknown_states = [state for state in states if state not in BY_LABEL]
+        return TransactionListing(ErrorCode.NONE, unknown_states, candidates, matches)
 
     # -- executing effects --------------------------------------------------------------------
 
@@ -502,7 +512,9 @@ class TransactionCoordinator:
             # Only respond. The new coordinator continues from the state in the log.
             effects = [effect for effect in effects if isinstance(effect, RespondToProducer)]
         elif transaction.is_new:
-            del owned.transactions[transaction.transactional_id]
+            owned.transactions.discard(transaction.transactional_id)
+        else:
+            owned.transactions.put(transaction)
         self.run(owned, transaction, effects)
 
     def _send_markers(

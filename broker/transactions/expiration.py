@@ -2,10 +2,11 @@
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import Final
+from typing import Final, TypeAlias
 
 from kavka.broker.coordination.journal import Journal
 from kavka.broker.coordination.timers import CallLater, TimerHandle
+from kavka.broker.coordination.work_queue import RECORD_COST, Job, WorkQueue
 from kavka.broker.transactions import records
 from kavka.broker.transactions.loading import TransactionPartition
 from kavka.broker.transactions.model import TransactionEffect, TransactionSettings
@@ -17,13 +18,17 @@ from kavka.runtime.loggers import get_logger
 
 log = get_logger("kavka.transactions")
 
-TOMBSTONES_PER_BATCH: Final = 1_000
+TOMBSTONES_PER_BATCH: Final = 250
 KEY_BYTES_PER_BATCH: Final = 256 * 1024
 """The limit on the total size of the tombstone keys in one record batch.
 
 The limit is far below the default ``max.message.bytes``, because a batch that exceeded that setting
 would be rejected on every attempt.
 """
+
+_ABORT_COST: Final = 30 * RECORD_COST  # a log line, and a batch for each state and marker
+
+_Check: TypeAlias = Callable[[TransactionPartition], Job]
 
 
 class TransactionExpiration:
@@ -47,72 +52,71 @@ class TransactionExpiration:
         self._journal = journal
         self._clock = clock
         self._call_later = call_later
-        self._timers: list[TimerHandle | None] = [None, None]
+        self._timers: dict[_Check, TimerHandle] = {}
 
     def start(self) -> None:
-        self._schedule_timeout_check()
-        self._schedule_expiry()
+        checks = (
+            (self._abort_timed_out, self._settings.timeout_check_interval_ms),
+            (self._expire, self._settings.expiry_check_interval_ms),
+        )
+        for check, interval_ms in checks:
+            self._schedule(check, interval_ms, WorkQueue(self._call_later))
 
     def stop(self) -> None:
-        for timer in self._timers:
-            if timer is not None:
-                timer.cancel()
-        self._timers = [None, None]
+        for timer in self._timers.values():
+            timer.cancel()
+        self._timers.clear()
+
+    def _schedule(self, check: _Check, interval_ms: int, queue: WorkQueue) -> None:
+        begin = partial(self._begin, check, interval_ms, queue)
+        self._timers[check] = self._call_later(interval_ms / 1000, begin)
+
+    def _begin(self, check: _Check, interval_ms: int, queue: WorkQueue) -> None:
+        self._schedule(check, interval_ms, queue)
+        if queue:
+            return  # the previous round is still running
+        for owned in self._partitions:
+            queue.add(check(owned))
+        queue.run_slice()
 
     # -- transaction timeouts -----------------------------------------------------------------
 
-    def _schedule_timeout_check(self) -> None:
-        interval = self._settings.timeout_check_interval_ms / 1000
-        self._timers[0] = self._call_later(interval, self._check_timeouts)
-
-    def _check_timeouts(self) -> None:
-        try:
-            self.abort_timed_out()
-        finally:
-            self._schedule_timeout_check()
-
-    def abort_timed_out(self) -> None:
+    def _abort_timed_out(self, owned: TransactionPartition) -> Job:
         """Abort the transactions that have exceeded their timeout, and fence their producers."""
-        now_ms = self._clock.wall_ms()
-        for owned in self._partitions:
-            for transaction in list(owned.transactions.values()):
-                if transaction.has_timed_out(now_ms):
-                    image = transaction.current
-                    log.info(
-                        "Transaction timed out and was aborted id=%.128s producer=%d epoch=%d "
-                        "partitions=%d open_ms=%d",
-                        transaction.transactional_id,
-                        image.producer_id,
-                        image.producer_epoch,
-                        len(image.partitions),
-                        now_ms - image.start_ms,
-                    )
-                    self._run(owned, transaction, transaction.time_out(now_ms))
+        for name in [*owned.transactions.unfinished]:
+            now_ms = self._clock.wall_ms()
+            transaction = owned.transactions.unfinished.get(name)
+            if transaction is not None and transaction.has_timed_out(now_ms):
+                image = transaction.current
+                log.info(
+                    "Transaction timed out and was aborted id=%.128s producer=%d epoch=%d "
+                    "partitions=%d open_ms=%d",
+                    name,
+                    image.producer_id,
+                    image.producer_epoch,
+                    len(image.partitions),
+                    now_ms - image.start_ms,
+                )
+                self._run(owned, transaction, transaction.time_out(now_ms))
+                yield _ABORT_COST
+            yield 1
 
     # -- transactional id expiration ----------------------------------------------------------
 
-    def _schedule_expiry(self) -> None:
-        interval = self._settings.expiry_check_interval_ms / 1000
-        self._timers[1] = self._call_later(interval, self._check_expiry)
-
-    def _check_expiry(self) -> None:
-        try:
-            self.expire()
-        finally:
-            self._schedule_expiry()
-
-    def expire(self) -> None:
+    def _expire(self, owned: TransactionPartition) -> Job:
         """Write tombstones for the ids idle for longer than ``transactional.id.expiration.ms``."""
         now_ms = expiry_time_ms(self._clock)
         expiration_ms = self._settings.id_expiration_ms
-        for owned in self._partitions:
-            expired = [
-                transaction
-                for transaction in owned.transactions.values()
-                if transaction.is_expired(now_ms, expiration_ms)
-            ]
+        names = [*owned.transactions.by_id]
+        while names:
+            # An id can come into use during a pause, so one step finds, checks and deletes it.
+            step = names[-TOMBSTONES_PER_BATCH:]
+            del names[-TOMBSTONES_PER_BATCH:]
+            found = filter(None, map(owned.transactions.by_id.get, step))
+            expired = [each for each in found if each.is_expired(now_ms, expiration_ms)]
             for batch in _batches(expired):
                 self._write_tombstones(owned, batch)
+            yield len(step) + RECORD_COST * len(expired)
 
     def _write_tombstones(self, owned: TransactionPartition, expired: list[Transaction]) -> None:
         for transaction in expired:
@@ -130,7 +134,7 @@ class TransactionExpiration:
             effects = transaction.stored(code)
             assert not effects, "no request waits for a tombstone"
             if code is ErrorCode.NONE:
-                del owned.transactions[transaction.transactional_id]
+                owned.transactions.discard(transaction.transactional_id)
         if code is ErrorCode.NONE:
             log.info("Transactional ids expired partition=%d ids=%d", owned.index, len(expired))
 
@@ -142,7 +146,7 @@ def _batches(expired: Iterable[Transaction]) -> Iterator[list[Transaction]]:
     for transaction in expired:
         batch.append(transaction)
         size += len(transaction.transactional_id.encode())
-        if len(batch) == TOMBSTONES_PER_BATCH or size >= KEY_BYTES_PER_BATCH:
+        if size >= KEY_BYTES_PER_BATCH:
             yield batch
             batch, size = [], 0
     if batch:

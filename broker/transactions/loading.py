@@ -6,7 +6,7 @@ The last record of a transactional id holds its whole state. A tombstone means t
 from kavka.broker.coordination.ownership import OwnedPartition
 from kavka.broker.coordination.replay import StateReplay
 from kavka.broker.transactions import records
-from kavka.broker.transactions.model import TransactionImage
+from kavka.broker.transactions.table import TransactionTable
 from kavka.broker.transactions.transaction import Transaction
 
 
@@ -15,25 +15,16 @@ class TransactionReplay(StateReplay):
 
     def __init__(self) -> None:
         super().__init__()
-        self._images: dict[str, TransactionImage] = {}
-
-    @property
-    def images(self) -> dict[str, TransactionImage]:
-        """The loaded state of each transactional id.
-
-        Read this property only after the last record, because reading it ends the loading.
-        """
-        self.finish()
-        return self._images
+        self.transactions = TransactionTable()  # complete once loading has finished
 
     def _apply(self, key: bytes, value: bytes | None, offset: int, producer_id: int | None) -> None:
         transactional_id = records.read_key(key)
         if transactional_id is None:
             self.unknown_records += 1
         elif value is None:
-            self._images.pop(transactional_id, None)
+            self.transactions.discard(transactional_id)
         else:
-            self._images[transactional_id] = records.read_value(value)
+            self.transactions.put(Transaction(transactional_id, records.read_value(value)))
 
 
 class TransactionPartition(OwnedPartition):
@@ -47,7 +38,7 @@ class TransactionPartition(OwnedPartition):
 
     def __init__(self, index: int, leader_epoch: int) -> None:
         super().__init__(index, leader_epoch)
-        self.transactions: dict[str, Transaction] = {}
+        self.transactions = TransactionTable()  # empty unless the partition is being served
         self.is_replicated = False  # all loaded records are replicated
 
     @property

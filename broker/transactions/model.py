@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 NO_PRODUCER_ID: Final = -1
 NO_EPOCH: Final = -1
 NOT_STARTED: Final = -1
+NO_PARTITIONS: Final[frozenset[TopicPartition]] = frozenset()  # shared: each takes 216 bytes
 
 TRANSACTION_V2: Final = 2
 """The ``transaction.version`` in which every commit or abort bumps the producer epoch (KIP-890)."""

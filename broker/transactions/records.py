@@ -2,7 +2,7 @@
 
 from collections.abc import Collection
 
-from kavka.broker.transactions.model import TransactionImage, TransactionState
+from kavka.broker.transactions.model import NO_PARTITIONS, TransactionImage, TransactionState
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records import internal_topics as stored
 from kavka.protocol.topics import TopicPartition
@@ -58,16 +58,17 @@ def read_value(data: bytes) -> TransactionImage:
             ErrorCode.CORRUPT_MESSAGE,
             f"invalid stored transaction state {value.transaction_status}",
         )
+    partitions = frozenset(
+        TopicPartition(topic.topic, index)
+        for topic in value.transaction_partitions or ()
+        for index in topic.partition_ids
+    )
     return TransactionImage(
         value.producer_id,
         value.producer_epoch,
         value.transaction_timeout_ms,
         state,
-        frozenset(
-            TopicPartition(topic.topic, index)
-            for topic in value.transaction_partitions or ()
-            for index in topic.partition_ids
-        ),
+        partitions or NO_PARTITIONS,
         value.transaction_last_update_timestamp_ms,
         value.transaction_start_timestamp_ms,
         value.previous_producer_id,

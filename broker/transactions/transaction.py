@@ -32,6 +32,7 @@ from kavka.broker.transactions.model import (
     ALLOWED_FROM,
     NO_EPOCH,
     NO_IDENTITY,
+    NO_PARTITIONS,
     NO_PRODUCER_ID,
     NOT_STARTED,
     TRANSACTION_V2,
@@ -87,7 +88,7 @@ class Transaction:
         # have missed the epoch bump (KIP-360). As in Kafka 4.4, it is not stored.
         self._last = NO_IDENTITY
         self._pending: _Pending | None = None
-        self._unmarked: set[TopicPartition] = set()
+        self._unmarked = NO_PARTITIONS
 
     @classmethod
     def new(
@@ -95,7 +96,7 @@ class Transaction:
     ) -> "Transaction":
         """Create the state for a new transactional id; :meth:`init_producer` assigns epoch 0."""
         image = TransactionImage(
-            producer_id, NO_EPOCH, timeout_ms, TransactionState.EMPTY, frozenset(), now_ms
+            producer_id, NO_EPOCH, timeout_ms, TransactionState.EMPTY, NO_PARTITIONS, now_ms
         )
         return cls(transactional_id, image)
 
@@ -123,9 +124,7 @@ class Transaction:
         Once the transaction is being committed or aborted, only the partitions that still lack a
         transaction marker are included.
         """
-        return (
-            frozenset(self._unmarked) if self.current.state.is_prepared else self.current.partitions
-        )
+        return self._unmarked if self.current.state.is_prepared else self.current.partitions
 
     def verify(
         self, identity: ProducerIdentity, partitions: Iterable[TopicPartition]
@@ -142,7 +141,7 @@ class Transaction:
         if self.current.state.is_prepared or (pending is not None and pending.state.is_prepared):
             return ErrorCode.CONCURRENT_TRANSACTIONS
         if self.current.state is not TransactionState.ONGOING:
-            return frozenset()
+            return NO_PARTITIONS
         return self.current.partitions.intersection(partitions)
 
     def _check_identity(self, identity: ProducerIdentity) -> ErrorCode:
@@ -225,7 +224,7 @@ class Transaction:
             identity.epoch,
             timeout_ms,
             TransactionState.EMPTY,
-            frozenset(),
+            NO_PARTITIONS,
             now_ms,
         )
         if last.producer_id not in (NO_PRODUCER_ID, identity.producer_id):
@@ -359,7 +358,7 @@ class Transaction:
         image = current._replace(
             producer_epoch=_next_epoch(current),
             state=state,
-            partitions=current.partitions if is_open else frozenset(),
+            partitions=current.partitions if is_open else NO_PARTITIONS,
             start_ms=current.start_ms if is_open else now_ms,
             updated_ms=now_ms,
             next_id=next_id,
@@ -455,7 +454,7 @@ class Transaction:
 
     def _write_markers(self, transaction_version: int) -> list[TransactionEffect]:
         current = self.current
-        self._unmarked = set(current.partitions)
+        self._unmarked = current.partitions
         if not self._unmarked:
             return self.complete(current.updated_ms)
         committed = current.state is TransactionState.PREPARE_COMMIT
@@ -469,7 +468,7 @@ class Transaction:
         """
         assert self.current.state.is_prepared
         assert self._unmarked
-        self._unmarked.difference_update(partitions)
+        self._unmarked = self._unmarked.difference(partitions) or NO_PARTITIONS
         return [] if self._unmarked else self.complete(now_ms)
 
     def complete(self, now_ms: int) -> list[TransactionEffect]:
@@ -480,7 +479,7 @@ class Transaction:
         assert not self._unmarked
         current = self.current
         image = current._replace(
-            state=_COMPLETED[current.state], partitions=frozenset(), updated_ms=now_ms
+            state=_COMPLETED[current.state], partitions=NO_PARTITIONS, updated_ms=now_ms
         )
         if current.next_id != NO_PRODUCER_ID:
             identity = _successor(current)

@@ -129,7 +129,8 @@ def test_replay_keeps_the_last_record_of_each_id() -> None:
     )
     replay = TransactionReplay()
     assert replay.feed(memoryview(data)) == 9
-    assert replay.images == {"a": other}
+    replay.finish()
+    assert {name: each.current for name, each in replay.transactions.by_id.items()} == {"a": other}
     assert replay.unknown_records == 4
     assert replay.feed(memoryview(b"")) == -1
 
