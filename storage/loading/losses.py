@@ -136,7 +136,7 @@ def skip_lost_tail(log: Log) -> None:
     last = lost.end_offset - 1
     if not log.size:  # all segments were deleted by hand
         truncate_fully(log, lost.end_offset)
-    elif lost.is_certain or any(each.txn_first_offset >= 0 for each in log.producers.entries()):
+    elif lost.is_certain or any(log.producers.open_transactions()):
         before = log.segments.last
         log.skip_to(lost.end_offset)
         found = Damage(before.size, 0, first, last, "the end of the log was missing")
