@@ -9,7 +9,7 @@ from kavka.storage.encryption.batches import key_id_of
 from kavka.storage.encryption.keys import Key
 from tests.rehearsal.features import other_certificates
 from tests.rehearsal.site import Site, eventually
-from tests.rehearsal.step import by_hand, has, step
+from tests.rehearsal.step import by_hand, has, replicated, step
 
 _RELOAD_SECONDS = 10  # "Brokers load replaced files within about six seconds"
 
@@ -55,7 +55,7 @@ def rotate_user_password(site, load):
         site.kavka(f"users set app {site.password_option('app')}")
 
 
-@step("cluster.md#change-the-inter-broker-password", by_hand, has("security"))
+@step("cluster.md#change-the-inter-broker-password", by_hand, replicated, has("security"))
 def rotate_broker_password(site, load):
     old = site.broker_user
     new = f"broker{len(site.super_users)}"
