@@ -206,15 +206,16 @@ class Site(ABC):
         """
         if not self.was_interrupted:
             return self.local(line)
-        with self.program.launch(shlex.split(line)) as first:
-            try:
-                first.communicate(timeout=self._resumable_seconds * self.random.uniform(0.6, 1))
-            except subprocess.TimeoutExpired:
-                first.kill()
+        first = self.program.launch(shlex.split(line))
+        try:
+            first.wait(self._resumable_seconds * self.random.uniform(0.6, 1))
+        except subprocess.TimeoutExpired:
+            first.kill()
+        printed = finish(first).stdout
         started = time.monotonic()
-        done = finish(self.program.launch(shlex.split(line)))
+        printed += output_of(finish(self.program.launch(shlex.split(line))))
         self._resumable_seconds = time.monotonic() - started
-        return output_of(done)
+        return printed
 
     def take_interruption(self) -> bool:
         """Return whether to interrupt the action at hand. Only a step's first one is."""

@@ -302,8 +302,6 @@ class _Recovery:
 
     async def _write_brokers(self, before: Overrides, safeguards: Safeguards) -> None:
         for name, changes in sorted(safeguards.brokers.items()):
-            body = znodes.encode_config({**before.get(name, {}), **changes})
-            await write_nodes(self._store, [(znodes.config_path("brokers", name), body)])
             subject = "all brokers" if name == znodes.DEFAULT_ENTITY else f"broker {name}"
             for key, value in changes.items():
                 self._say(
@@ -311,6 +309,9 @@ class _Recovery:
                     f"are set again, and unless you have set this one yourself, undo it with: "
                     f"{undo_command(name, key, before)}"
                 )
+            # Only now: after an interruption, the next run would not know the replaced values.
+            body = znodes.encode_config({**before.get(name, {}), **changes})
+            await write_nodes(self._store, [(znodes.config_path("brokers", name), body)])
 
     async def _write_topic(
         self, name: str, topic: TopicPlan, controller_epoch: int, configs: Mapping[str, str]

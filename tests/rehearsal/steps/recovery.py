@@ -108,12 +108,14 @@ def _recover(site: Cluster) -> list[str]:
     """Stop all brokers and rebuild ZooKeeper. Return the commands that undo its safeguards."""
     brokers = ",".join(str(each.id) for each in site.brokers)
     site.stop(*site.machines)
-    printed = [
-        site.resumable(f"cluster recover --brokers {brokers} {machine.options_of(broker_id)}")
+    commands = [
+        f"cluster recover --brokers {brokers} {machine.options_of(broker_id)}"
         for machine in site.machines
         for broker_id in machine.broker_ids
     ]
-    report = printed[-1]
+    report = "".join(map(site.resumable, commands))
+    if "remaining brokers" in report.splitlines()[-1]:  # the last kill came too late
+        report += "".join(map(site.local, commands[:-1]))
     undo_commands = re.findall(r"kavka (configs alter --(?:broker|entity-type brokers) .*)", report)
     encryption = site.features.get("encryption")
     if encryption and encryption.home == "topic":
@@ -124,7 +126,7 @@ def _recover(site: Cluster) -> list[str]:
                 undo_commands.append(
                     f"configs alter --topic {name} --delete-config encryption.enable"
                 )
-    return undo_commands
+    return list(dict.fromkeys(undo_commands))
 
 
 def _surviving(site: Cluster) -> list[Feature]:
