@@ -6,6 +6,7 @@ from typing import Final
 
 from kavka.broker.coordination.journal import Journal, KeyValue
 from kavka.broker.coordination.state_log import write_error
+from kavka.broker.coordination.work_queue import RECORD_COST, Job, WorkQueue
 from kavka.broker.groups.classic.effects import GroupEffect
 from kavka.broker.groups.classic.group import ClassicGroup
 from kavka.broker.groups.classic_adapter import ClassicAdapter
@@ -37,6 +38,8 @@ from kavka.runtime.loggers import get_logger
 log = get_logger("kavka.groups")
 
 _RETRY_SECONDS: Final = 1.0  # delay before retrying a member removal whose write failed
+_HEARTBEAT_COST: Final = 500  # in a large group, without an assignment
+_BYTES_PER_COST: Final = 10  # of encoded records
 
 
 class ConsumerGroupManager:
@@ -44,7 +47,8 @@ class ConsumerGroupManager:
 
     ``admits_member`` returns whether the memory budget allows another member with the given topics.
     ``run`` carries out the responses and writes that a classic group produces during a protocol
-    migration.
+    migration. ``queue`` runs the heartbeats of large groups in turn, so that one heartbeat does not
+    void the assignment that another is computing.
     """
 
     def __init__(
@@ -56,7 +60,9 @@ class ConsumerGroupManager:
         new_member_id: Callable[[], str],
         admits_member: Callable[[Iterable[str]], bool],
         run: Callable[[ClassicGroup, list[GroupEffect]], None],
+        queue: WorkQueue,
     ) -> None:
+        self._queue = queue
         self.settings = settings
         self._registry = registry
         self._journal = journal
@@ -76,28 +82,69 @@ class ConsumerGroupManager:
         If the heartbeat changes the group, ``done`` is called only after the records are
         replicated.
         """
-        if beat.assignor is not None and beat.assignor not in self.settings.assignors:
-            message = (
-                f"ServerAssignor {beat.assignor} is not supported. Supported assignors: "
-                f"{', '.join(self.settings.assignors)}."
-            )
-            done(HeartbeatOutcome(ErrorCode.UNSUPPORTED_ASSIGNOR, message=message))
+        group = self._registry.find(group_id)
+        if not (isinstance(group, ConsumerGroup) and group.takes_long_to_assign):
+            self._heartbeat_at_once(group_id, beat, done)
             return
-        error = self._registry.status(group_id)
-        if error is not ErrorCode.NONE:
-            done(HeartbeatOutcome(error))
-            return
-        if not beat.member_id and beat.epoch == JOIN_EPOCH:
-            beat = beat._replace(member_id=self._new_member_id())
-        if self._may_grow(group_id, beat) and not self._admits_member(beat.topics or ()):
-            done(HeartbeatOutcome(ErrorCode.COORDINATOR_NOT_AVAILABLE))
-            return
+        is_idle = not self._queue
+        self._queue.add(self._heartbeat_in_slices(group, beat, done))
+        if is_idle:
+            self._queue.run_slice()
+
+    def _heartbeat_at_once(
+        self, group_id: str, beat: HeartbeatParams, done: Callable[[HeartbeatOutcome], None]
+    ) -> None:
         try:
+            beat = self._admit(group_id, beat)
             group, before = self._find(group_id, beat)
         except KafkaError as failure:
             done(HeartbeatOutcome(failure.code, message=failure.message))
             return
         self.step(group, beat, done, before)
+
+    def _heartbeat_in_slices(
+        self, group: ConsumerGroup, beat: HeartbeatParams, done: Callable[[HeartbeatOutcome], None]
+    ) -> Job:
+        """Prepare a heartbeat's records in slices, and write them if the group is unchanged."""
+        yield _HEARTBEAT_COST
+        group_id = group.group_id
+        if self._registry.find(group_id) is not group:  # replaced or unloaded during the wait
+            self._heartbeat_at_once(group_id, beat, done)
+            return
+        data = group.data
+        try:
+            beat = self._admit(group_id, beat)
+            decision = yield from group.heartbeat_steps(beat, self._topics, self._registry.now())
+        except KafkaError as failure:
+            done(HeartbeatOutcome(failure.code, message=failure.message))
+            return
+        encoded: list[KeyValue] = []
+        for update in decision.updates:
+            key, value = records.record_of(group_id, update)
+            encoded.append((key, value))
+            yield RECORD_COST + len(value or b"") // _BYTES_PER_COST
+        if self._registry.find(group_id) is group and group.data is data:
+            group.keep_alive(beat.member_id, self._registry.now())
+            self._write(group, decision, beat, done, encoded=encoded)
+        else:  # such as after a session timeout; another sliced attempt might never succeed
+            self._heartbeat_at_once(group_id, beat, done)
+
+    def _admit(self, group_id: str, beat: HeartbeatParams) -> HeartbeatParams:
+        """Return the heartbeat with an id for a new member. Raises KafkaError to reject it."""
+        if beat.assignor is not None and beat.assignor not in self.settings.assignors:
+            message = (
+                f"ServerAssignor {beat.assignor} is not supported. Supported assignors: "
+                f"{', '.join(self.settings.assignors)}."
+            )
+            raise KafkaError(ErrorCode.UNSUPPORTED_ASSIGNOR, message)
+        error = self._registry.status(group_id)
+        if error is not ErrorCode.NONE:
+            raise KafkaError(error)
+        if not beat.member_id and beat.epoch == JOIN_EPOCH:
+            beat = beat._replace(member_id=self._new_member_id())
+        if self._may_grow(group_id, beat) and not self._admits_member(beat.topics or ()):
+            raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+        return beat
 
     def _may_grow(self, group_id: str, beat: HeartbeatParams) -> bool:
         """Return whether the heartbeat adds a member, or topics to a member's subscription."""
@@ -160,10 +207,12 @@ class ConsumerGroupManager:
         beat: HeartbeatParams | None,
         done: Callable[[HeartbeatOutcome], None],
         before: ClassicGroup | None = None,
+        encoded: list[KeyValue] | None = None,
     ) -> None:
         """Write and apply the records in ``decision``, and pass the reply to ``done``.
 
-        If the append fails, the group is unchanged and ``done`` gets the error.
+        If the append fails, the group is unchanged and ``done`` gets the error. ``encoded`` has
+        the records, if the caller has already encoded them.
         """
         group_id = group.group_id
         if not decision.updates:
@@ -179,7 +228,7 @@ class ConsumerGroupManager:
                 batch.append((group_key(group_id), None))
             if group.data.members:
                 updates = [*group.data.updates(), *updates]
-        batch.extend(records.record_of(group_id, update) for update in updates)
+        batch.extend(encoded or (records.record_of(group_id, update) for update in updates))
         apply = partial(self._apply_decision, group, decision, beat, before)
         if should_downgrade(decision.data, self.settings, self._registry.settings.max_size):
             image = to_classic(decision.data, self._topics.name_of, self._registry.now())

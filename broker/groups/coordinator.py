@@ -147,6 +147,7 @@ class GroupCoordinator:
             random_id,
             self.admits_member,
             self.run,
+            WorkQueue(call_later),
         )
         self._budget = MemberBudget(self.registry.with_deadlines, limits.GROUP_MEMBERS_BYTES_MAX)
 

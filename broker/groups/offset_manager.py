@@ -173,7 +173,9 @@ class OffsetManager:
                 self._note_transactional(group, producer, placed)
 
         def respond(code: ErrorCode) -> None:
-            results.update(dict.fromkeys((p for p, _ in offsets), commit_error(code)))
+            error = commit_error(code)
+            for partition, _ in offsets:
+                results[partition] = error
             if producer is None:
                 for partition, value, position in placed:
                     if code is ErrorCode.NONE:

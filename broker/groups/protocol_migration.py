@@ -26,6 +26,7 @@ from kavka.broker.groups.consumer.state import (
     SetTarget,
     current_of,
 )
+from kavka.broker.groups.consumer.steps import at_once
 from kavka.broker.groups.consumer.topics import hash_of
 from kavka.broker.groups.model import GroupImage, GroupState, MemberImage, Moment
 from kavka.broker.groups.settings import ConsumerGroupSettings
@@ -92,7 +93,10 @@ def to_consumer(
         data.apply(SetTarget(member.member_id, assigned))
         data.apply(SetCurrent(member.member_id, current_of(member)))
     found, assign = find_topics(data.topics), ASSIGNORS[settings.assignors[0]]
-    if group.state is GroupState.STABLE and assign(data.subscriptions(), found) == data.targets:
+    if (
+        group.state is GroupState.STABLE
+        and at_once(assign(data.subscriptions(), found)) == data.targets
+    ):
         # Otherwise the assignment is outdated, and the missing hash forces a new one.
         data.topics_hash = hash_of(found)
     return data

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 
 from kavka.broker.groups.consumer.loads import MemberLoads, MemberSet
 from kavka.broker.groups.consumer.member import NO_PARTITIONS, PartitionSet, TopicIdPartition
+from kavka.broker.groups.consumer.steps import Steps
 
 
 class AssignableTopic(NamedTuple):
@@ -32,9 +33,10 @@ Topics = Mapping[str, AssignableTopic]
 Targets = dict[str, PartitionSet]
 
 _UNASSIGNED: Final = -1
+_PARTITION_COST: Final = 3
 
 
-def assign_range(subscriptions: Subscriptions, topics: Topics) -> Targets:
+def assign_range(subscriptions: Subscriptions, topics: Topics) -> Steps[Targets]:
     """Split each topic into one contiguous range per subscriber (Kafka's ``RangeAssignor``).
 
     If the partitions do not divide evenly, the first subscribers get one more. Subscribers are
@@ -47,6 +49,7 @@ def assign_range(subscriptions: Subscriptions, topics: Topics) -> Targets:
     )
     members = [(member_id, subscriptions[member_id].topics) for member_id in in_order]
     for name, topic in topics.items():
+        yield (1 + topic.partitions) * _PARTITION_COST
         all_subscribers = (member_id for member_id, names in members if name in names)
         subscribers = list(islice(all_subscribers, topic.partitions))  # any others get nothing
         if not subscribers:
@@ -64,7 +67,7 @@ def _static_first(member_id: str, subscription: MemberSubscription) -> tuple[boo
     return subscription.instance_id is None, subscription.instance_id or "", member_id
 
 
-def assign_uniform(subscriptions: Subscriptions, topics: Topics) -> Targets:
+def assign_uniform(subscriptions: Subscriptions, topics: Topics) -> Steps[Targets]:
     """Balance partitions evenly with as few moves as possible (Kafka's ``UniformAssignor``).
 
     If subscriptions differ, equal partition counts may be impossible. Partitions are then moved
@@ -73,11 +76,11 @@ def assign_uniform(subscriptions: Subscriptions, topics: Topics) -> Targets:
     if not subscriptions:
         return {}
     if len({subscription.topics for subscription in subscriptions.values()}) == 1:
-        return _assign_homogeneous(subscriptions, topics)
-    return _assign_heterogeneous(subscriptions, topics)
+        return (yield from _assign_homogeneous(subscriptions, topics))
+    return (yield from _assign_heterogeneous(subscriptions, topics))
 
 
-def _assign_homogeneous(subscriptions: Subscriptions, topics: Topics) -> Targets:
+def _assign_homogeneous(subscriptions: Subscriptions, topics: Topics) -> Steps[Targets]:
     """Assign partitions to members that all have the same subscription.
 
     Each member gets an equal share of the partitions. Any left over go first to members that
@@ -90,6 +93,7 @@ def _assign_homogeneous(subscriptions: Subscriptions, topics: Topics) -> Targets
         if name in subscribed
         for partition in range(topic.partitions)
     }
+    yield len(unassigned)
     quota, remainder = divmod(len(unassigned), len(subscriptions))
     targets: dict[str, set[TopicIdPartition]] = {}
     short: list[str] = []
@@ -104,6 +108,7 @@ def _assign_homogeneous(subscriptions: Subscriptions, topics: Topics) -> Targets
         unassigned -= targets[member_id]
         if len(targets[member_id]) < quota or (remainder and len(targets[member_id]) == quota):
             short.append(member_id)
+        yield len(kept) * _PARTITION_COST
     # Sort by partition number first, so that each topic is spread over the members.
     free = iter(
         sorted(
@@ -124,10 +129,11 @@ def _assign_homogeneous(subscriptions: Subscriptions, topics: Topics) -> Targets
 class _TopicPlan:
     """The assignment of one topic while it is computed. Members are numbered in order of id."""
 
-    __slots__ = ("holders", "owners", "subscribers", "topic_id")
+    __slots__ = ("cost", "holders", "owners", "subscribers", "topic_id")
 
     def __init__(self, topic: AssignableTopic, subscribers: MemberSet) -> None:
         self.topic_id = topic.topic_id
+        self.cost = topic.partitions * _PARTITION_COST  # of one pass over the topic
         self.subscribers = subscribers
         self.owners = [_UNASSIGNED] * topic.partitions  # by partition
         self.holders: MemberSet = 0  # the members in ``owners``
@@ -171,31 +177,34 @@ class _TopicPlan:
         return held
 
 
-def _assign_heterogeneous(subscriptions: Subscriptions, topics: Topics) -> Targets:
+def _assign_heterogeneous(subscriptions: Subscriptions, topics: Topics) -> Steps[Targets]:
     """Assign partitions to members whose subscriptions differ.
 
     Valid assignments are kept, the remaining partitions are assigned, and the result is balanced.
     """
     member_ids = sorted(subscriptions)
     members = [subscriptions[member_id] for member_id in member_ids]
-    plans = _empty_plans(members, topics)
-    loads = _keep_valid(members, plans)
+    plans = yield from _empty_plans(members, topics)
+    loads = yield from _keep_valid(members, plans)
     # Assign the topics with the fewest subscribers first, because they leave the least choice.
     for plan in sorted(plans, key=lambda plan: plan.subscribers.bit_count()):
         plan.assign_rest(loads)
+        yield plan.cost
     moved = True
     while moved:
         moved = False
         for plan in plans:
             moved |= plan.balance(loads)
+            yield plan.cost
     targets: dict[str, list[TopicIdPartition]] = {member_id: [] for member_id in subscriptions}
     for plan in plans:
         for partition, owner in enumerate(plan.owners):
             targets[member_ids[owner]].append(TopicIdPartition(plan.topic_id, partition))
+        yield plan.cost
     return {member_id: frozenset(partitions) for member_id, partitions in targets.items()}
 
 
-def _empty_plans(members: Sequence[MemberSubscription], topics: Topics) -> list[_TopicPlan]:
+def _empty_plans(members: Sequence[MemberSubscription], topics: Topics) -> Steps[list[_TopicPlan]]:
     """Return a plan for each topic that has partitions and subscribers, in order of name."""
     by_subscription: dict[frozenset[str], MemberSet] = {}
     for number, member in enumerate(members):
@@ -205,6 +214,7 @@ def _empty_plans(members: Sequence[MemberSubscription], topics: Topics) -> list[
         for name in names:
             if name in subscribers:
                 subscribers[name] |= alike
+        yield len(names)
     return [
         _TopicPlan(topics[name], found)
         for name, found in subscribers.items()
@@ -212,7 +222,9 @@ def _empty_plans(members: Sequence[MemberSubscription], topics: Topics) -> list[
     ]
 
 
-def _keep_valid(members: Sequence[MemberSubscription], plans: Sequence[_TopicPlan]) -> MemberLoads:
+def _keep_valid(
+    members: Sequence[MemberSubscription], plans: Sequence[_TopicPlan]
+) -> Steps[MemberLoads]:
     """Give members those previous partitions that they may still have, and return their loads."""
     by_id = {plan.topic_id: plan for plan in plans}
     counts = [0] * len(members)
@@ -225,10 +237,11 @@ def _keep_valid(members: Sequence[MemberSubscription], plans: Sequence[_TopicPla
             if is_subscribed and plan.owners[partition] == _UNASSIGNED:
                 plan.give(partition, number)
                 counts[number] += 1
+        yield len(member.before)
     return MemberLoads(counts)
 
 
-ASSIGNORS: Final[dict[str, Callable[[Subscriptions, Topics], Targets]]] = {
+ASSIGNORS: Final[dict[str, Callable[[Subscriptions, Topics], Steps[Targets]]]] = {
     "uniform": assign_uniform,
     "range": assign_range,
 }

@@ -40,6 +40,7 @@ from kavka.broker.groups.consumer.state import (
     UpdateBuilder,
     current_of,
 )
+from kavka.broker.groups.consumer.steps import Steps, at_once
 from kavka.broker.groups.consumer.topics import TopicSource, hash_of
 from kavka.broker.groups.model import GroupState, LeavingMember, Moment
 from kavka.broker.groups.offsets.committed import GroupOffsets
@@ -111,12 +112,18 @@ class ConsumerGroup:
         Raises KafkaError: UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH, FENCED_INSTANCE_ID,
         UNRELEASED_INSTANCE_ID, GROUP_MAX_SIZE_REACHED, INVALID_REGULAR_EXPRESSION.
         """
+        return at_once(self.heartbeat_steps(beat, topics, now))
+
+    def heartbeat_steps(
+        self, beat: HeartbeatParams, topics: TopicSource, now: Moment
+    ) -> Steps[Decision]:
+        """Work like :meth:`heartbeat`. The result is void if ``data`` is replaced meanwhile."""
         step = UpdateBuilder(self.data)
         if beat.epoch in (LEAVE_EPOCH, STATIC_LEAVE_EPOCH):
             return self._leave(step, beat, now)
         before = self._validate_member(step, beat)
         reason = self._update_member(step, beat, before, topics)
-        reason = self._update_target(step, beat, reason, topics, now)
+        reason = yield from self._update_target(step, beat, reason, topics, now)
         data = step.data
         member = data.members[beat.member_id]
         after = reconcile(
@@ -243,7 +250,7 @@ class ConsumerGroup:
         reason: str,
         topics: TopicSource,
         now: Moment,
-    ) -> str:
+    ) -> Steps[str]:
         """Bump the group epoch and compute a new target assignment, if either is needed.
 
         The records are collected in ``step``. Returns the reason for the bump, which is ``reason``
@@ -258,12 +265,13 @@ class ConsumerGroup:
             if reason:
                 step.do(SetGroup(step.data.epoch + 1, step.data.topics_hash))
             return reason
-        self._regexes.resolve(step, topics, beat.member_id, beat.visible)
+        yield from self._regexes.resolve(step, topics, beat.member_id, beat.visible)
+        # No step ends before the assignor has its topics, so the hash reveals any later change.
         topics_hash = self._topics_hash(step.data, topics)
         if reason or topics_hash != step.data.topics_hash:
             # A pending epoch has no target yet, so changed topics need no further bump.
             step.do(SetGroup(step.data.epoch + bool(reason), topics_hash))
-        self._make_target(step, topics, now)
+        yield from self._make_target(step, topics, now)
         return reason
 
     def _defers_target(self, now: Moment) -> bool:
@@ -275,13 +283,14 @@ class ConsumerGroup:
         """
         data = self.data
         interval_ms = self._settings.group_config(self.group_id).consumer_assignment_interval_ms
-        if len(data.members) + len(data.holders) >= _LARGE_GROUP:
+        if self.is_large:
             interval_ms = max(interval_ms, _LARGE_GROUP_INTERVAL_MS)
         return bool(data.members) and 0 <= now.wall_ms - data.target_timestamp_ms < interval_ms
 
-    def _make_target(self, step: UpdateBuilder, topics: TopicSource, now: Moment) -> None:
+    def _make_target(self, step: UpdateBuilder, topics: TopicSource, now: Moment) -> Steps[None]:
         data = step.data
-        targets = ASSIGNORS[self.assignor(data)](data.subscriptions(), topics.find(data.topics))
+        assign = ASSIGNORS[self.assignor(data)]
+        targets = yield from assign(data.subscriptions(), topics.find(data.topics))
         for member_id, partitions in targets.items():
             if data.targets.get(member_id) != partitions:
                 step.do(SetTarget(member_id, partitions))
@@ -522,6 +531,17 @@ class ConsumerGroup:
             if member.state is not MemberState.STABLE or member.epoch != data.target_epoch:
                 return GroupState.RECONCILING
         return GroupState.STABLE
+
+    @property
+    def is_large(self) -> bool:
+        """True if the group has many members and held partitions."""
+        return len(self.data.members) + len(self.data.holders) >= _LARGE_GROUP
+
+    @property
+    def takes_long_to_assign(self) -> bool:
+        """True if the group is large, or has many topics whose partitions are between holders."""
+        _, topic_names, _ = self._hash_cache
+        return self.is_large or len(topic_names) >= _LARGE_GROUP
 
     @property
     def empty_since_ms(self) -> int:

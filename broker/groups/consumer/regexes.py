@@ -1,11 +1,15 @@
 """Resolution of the regular expressions that members of a consumer group subscribe to."""
 
 from collections.abc import Container
+from typing import Final
 
 from kavka.broker.groups.consumer.member import ConsumerMember
 from kavka.broker.groups.consumer.messages import TopicFilter
 from kavka.broker.groups.consumer.state import SetRegex, UpdateBuilder
+from kavka.broker.groups.consumer.steps import Steps
 from kavka.broker.groups.consumer.topics import TopicSource
+
+_MATCHING_COST: Final = 500  # for compiling a regex, and for the topics that it does not match
 
 
 def visible_matches(topics: TopicSource, regex: str, visible: TopicFilter | None) -> frozenset[str]:
@@ -41,7 +45,7 @@ class RegexResolver:
 
     def resolve(
         self, step: UpdateBuilder, topics: TopicSource, sender_id: str, visible: TopicFilter | None
-    ) -> None:
+    ) -> Steps[None]:
         """Match every member's regex against the current topics, and put the results in ``step``.
 
         ``visible`` tells which topics the heartbeat's sender may describe. For the other members,
@@ -69,6 +73,7 @@ class RegexResolver:
                 matches = matches_of(member, member.regex)
                 by_regex.setdefault(member.regex, set()).add(matches)
                 step.set_topics(member, member.names | matches if member.names else matches)
+                yield _MATCHING_COST + len(matches)
         for regex, views in by_regex.items():
             matches = frozenset().union(*views)
             if step.data.matches.get(regex) != matches:

@@ -15,6 +15,7 @@ from kavka.broker.groups.consumer.assignors import (
     assign_uniform,
 )
 from kavka.broker.groups.consumer.member import TopicIdPartition
+from kavka.broker.groups.consumer.steps import at_once
 
 NAMES = ["a", "b", "c", "d"]
 TOPICS = st.dictionaries(st.sampled_from(NAMES), st.integers(0, 9)).map(
@@ -47,7 +48,7 @@ def sizes(targets: Targets) -> list[int]:
 def test_each_subscribed_partition_is_assigned_to_one_subscriber(
     name: str, subscriptions: dict[str, MemberSubscription], topics: dict[str, AssignableTopic]
 ) -> None:
-    targets = ASSIGNORS[name](subscriptions, topics)
+    targets = at_once(ASSIGNORS[name](subscriptions, topics))
     assert targets.keys() == subscriptions.keys()
     names = {topic.topic_id: topic_name for topic_name, topic in topics.items()}
     given_out = [slot for slots in targets.values() for slot in slots]
@@ -61,7 +62,7 @@ def test_each_subscribed_partition_is_assigned_to_one_subscriber(
         if topic_name in read
         for partition in range(topic.partitions)
     }
-    assert ASSIGNORS[name](dict(reversed(subscriptions.items())), topics) == targets
+    assert at_once(ASSIGNORS[name](dict(reversed(subscriptions.items())), topics)) == targets
 
 
 @settings(deadline=None)
@@ -69,7 +70,7 @@ def test_each_subscribed_partition_is_assigned_to_one_subscriber(
 def test_uniform_assignment_is_balanced_and_sticky(
     subscriptions: dict[str, MemberSubscription], topics: dict[str, AssignableTopic]
 ) -> None:
-    targets = assign_uniform(subscriptions, topics)
+    targets = at_once(assign_uniform(subscriptions, topics))
     names = {topic.topic_id: name for name, topic in topics.items()}
     for one, other in combinations(subscriptions, 2):
         for rich, poor in ((one, other), (other, one)):
@@ -80,7 +81,7 @@ def test_uniform_assignment_is_balanced_and_sticky(
     again = {
         m: subscription._replace(before=targets[m]) for m, subscription in subscriptions.items()
     }
-    assert assign_uniform(again, topics) == targets, "a balanced assignment is unchanged"
+    assert at_once(assign_uniform(again, topics)) == targets, "a balanced assignment is unchanged"
 
 
 @settings(deadline=None)
@@ -93,11 +94,13 @@ def test_uniform_assignor_moves_as_few_partitions_as_possible(
     count: int, topics: dict[str, AssignableTopic], leaves: int
 ) -> None:
     subscription = MemberSubscription(frozenset(NAMES))
-    before = assign_uniform({str(n): subscription for n in range(count)}, topics)
+    before = at_once(assign_uniform({str(n): subscription for n in range(count)}, topics))
     staying = [m for m in before if m != str(leaves)]
     if not staying:
         return
-    after = assign_uniform({m: subscription._replace(before=before[m]) for m in staying}, topics)
+    after = at_once(
+        assign_uniform({m: subscription._replace(before=before[m]) for m in staying}, topics)
+    )
     for member_id in staying:
         assert after[member_id] >= before[member_id], "remaining members keep their partitions"
 
@@ -105,10 +108,10 @@ def test_uniform_assignor_moves_as_few_partitions_as_possible(
 def test_new_member_takes_only_its_share() -> None:
     topics = {"a": AssignableTopic(b"a", 9)}
     subscription = MemberSubscription(frozenset("a"))
-    before = assign_uniform({"x": subscription, "y": subscription}, topics)
+    before = at_once(assign_uniform({"x": subscription, "y": subscription}, topics))
     assert sizes(before) == [4, 5]
     subscriptions = {m: subscription._replace(before=before[m]) for m in before}
-    after = assign_uniform({**subscriptions, "z": subscription}, topics)
+    after = at_once(assign_uniform({**subscriptions, "z": subscription}, topics))
     assert sizes(after) == [3, 3, 3]
     assert after["x"] < before["x"]
     assert after["y"] < before["y"]
@@ -126,7 +129,7 @@ def test_range_assignor_co_partitions_topics() -> None:
         "m1": MemberSubscription(both | {"c"}),
         "m0": MemberSubscription(both, "static"),
     }
-    targets = assign_range(subscriptions, topics)
+    targets = at_once(assign_range(subscriptions, topics))
     assert {
         m: sorted(s.partition for s in t if s.topic_id == b"a") for m, t in targets.items()
     } == {

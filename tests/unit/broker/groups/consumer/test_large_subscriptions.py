@@ -13,10 +13,15 @@ from kavka.broker.groups.consumer.assignors import (
     assign_uniform,
 )
 from kavka.broker.groups.consumer.member import TopicIdPartition
+from kavka.broker.groups.consumer.messages import HeartbeatParams
+from kavka.broker.groups.consumer.steps import at_once
 from kavka.broker.groups.consumer.topics import MetadataTopics
+from kavka.broker.groups.model import LeavingMember
 from kavka.broker.groups.share import assignor as share_assignor
+from kavka.protocol.errors import ErrorCode
 from kavka.replication.metadata import MetadataCache, PartitionState, TopicMetadata
 from tests.support.work import counted_calls
+from tests.unit.broker.groups.consumer.harness import ConsumerHarness
 
 
 def partitions_of(topic):
@@ -84,6 +89,7 @@ def plain_range(members, topics):
 
 
 def assign_shared(members, topics):
+    yield 0
     partitions = {name: frozenset(partitions_of(topic)) for name, topic in topics.items()}
     return share_assignor.assign(members, partitions)
 
@@ -105,7 +111,8 @@ def plain_shared(members, topics):
 def test_assignors_agree_with_plain_scans(assign, plain):
     for seed in range(200):
         members, topics = random_group(Random(seed))
-        assert list(assign(members, topics).items()) == list(plain(members, topics).items()), seed
+        targets = at_once(assign(members, topics))
+        assert list(targets.items()) == list(plain(members, topics).items()), seed
 
 
 @pytest.mark.parametrize("assign", [assign_uniform, assign_range])
@@ -117,7 +124,7 @@ def test_assignment_does_not_compare_all_members_for_each_topic(assign):
         members = {f"m{n}": MemberSubscription(frozenset(topics) - {"t0"}) for n in range(size)}
         members["first"] = MemberSubscription(frozenset(topics), None, everything)
         with counted_calls() as calls:
-            assign(members, topics)
+            at_once(assign(members, topics))
         return calls.total
 
     assert work(100) < 1.5 * work(10)
@@ -126,7 +133,7 @@ def test_assignment_does_not_compare_all_members_for_each_topic(assign):
 def set_topics(metadata, names):
     partitions = {0: PartitionState(1, 0, (1,), (1,))}
     metadata.catch_up(
-        {}, 1, {name: TopicMetadata(name, name.encode(), partitions) for name in names}
+        {}, 1, {name: TopicMetadata(name, name.encode().ljust(16), partitions) for name in names}
     )
 
 
@@ -155,3 +162,68 @@ def test_each_topic_is_matched_once(monkeypatch):
         set_topics(metadata, names)
         topics.matching(".*")
     assert matched == {"a": 1, "b": 1, "c": 1}
+
+
+NAMES = [f"t{number}" for number in range(1_000)]
+
+
+class LargeGroup(ConsumerHarness):
+    """A group whose first member holds all partitions, and whose next assignment is due."""
+
+    def __init__(self):
+        self.metadata = MetadataCache("cluster")
+        set_topics(self.metadata, NAMES)
+        super().__init__(topics=MetadataTopics(self.metadata))
+        self.join_consumer("a", topics=frozenset(NAMES))
+        self.clock.advance(2)
+        self.outcomes = []
+
+    def start_join(self, member_id, regex):
+        beat = HeartbeatParams(member_id, 0, rebalance_timeout_ms=60_000, regex=regex)
+        self.groups.consumers.heartbeat("g", beat, self.outcomes.append)
+
+
+def test_sliced_heartbeats_have_the_results_of_immediate_ones(monkeypatch):
+    def join_two(harness):
+        harness.start_join("b", "t[1-7].*")
+        harness.start_join("c", "t.*5")
+
+    sliced = LargeGroup()
+    join_two(sliced)
+    assert not sliced.outcomes
+    sliced.timers.advance(0)
+    monkeypatch.setattr(type(sliced.group), "takes_long_to_assign", False)
+    immediate = LargeGroup()
+    join_two(immediate)
+    assert [each.error for each in sliced.outcomes] == [ErrorCode.NONE] * 2
+    assert sliced.outcomes == immediate.outcomes
+    assert sliced.log.batches == immediate.log.batches
+
+
+def test_member_that_leaves_during_an_assignment_gets_nothing():
+    harness = LargeGroup()
+    harness.start_join("b", "t1.*")
+    harness.leave("g", [LeavingMember("a")])
+    harness.timers.advance(0)
+    assert list(harness.group.data.members) == ["b"]
+    assert len(harness.outcomes[0].reply.assigned) == 111
+
+
+def test_assignment_is_dropped_if_the_coordinator_moves():
+    harness = LargeGroup()
+    end = harness.log.ends[0]
+    harness.start_join("b", "t1.*")
+    harness.groups.on_resigned(0)
+    harness.timers.advance(0)
+    assert [each.error for each in harness.outcomes] == [ErrorCode.NOT_COORDINATOR]
+    assert harness.log.ends[0] == end
+
+
+def test_topic_deleted_during_an_assignment_causes_another():
+    harness = LargeGroup()
+    harness.start_join("b", "t1.*")
+    set_topics(harness.metadata, NAMES[1:])
+    harness.timers.advance(0)
+    harness.start_join("b", "t1.*")
+    harness.timers.advance(0)
+    assert sum(map(len, harness.group.data.targets.values())) == len(NAMES) - 1

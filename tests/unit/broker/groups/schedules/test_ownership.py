@@ -14,6 +14,7 @@ import pytest
 from kavka.broker.groups.consumer.assignors import ASSIGNORS, AssignableTopic, MemberSubscription
 from kavka.broker.groups.consumer.group import ConsumerGroup
 from kavka.broker.groups.consumer.member import TopicIdPartition
+from kavka.broker.groups.consumer.steps import at_once
 from kavka.broker.groups.model import GroupState
 from kavka.broker.groups.settings import ConsumerGroupSettings, GroupSettings
 from kavka.protocol.errors import ErrorCode
@@ -215,7 +216,7 @@ class World:
         }
         return {
             member_id: {(self.topics.name_of(topic_id), index) for topic_id, index in target}
-            for member_id, target in assignor(members, self.topics.find(counts)).items()
+            for member_id, target in at_once(assignor(members, self.topics.find(counts))).items()
         }
 
 

@@ -1,0 +1,19 @@
+"""Computations that a large group runs in slices, and a small group at once."""
+
+from collections.abc import Generator
+from typing import TypeAlias, TypeVar
+
+T = TypeVar("T")
+
+Steps: TypeAlias = Generator[int, None, T]
+"""A computation that yields the cost of each step, as a ``WorkQueue`` counts it."""
+
+
+def at_once(steps: Steps[T]) -> T:
+    """Run all steps, and return the result."""
+    try:
+        while True:
+            next(steps)
+    except StopIteration as finished:
+        result: T = finished.value
+        return result
