@@ -1,9 +1,10 @@
 """The one rule that tells a torn write from damage, and a loss from a valid offset gap.
 
-Log recovery, ``kavka check`` and ``kavka salvage`` all apply it to what the survey finds. It does
-no I/O: ``loading/witnesses.py`` collects its input.
+Log recovery, ``kavka check`` and ``kavka salvage`` all apply it to what the survey finds. It reads
+no file itself: ``loading/witnesses.py`` supplies its input.
 """
 
+from collections.abc import Callable
 from enum import Enum, auto
 from typing import NamedTuple
 
@@ -44,6 +45,11 @@ class Evidence(NamedTuple):
             return self.recovery_point
         return max(self.recovery_point, self.high_watermark)
 
+    @property
+    def may_be_compacted(self) -> bool:
+        """Whether the log is compacted, or was under an earlier ``cleanup.policy``."""
+        return self.is_compacted or self.was_compacted
+
 
 class Place(Enum):
     """The position of a range in its log."""
@@ -62,44 +68,118 @@ class Suspect(NamedTuple):
     is_known: bool = False  # it was marked as damage before the last shutdown or crash
     is_excused: bool = False  # a ``.gap`` file names it
     is_witnessed: bool = False  # an index, a note or the damage file shows that it had records
-    has_other_gaps: bool = False  # intact batches show that the log was compacted
+    # These two read segments, so they are called only if they decide the case.
+    has_other_gaps: Callable[[int], bool] = lambda since: False
+    """Whether the intact batches from an offset on show that the log was compacted."""
+    is_beyond_compaction: Callable[[], bool] = lambda: False
+    """Whether the log's files show that no cleaner has come as far as the range."""
 
 
-def verdict(suspect: Suspect, evidence: Evidence) -> Verdict:
-    """Return what a range means. The first case that applies decides."""
-    found, place = suspect.found, suspect.place
-    lost = Verdict.DAMAGED if found.size else Verdict.MISSING
-    if place is Place.LOG_END:
-        if found.base_offset < evidence.known_end:
-            return lost
-        if not found.size:
-            return Verdict.INTACT
-        return lost if evidence.is_clean else Verdict.TORN_TAIL
-    if place is Place.SEGMENT_END and found.last_offset < found.base_offset:
-        return lost if found.size else Verdict.INTACT
-    if suspect.is_known:
-        return lost
-    if (found.base_offset if found.size else found.last_offset) >= evidence.recovery_point:
-        # A kill can interrupt the copy into a memory mapping, which writes its bytes in any order.
-        is_interrupted = (
-            place is Place.LAST_APPEND
-            and not evidence.is_clean
-            and found.base_offset >= evidence.high_watermark
-        )
-        if evidence.lost_writes or is_interrupted:
-            lost = Verdict.TORN_TAIL
+class Case(Enum):
+    """The cases, each with its verdict and reason. In each group, the first that fits decides."""
+
+    # At the log's end
+    DAMAGED_END = Verdict.DAMAGED, "the bytes held records that no crash can have taken"
+    MISSING_END = Verdict.MISSING, "the log ends before records that no crash can have taken"
+    COMPLETE_LOG = Verdict.INTACT, "nothing but zeros follows the last batch"
+    BYTES_AFTER_SHUTDOWN = Verdict.DAMAGED, "a clean shutdown leaves no partial write"
+    UNFINISHED_APPEND = Verdict.TORN_TAIL, "a crash interrupted the last write"
+
+    # Between two segments whose offsets are consecutive
+    BYTES_AFTER_SEGMENT = Verdict.DAMAGED, "no write can have been under way there"
+    COMPLETE_SEGMENT = Verdict.INTACT, "the next segment continues this one"
+
+    # Other unreadable bytes
+    KNOWN_DAMAGE = Verdict.DAMAGED, "they were unreadable before the last shutdown or crash"
+    UNFLUSHED_BYTES = Verdict.TORN_TAIL, "the crash may have kept them from the disk"
+    UNEXPLAINED_BYTES = Verdict.DAMAGED, "no crash explains them"
+
+    # Other absent offsets
+    KNOWN_LOSS = Verdict.MISSING, "they were missing before the last shutdown or crash"
+    EXCUSED_GAP = Verdict.VALID_GAP, "the broker noted that it skipped them"
+    UNFLUSHED_RECORDS = Verdict.TORN_TAIL, "they had records, which the crash may have taken"
+    VANISHED_RECORDS = Verdict.MISSING, "they had records, and no crash explains their absence"
+    CLEANED_GAP = Verdict.VALID_GAP, "the cleaner's checkpoint has passed them"
+    CLEANABLE_GAP = Verdict.VALID_GAP, "the log is compacted, and the cleaner may have reached them"
+    GAP_AMONG_OTHERS = Verdict.VALID_GAP, "only the batches show it, but the log was compacted"
+    UNFLUSHED_GAP = Verdict.TORN_TAIL, "compaction does not explain them, but the crash does"
+    UNEXPLAINED_GAP = Verdict.MISSING, "neither compaction nor a crash explains them"
+
+    def __init__(self, verdict: Verdict, reason: str) -> None:
+        self.verdict = verdict
+        self.reason = reason
+
+
+def find_case(suspect: Suspect, evidence: Evidence) -> Case:
+    """Return the case that decides what a range means."""
+    found = suspect.found
+    if suspect.place is Place.LOG_END:
+        return _log_end_case(found, evidence)
+    has_offsets = found.base_offset <= found.last_offset
+    if suspect.place is Place.SEGMENT_END and not has_offsets:
+        return Case.BYTES_AFTER_SEGMENT if found.size else Case.COMPLETE_SEGMENT
     if found.size:
-        return lost
+        return _unreadable_bytes_case(suspect, evidence)
+    return _absent_offsets_case(suspect, evidence)
+
+
+def _log_end_case(found: Damage, evidence: Evidence) -> Case:
+    if found.base_offset < evidence.known_end:
+        return Case.DAMAGED_END if found.size else Case.MISSING_END
+    if not found.size:
+        return Case.COMPLETE_LOG
+    if evidence.is_clean:
+        return Case.BYTES_AFTER_SHUTDOWN
+    return Case.UNFINISHED_APPEND
+
+
+def _unreadable_bytes_case(suspect: Suspect, evidence: Evidence) -> Case:
+    if suspect.is_known:
+        return Case.KNOWN_DAMAGE
+    if _may_be_torn(suspect, evidence, at=suspect.found.base_offset):
+        return Case.UNFLUSHED_BYTES
+    return Case.UNEXPLAINED_BYTES
+
+
+def _absent_offsets_case(suspect: Suspect, evidence: Evidence) -> Case:
+    may_be_torn = _may_be_torn(suspect, evidence, at=suspect.found.last_offset)
+    is_cleanable = _is_cleanable(evidence, may_be_torn=may_be_torn)
+    # Gaps in older segments do not explain one among those that a power loss may have hit.
+    comparable_from = evidence.recovery_point if may_be_torn else 0
+
+    if suspect.is_known:
+        return Case.KNOWN_LOSS
     if suspect.is_excused:
-        return Verdict.VALID_GAP
+        return Case.EXCUSED_GAP
     if suspect.is_witnessed:
-        return lost
-    if found.last_offset < evidence.cleaned_to or suspect.has_other_gaps:
-        return Verdict.VALID_GAP
-    may_be_cleaned = evidence.is_compacted or evidence.was_compacted
-    if lost is Verdict.TORN_TAIL:
+        return Case.UNFLUSHED_RECORDS if may_be_torn else Case.VANISHED_RECORDS
+    if suspect.found.last_offset < evidence.cleaned_to:
+        return Case.CLEANED_GAP
+    if is_cleanable and not suspect.is_beyond_compaction():
+        return Case.CLEANABLE_GAP
+    if not is_cleanable and suspect.has_other_gaps(comparable_from):
+        return Case.GAP_AMONG_OTHERS
+    if may_be_torn:
+        return Case.UNFLUSHED_GAP
+    return Case.UNEXPLAINED_GAP
+
+
+def _may_be_torn(suspect: Suspect, evidence: Evidence, *, at: int) -> bool:
+    """Return whether a crash may have spoiled the range's offset ``at``, but spared later ones."""
+    was_flushed = at < evidence.recovery_point
+    if was_flushed:
+        return False
+    if evidence.lost_writes:
+        return True
+    # A kill can interrupt the copy into a memory mapping, which writes its bytes in any order.
+    was_committed = suspect.found.base_offset < evidence.high_watermark
+    return suspect.place is Place.LAST_APPEND and not evidence.is_clean and not was_committed
+
+
+def _is_cleanable(evidence: Evidence, *, may_be_torn: bool) -> bool:
+    """Return whether the settings and checkpoints allow that the cleaner left a gap."""
+    if may_be_torn:
         # The cleaner takes only flushed segments, but the recovery point's file may be gone.
-        may_be_cleaned &= not evidence.recovery_point
-    else:  # its own checkpoint can lag or be gone too
-        may_be_cleaned |= evidence.cleaned_to > 0
-    return Verdict.VALID_GAP if may_be_cleaned else lost
+        return evidence.may_be_compacted and not evidence.recovery_point
+    # The cleaner's own checkpoint can lag or be gone too.
+    return evidence.may_be_compacted or evidence.cleaned_to > 0

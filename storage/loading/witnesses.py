@@ -8,7 +8,7 @@ from typing import Final
 from kavka.protocol.errors import KafkaError
 from kavka.storage.fs import FileSystem
 from kavka.storage.integrity.survey import Damage
-from kavka.storage.integrity.verdict import Evidence, Place, Suspect, Verdict, verdict
+from kavka.storage.integrity.verdict import Evidence, Place, Suspect, Verdict, find_case
 from kavka.storage.loading.open_transactions import OpenTransactions
 from kavka.storage.log.compaction_bounds import BOUNDS_FILE
 from kavka.storage.log.damage import DAMAGE_FILE, read_damage
@@ -76,10 +76,6 @@ class Witnesses:
         self.first_segment = noted_offset(FIRST_SEGMENT, names)
         self.uncleaned_from = noted_offset(UNCLEANED_FROM, names)
 
-    @property
-    def _may_be_compacted(self) -> bool:
-        return self.evidence.is_compacted or self.evidence.was_compacted
-
     def marker(self, base_offset: int, suffix: str) -> int | None:
         """Return the offset in a ``.gap`` or ``.absent`` file."""
         if (name := segment_file(base_offset, suffix)) in self._names:
@@ -104,42 +100,52 @@ class Witnesses:
         if not segment.size and segment.time_index.last_entry.timestamp >= 0:
             return True
         entry = segment.offset_index.lookup(segment.base_offset + MAX_RELATIVE_OFFSET)
-        return 0 < entry.position >= segment.size and entry.offset < segment.next_base
+        is_beyond_file = entry.position > 0 and entry.position >= segment.size
+        return is_beyond_file and entry.offset < segment.next_base
 
     def judge(
         self, segments: Segments, segment: Segment, found: Damage, *, was_longer: bool = False
     ) -> Verdict:
         """Return the verdict on a range that the survey found, or on the end of a segment."""
-        place, following = Place.INSIDE, segment.next_base
-        if found.position + found.size >= segment.size:
-            place = Place.LOG_END if following is None else Place.SEGMENT_END
-            if found.size and self._data_size(segment, found) == 0:
-                # Compaction leaves no zeros, so they stand for any offsets that are absent.
-                found, was_longer = found._replace(size=0), True
-        elif following is None and self._data_size(segment, found) <= MAPPED_APPEND_LIMIT:
-            place = Place.LAST_APPEND
+        place = self._place(segment, found)
+        if found.size and self._is_trailing_zeros(segment, found):
+            # Compaction leaves no zeros, so they stand for any offsets that are absent.
+            found = found._replace(size=0)
+            was_longer = True
         suspect = Suspect(found, place, is_known=found.base_offset in self.known)
-        if place is not Place.SEGMENT_END or found.size or found.last_offset < found.base_offset:
-            return verdict(suspect, self.evidence)
-        first, end = found.base_offset, found.last_offset + 1
-        suspect = suspect._replace(
+        is_gap = not found.size and found.base_offset <= found.last_offset
+        if is_gap and place is Place.SEGMENT_END:
+            suspect = self._with_gap_evidence(suspect, segments, segment, was_longer)
+        return find_case(suspect, self.evidence).verdict
+
+    def _place(self, segment: Segment, found: Damage) -> Place:
+        is_last_segment = segment.next_base is None
+        if _reaches_end(segment, found):
+            return Place.LOG_END if is_last_segment else Place.SEGMENT_END
+        if is_last_segment and self._data_size(segment, found) <= MAPPED_APPEND_LIMIT:
+            return Place.LAST_APPEND
+        return Place.INSIDE
+
+    def _is_trailing_zeros(self, segment: Segment, found: Damage) -> bool:
+        return _reaches_end(segment, found) and self._data_size(segment, found) == 0
+
+    def _with_gap_evidence(
+        self, suspect: Suspect, segments: Segments, segment: Segment, was_longer: bool
+    ) -> Suspect:
+        """Add what the files say about the offsets between ``segment`` and the next one."""
+        first = suspect.found.base_offset
+        end = suspect.found.last_offset + 1
+        has_trace = any(first <= each < end for each in (*self.orphans, *self.known))
+        return suspect._replace(
             is_excused=self.marker(end, GAP_SUFFIX) == first,
-            is_witnessed=was_longer
-            or any(first <= each < end for each in (*self.orphans, *self.known)),
+            is_witnessed=was_longer or has_trace,
+            has_other_gaps=lambda since: _has_gaps(segments, since, segment),
+            is_beyond_compaction=lambda: self._is_beyond_compaction(segments, segment, end),
         )
-        strict = verdict(suspect, self.evidence)
-        lenient = verdict(suspect._replace(has_other_gaps=True), self.evidence)
-        # Gaps in older segments do not explain one among those that a power loss may have hit.
-        since = self.evidence.recovery_point if strict is Verdict.TORN_TAIL else 0
-        if lenient is not strict and _has_gaps(segments, since, segment):
-            return lenient
-        if strict is Verdict.VALID_GAP and self._is_beyond_compaction(segments, segment, end):
-            return verdict(suspect._replace(is_witnessed=True), self.evidence)
-        return strict
 
     def may_hide_segment(self, segment: Segment, found: Damage) -> bool:
         """Return whether a loss may include a segment whose transaction index has vanished too."""
-        if found.position + found.size < segment.size:
+        if not _reaches_end(segment, found):
             return False
         if not found.size:
             return True
@@ -154,7 +160,7 @@ class Witnesses:
     def open_after(self, segments: Segments, segment: Segment) -> dict[int, int]:
         """Return the first offsets of the transactions that a segment leaves open, by producer."""
         # A snapshot can list a transaction that compaction has since removed with its marker.
-        snapshots = None if self._may_be_compacted else self._snapshot
+        snapshots = None if self.evidence.may_be_compacted else self._snapshot
         return self._transactions.after(segments, segment, snapshots)
 
     def _is_beyond_compaction(self, segments: Segments, segment: Segment, end: int) -> bool:
@@ -178,6 +184,10 @@ class Witnesses:
         if not segment.has_file:
             return found.size
         return segment.reader().data_end(found.position, found.base_offset) - found.position
+
+
+def _reaches_end(segment: Segment, found: Damage) -> bool:
+    return found.position + found.size >= segment.size
 
 
 def _last_offsets(segment: Segment, found: Damage) -> Iterator[int]:
