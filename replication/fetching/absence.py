@@ -15,7 +15,6 @@ from functools import partial
 from typing import Final
 
 from kavka.protocol.topics import TopicPartition
-from kavka.replication.fetching.deletions import may_be_compacted
 from kavka.runtime.clock import Clock
 from kavka.storage.checkpoints import CorruptCheckpoint, read_offsets, write_offsets
 from kavka.storage.directories.log_directory import LogDirectory
@@ -44,9 +43,10 @@ class Absences:
         for directory in logs.directories:
             stored = self._stored[directory] = self._read(directory)
             last_used = directory.last_used_ms or self._checked_at
-            for each in filter(may_be_compacted, directory.logs):
-                tp = each.topic_partition
-                self._behind_since[tp] = stored.get(tp, last_used)
+            for each in directory.logs:
+                if each.may_be_compacted:
+                    tp = each.topic_partition
+                    self._behind_since[tp] = stored.get(tp, last_used)
 
     def is_long(self, log: Log) -> bool:
         """Return whether a replica has been behind for longer than ``delete.retention.ms``."""
@@ -76,7 +76,7 @@ class Absences:
             self._check((lambda _: False) if was_frozen else is_caught_up)
 
     def _check(self, is_caught_up: Callable[[TopicPartition], bool]) -> None:
-        compacted = (each.topic_partition for each in self._logs if may_be_compacted(each))
+        compacted = (each.topic_partition for each in self._logs if each.may_be_compacted)
         behind = [tp for tp in compacted if not is_caught_up(tp)]
         self._copies.intersection_update(behind)
         self._behind_since = {

@@ -7,6 +7,7 @@
 * Log cleaners keep deletions while a replica copies, so that a slow copy ends.
 """
 
+from enum import Enum, auto
 from typing import Final
 
 from kavka.protocol.messages.k01_fetch import PartitionData
@@ -21,9 +22,19 @@ _CLEAN_TO: Final = -2
 _PURGED_TO: Final = -3
 
 
-def may_be_compacted(log: Log) -> bool:
-    """Return whether a log is compacted, or was under an earlier ``cleanup.policy``."""
-    return log.config.compact or any(log.bounds.value)
+class Continuation(Enum):
+    """The cases of appending another replica's records to a log. The first that fits decides."""
+
+    EMPTY_LOG = auto()  # it has nothing to delete
+    SAME_BOUNDS = auto()  # the source has not changed since this copy began
+    GAP_AFTER_ABSENCE = auto()  # the source may have removed deletions there, and had time to
+    PURGED_GAP = auto()  # the source is known to have removed deletions that far
+    NO_SUSPECT_GAP = auto()  # nothing suggests that a deletion is missing
+
+    @property
+    def hides_deletion(self) -> bool:
+        """Whether the records cannot continue the log, because they lack a deletion for it."""
+        return self in (Continuation.GAP_AFTER_ABSENCE, Continuation.PURGED_GAP)
 
 
 def encode_bounds(log: Log) -> list[AbortedTxn] | None:
@@ -31,7 +42,7 @@ def encode_bounds(log: Log) -> list[AbortedTxn] | None:
 
     Replicas fetch with the version of Kafka 2.3, which has no tagged fields.
     """
-    if not may_be_compacted(log):
+    if not log.may_be_compacted:
         return None
     bounds = log.bounds.value
     return [
@@ -44,7 +55,7 @@ def encode_bounds(log: Log) -> list[AbortedTxn] | None:
 def source_bounds(log: Log, data: PartitionData) -> Bounds:
     """Return the bounds of the replica that sent ``data``."""
     sent = {each.producer_id: each.first_offset for each in data.aborted_transactions or ()}
-    if not sent and may_be_compacted(log):
+    if not sent and log.may_be_compacted:
         return Bounds(unknown_to=data.high_watermark)
     complete_from = sent.get(_COMPLETE_FROM, 0)
     purged_to = sent.get(_PURGED_TO, complete_from)
@@ -52,18 +63,23 @@ def source_bounds(log: Log, data: PartitionData) -> Bounds:
     return Bounds(purged_to, sent.get(_CLEAN_TO, 0), unknown_to)
 
 
-def hides_deletion(log: Log, records: memoryview, source: Bounds, *, was_absent: bool) -> bool:
-    """Return whether ``records`` cannot continue the log, because they lack a deletion for it.
+def continuation(
+    log: Log, records: memoryview, source: Bounds, *, was_absent: bool
+) -> Continuation:
+    """Return the case that decides whether ``records`` can continue the log.
 
     A replica ``was_absent`` if it has been behind for longer than ``delete.retention.ms``.
     """
     own = log.bounds.value
-    if not log.size:  # there is nothing to delete
-        return False
-    if source == own:  # the source has not changed since this copy began
-        return False
-    suspect_to = source.complete_from if was_absent else source.purged_to
-    return _has_gap(log, records, own.clean_to, suspect_to)
+    if not log.size:
+        return Continuation.EMPTY_LOG
+    if source == own:
+        return Continuation.SAME_BOUNDS
+    if was_absent and _has_gap(log, records, own.clean_to, source.complete_from):
+        return Continuation.GAP_AFTER_ABSENCE
+    if not was_absent and _has_gap(log, records, own.clean_to, source.purged_to):
+        return Continuation.PURGED_GAP
+    return Continuation.NO_SUSPECT_GAP
 
 
 def inherit_bounds(log: Log, records: memoryview, source: Bounds) -> None:

@@ -20,7 +20,7 @@ from kavka.protocol.records.batch import HEADER_SIZE, MAGIC_OFFSET, read_header
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.fetching.context import FetcherContext
 from kavka.replication.fetching.deletions import (
-    hides_deletion,
+    continuation,
     inherit_bounds,
     missing_markers,
     source_bounds,
@@ -393,7 +393,8 @@ class FollowedPartitions:
             absences, source = self._context.absences, source_bounds(ours, data)
             if not ours.size:
                 absences.begin_copy(partition.topic_partition)
-            if hides_deletion(ours, records, source, was_absent=absences.is_long(ours)):
+            case = continuation(ours, records, source, was_absent=absences.is_long(ours))
+            if case.hides_deletion:
                 return False
             inherit_bounds(ours, records, source)
         if ours.producers.first_unstable_offset is None:

@@ -11,6 +11,7 @@ ListOffsets, and truncates or resets its log to fall between them.
 
 import logging
 from collections.abc import Callable
+from enum import Enum, auto
 from functools import partial
 from typing import Final, NamedTuple, Protocol
 
@@ -84,6 +85,34 @@ def truncation(
         # compare again.
         return Truncation(min(ours.end_offset, log_end_offset), False)
     return Truncation(min(ours.end_offset, result.end_offset, log_end_offset), True)
+
+
+class OutOfRange(Enum):
+    """The cases of a fetch offset that the leader's log lacks. The first that fits decides."""
+
+    AHEAD = auto()  # truncate: after an unclean election, the leader lacks this replica's newest
+    IN_RANGE = auto()  # fetch again: the leader's log has changed since its response
+    HAS_LOST_RECORDS = auto()  # replace the log, which sets aside the records that the leader lost
+    BEHIND_LOSS = auto()  # start again, without taking the leader's loss for a deletion
+    BEHIND_DELETION = auto()  # start again: the leader has deleted all that this replica has
+
+
+def out_of_range(ours: range, leaders: range, deleted_before: int) -> OutOfRange:
+    """Return the case that decides how a follower gets back into the leader's offsets.
+
+    The leader has deleted the offsets below ``deleted_before`` on purpose. It is -1 if unknown.
+    """
+    leader_lost_head = 0 <= deleted_before < leaders.start
+    has_undeleted_records = max(deleted_before, ours.start) < ours.stop
+    if ours.stop > leaders.stop:
+        return OutOfRange.AHEAD
+    if ours.stop >= leaders.start:
+        return OutOfRange.IN_RANGE
+    if leader_lost_head and has_undeleted_records:
+        return OutOfRange.HAS_LOST_RECORDS
+    if leader_lost_head:
+        return OutOfRange.BEHIND_LOSS
+    return OutOfRange.BEHIND_DELETION
 
 
 log = get_logger("kavka.replication.fetching")
@@ -282,31 +311,37 @@ class LogReconciler:
     def _move_into(self, state: PartitionFetchState, start: int, end: int) -> None:
         """Truncate or reset the local log so that it ends within the leader's offset range."""
         partition_log = state.partition.log
-        end_offset = partition_log.log_end_offset
-        if end < end_offset:
-            # After an unclean election, the leader lacks records that this replica has.
-            self._truncate(state, end)
-            return
-        deleted_before = state.leader_deleted_before
-        kept_from = max(deleted_before, partition_log.log_start_offset)
-        if deleted_before >= 0 and kept_from < end_offset < start:  # the leader has lost these
-            self._partitions.replace_log(state, start, "the leader has lost its oldest segments")
-            return
+        ours = range(partition_log.log_start_offset, partition_log.log_end_offset)
+        match out_of_range(ours, range(start, end), state.leader_deleted_before):
+            case OutOfRange.AHEAD:
+                self._truncate(state, end)
+            case OutOfRange.IN_RANGE:
+                self._partitions.settle(state, always=False)
+            case OutOfRange.HAS_LOST_RECORDS:
+                why = "the leader has lost its oldest segments"
+                self._partitions.replace_log(state, start, why)
+            case OutOfRange.BEHIND_LOSS:
+                self._reset(state, start, is_after_loss=True)
+            case OutOfRange.BEHIND_DELETION:
+                self._reset(state, start, is_after_loss=False)
+
+    def _reset(self, state: PartitionFetchState, start: int, *, is_after_loss: bool) -> None:
+        """Empty the local log, and continue at the leader's log start offset."""
+        partition_log = state.partition.log
+        log.warning(
+            "Reset the log to the leader's log start offset partition=%s leader=%d end=%d "
+            "leader_start=%d",
+            state.topic_partition,
+            self._leader_id,
+            partition_log.log_end_offset,
+            start,
+        )
         try:
-            if start > end_offset:
-                log.warning(
-                    "Reset the log to the leader's log start offset partition=%s leader=%d end=%d "
-                    "leader_start=%d",
-                    state.topic_partition,
-                    self._leader_id,
-                    end_offset,
-                    start,
-                )
-                if 0 <= deleted_before < start:
-                    restart_after_lost_head(partition_log, start, deleted_before)
-                else:
-                    truncate_fully(partition_log, start)
+            if is_after_loss:
+                restart_after_lost_head(partition_log, start, state.leader_deleted_before)
+            else:
+                truncate_fully(partition_log, start)
         except KafkaError as error:
             self._partitions.on_local_error(state, error)
             return
-        self._partitions.settle(state, always=start > end_offset)
+        self._partitions.settle(state, always=True)

@@ -16,6 +16,7 @@ from kavka.protocol.errors import KafkaError
 from kavka.replication.fetching.absence import Absences
 from kavka.replication.partitions.partition import NO_LEADER, Partition
 from kavka.replication.partitions.throttling import ReplicationThrottle
+from kavka.replication.repair.decisions import after_replacement
 from kavka.replication.repair.expired_head import skip_expired_head
 from kavka.replication.repair.peer_reader import ConnectToBroker, NoIntactCopy, PeerReader
 from kavka.replication.repair.restore import Restore
@@ -120,7 +121,8 @@ class Repairer:
                 await self._repair(repair)
             finally:
                 watching.cancel()
-            repair.partition.repair_failure, repair.partition.is_beyond_repair = "", False
+            repair.partition.repair_failure = ""
+            repair.partition.is_beyond_repair = False
             self._on_readable(repair.partition)
             if not repair.is_needed():
                 repair.wake.clear()
@@ -151,7 +153,8 @@ class Repairer:
 
     def _give_up(self, repair: _Repair, reason: str) -> None:
         partition = repair.partition
-        is_first, partition.repair_failure = not partition.repair_failure, reason
+        is_first = not partition.repair_failure
+        partition.repair_failure = reason
         if is_first:
             log.error(
                 "Failed to %s, and will keep trying: %s partition=%s",
@@ -161,7 +164,8 @@ class Repairer:
                 reason,
                 partition.topic_partition,
             )
-        was_lost, partition.is_beyond_repair = partition.is_beyond_repair, repair.is_lost
+        was_lost = partition.is_beyond_repair
+        partition.is_beyond_repair = repair.is_lost
         if repair.is_lost and not was_lost:
             self._on_readable(partition)
 
@@ -210,12 +214,13 @@ class Repairer:
             self._absences.begin_copy(partition.topic_partition)
             log.warning("Replaced an outdated log partition=%s", partition.topic_partition)
         finally:
-            # After a failure, the leader's next response shows what is needed now. But a replica
-            # that lacks only a marker could join the ISR by fetching.
-            must_stay_out = bool(partition.missing_markers)
-            may_need_new_start = any(each.lacks_batches for each in peers)
             has_leader = partition.leader_id not in (NO_LEADER, partition.node_id)
-            if has_leader and not partition.deleted and (may_need_new_start or not must_stay_out):
+            case = after_replacement(
+                is_follower=has_leader and not partition.deleted,
+                peer_lacks_batches=any(each.lacks_batches for each in peers),
+                lacks_markers=bool(partition.missing_markers),
+            )
+            if case.fetches:
                 self._follow(partition)
 
     async def _rebuild(self, repair: _Repair, restore: Restore) -> None:

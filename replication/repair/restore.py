@@ -4,9 +4,7 @@
 * A *rebuild* writes a copy beside the log, and swaps it in once it is complete. It takes another
   replica's batches in place of damage, and derives the indexes and producer state again.
 
-A rebuild is *whole*, and comes from one other replica, if the log cannot be continued from the
-leader's, or was ever compacted and cannot be matched byte for byte: two states of compaction
-together could revive a deleted key.
+A *whole* rebuild takes all batches from one other replica. ``decisions.py`` says when.
 
 What is replaced is first set aside like truncated records. Both raise NoIntactCopy, KafkaError and
 OSError, and leave the log no worse than it was.
@@ -21,8 +19,9 @@ from typing import Final
 
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.replication.fetching.deletions import hides_deletion, inherit_bounds, may_be_compacted
+from kavka.replication.fetching.deletions import continuation, inherit_bounds
 from kavka.replication.partitions.partition import Partition
+from kavka.replication.repair.decisions import rebuild_case
 from kavka.replication.repair.peer_reader import CHUNK, Batches, NoIntactCopy, PeerReader
 from kavka.storage.encryption.batches import OVERHEAD
 from kavka.storage.integrity.survey import Damage, read_around_errors
@@ -109,24 +108,35 @@ class Restore:
         may_fit = found.size > 0 and found.reason != MISSING_END
         reasons = []
         for peer in self._peers:
-            offset, size, parts = first, 0, []
             try:
-                while offset < end and size <= min(found.size, _PATCH_BYTES_MAX):
-                    batches = await self._read(peer, offset, end)
-                    offset = batches[-1][0].next_offset if batches else end
-                    parts += [data for _, data in batches]
-                    size += sum(len(data) + overhead for _, data in batches)
+                data = await self._read_exactly(peer, first, end, found.size, overhead)
             except NoIntactCopy as error:
                 reasons.append(str(error))
                 continue
-            if offset >= end and size == found.size and may_fit:
+            if data is not None and may_fit:
                 self._exact[found.base_offset] = peer, first, end
-                return b"".join(parts) if segment.has_file else b""
+                return data if segment.has_file else b""
         if may_fit and segment.has_file and (same := await self._same_batch(segment, found)):
             return same
         if len(reasons) == len(self._peers):
             raise NoIntactCopy("; ".join(reasons) or "no other replica is online")
         return b""
+
+    async def _read_exactly(
+        self, peer: PeerReader, offset: int, end: int, room: int, overhead: int
+    ) -> bytes | None:
+        """Return a peer's batches in ``[offset, end)``, if they take exactly ``room`` bytes.
+
+        Each batch grows by ``overhead`` when it is stored.
+        """
+        parts = []
+        size = 0
+        while offset < end and size <= min(room, _PATCH_BYTES_MAX):
+            batches = await self._read(peer, offset, end)
+            offset = batches[-1][0].next_offset if batches else end
+            parts += [data for _, data in batches]
+            size += sum(len(data) + overhead for _, data in batches)
+        return b"".join(parts) if offset >= end and size == room else None
 
     async def _same_batch(self, segment: Segment, found: Damage) -> bytes:
         """Return a replica's batch with the damaged one's offset and size, or nothing.
@@ -134,9 +144,12 @@ class Restore:
         The range includes the gaps around it, in which a less compacted replica has more batches.
         """
         read = partial(read_around_errors, self._log.fs, segment.file(), 8, found.position)
-        offset, end = int.from_bytes(await self._disk.reads.run(read), "big"), found.last_offset + 1
+        offset = int.from_bytes(await self._disk.reads.run(read), "big")
+        end = found.last_offset + 1
         size = found.size - (OVERHEAD if segment.key_id else 0)
-        for peer in self._peers if found.base_offset <= offset < end else ():
+        if not found.base_offset <= offset < end:
+            return b""
+        for peer in self._peers:
             with suppress(NoIntactCopy):
                 for header, data in (await self._read(peer, offset, end))[:1]:
                     if (header.base_offset, len(data)) == (offset, size):
@@ -217,7 +230,8 @@ class Restore:
         """Return the peer whose log replaces this one, knowing its high watermark."""
         if not self._peers or not (peer := self._peers[0]).in_sync:
             raise NoIntactCopy("no in-sync replica is online")
-        await peer.read(start := max(start, self._log.log_start_offset), start)
+        start = max(start, self._log.log_start_offset)
+        await peer.read(start, start)
         return peer
 
     def _require_room(self, size: int) -> None:
@@ -250,20 +264,27 @@ class Restore:
         if not copy.segments.first.exists:
             copy.segments.first.create()  # its name keeps the log start offset
         copy.skip_to(end)
+        await self._set_aside_replaced(end)
+
+    async def _set_aside_replaced(self, end: int) -> None:
+        """Keep the local bytes that a copy up to ``end`` has not taken over."""
+        log = self._log
         # Records that an unconfirmed start offset hides are not copied either.
-        hidden_to = log.log_start_offset * (log.deleted_before < log.log_start_offset)
+        is_start_unconfirmed = log.deleted_before < log.log_start_offset
+        hidden_to = log.log_start_offset if is_start_unconfirmed else 0
         replaced_to = self._whole_to or hidden_to
         ranges = ranges_from(log, -1)
         old = [each for each in ranges if each.is_damaged or each.base_offset < replaced_to]
         await self._logs.truncated.keep(log, old, min(end, log.log_end_offset) - 1)
 
     def _must_copy_whole(self, damage: list[Damage]) -> bool:
-        if self._replace_from is not None:
-            return True
         has_compacted_peer = any(any(peer.bounds) for peer in self._peers)
-        was_compacted = may_be_compacted(self._log) or has_compacted_peer
-        has_exact_copies = all(each.base_offset in self._exact for each in damage)
-        return was_compacted and not has_exact_copies
+        case = rebuild_case(
+            is_outdated=self._replace_from is not None,
+            was_compacted=self._log.may_be_compacted or has_compacted_peer,
+            has_exact_copies=all(each.base_offset in self._exact for each in damage),
+        )
+        return case.is_whole
 
     def _approve(self, copy: Log) -> None:
         self._require_wanted()
@@ -284,7 +305,7 @@ class Restore:
             if offset > log.log_end_offset and not copy.size:  # the leader has lost its head
                 truncate_fully(copy, min(offset, batches[0][0].base_offset))
             data = memoryview(b"".join(data for _, data in batches))
-            if hides_deletion(copy, data, peer.bounds, was_absent=False):
+            if continuation(copy, data, peer.bounds, was_absent=False).hides_deletion:
                 raise NoIntactCopy(f"broker {peer.broker_id} removed tombstones during the copy")
             inherit_bounds(copy, data, peer.bounds)
             self._append(copy, data)

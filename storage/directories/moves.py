@@ -310,7 +310,7 @@ class LogDirMover:
         home = logs.directory_of(topic_partition)
         assert home is not None
         self._catch_up(move)
-        if any(future.bounds.value) or current.config.compact:
+        if future.bounds.may_be_compacted(current.config):  # the topic may have changed meanwhile
             future.bounds.save()
         future.restore_high_watermark(current.high_watermark)
         inherit_head(future, current)

@@ -8,6 +8,7 @@ from contextlib import suppress
 from threading import Lock
 from typing import Final, NamedTuple
 
+from kavka.config.topic import TopicConfig
 from kavka.storage.fs import FileSystem
 
 BOUNDS_FILE: Final = "compaction-bounds"
@@ -40,6 +41,10 @@ class StoredBounds:
     @property
     def value(self) -> Bounds:
         return self._value
+
+    def may_be_compacted(self, config: TopicConfig) -> bool:
+        """Return whether the log is compacted under ``config``, or was under an earlier policy."""
+        return config.compact or any(self._value)
 
     def load(self, end_offset: int, cleaned_to: int, *, is_compacted: bool) -> None:
         """Read the file. Compaction that it does not describe counts as unknown. Raises OSError."""

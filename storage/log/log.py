@@ -212,6 +212,11 @@ class Log:
         return any(each.damage for each in self.segments)
 
     @property
+    def may_be_compacted(self) -> bool:
+        """Whether the log is compacted, or was under an earlier ``cleanup.policy``."""
+        return self.bounds.may_be_compacted(self.config)
+
+    @property
     def size(self) -> int:
         """The bytes of records in all segments."""
         return self.segments.size
