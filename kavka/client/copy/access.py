@@ -1,5 +1,7 @@
 """The copy of ACLs and quotas."""
 
+from kavka.client.admin.acls import Acl
+from kavka.client.admin.quotas import Quota
 from kavka.client.copy.model import Access, CopyError, Side
 from kavka.client.copy.report import Report
 
@@ -14,27 +16,43 @@ async def copy_access(
         if ours.acls or ours.quotas:
             report.not_copied.append("ACLs and quotas. To copy them, pass --acls.")
         return
-    acls, quotas = ours.acls or [], ours.quotas or []
-    present = set(theirs.acls or ())
-    if not target.is_backup:
-        if acls and theirs.acls is None:
-            report.not_copied.append(
-                f"{len(acls)} ACLs, because the target has no authorizer. Set "
-                "authorizer.class.name there and copy again."
-            )
-            acls = []
-        if acls and (extra := present.difference(acls)):
-            report.not_copied.append(
-                f"Deletions of ACLs: the target keeps {len(extra)} that the source lacks. "
-                "Review them with kavka acls --list."
-            )
-    limits = {each.entity: each.values for each in theirs.quotas or ()}
-    missing = Access(
-        [each for each in acls if each not in present],
-        [q for q in quotas if not q.values.items() <= limits.get(q.entity, {}).items()],
-    )
+    acls = ours.acls or []
+    quotas = ours.quotas or []
+    if acls and not target.is_backup:
+        acls = _acls_for_cluster(acls, theirs.acls, report)
+    missing = _missing(acls, quotas, theirs)
     if mode == "copy":
         await target.put_access(ours if target.is_backup else missing)
     elif mode == "verify" and (lacking := missing.acls or missing.quotas):
         raise CopyError(f"the target lacks {lacking[0]}")
     report.acls, report.quotas = len(acls), len(quotas)
+
+
+def _acls_for_cluster(acls: list[Acl], present: list[Acl] | None, report: Report) -> list[Acl]:
+    """Return the ACLs that a cluster can take, and report how it will still differ."""
+    if present is None:
+        report.not_copied.append(
+            f"{len(acls)} ACLs, because the target has no authorizer. Set "
+            "authorizer.class.name there and copy again."
+        )
+        return []
+    if extra := set(present).difference(acls):
+        report.not_copied.append(
+            f"Deletions of ACLs: the target keeps {len(extra)} that the source lacks. "
+            "Review them with kavka acls --list."
+        )
+    return acls
+
+
+def _missing(acls: list[Acl], quotas: list[Quota], target: Access) -> Access:
+    """Return the ACLs and quotas that the target lacks."""
+    present = set(target.acls or ())
+    limits = {each.entity: each.values for each in target.quotas or ()}
+
+    def is_set(quota: Quota) -> bool:
+        return quota.values.items() <= limits.get(quota.entity, {}).items()
+
+    return Access(
+        [each for each in acls if each not in present],
+        [each for each in quotas if not is_set(each)],
+    )

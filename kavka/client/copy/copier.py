@@ -37,6 +37,7 @@ from kavka.client.copy.partition import Pair, Replica
 from kavka.client.copy.report import Report, TopicReport
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30012_append_schemas import TOPIC as SCHEMAS_TOPIC
+from kavka.protocol.records.batch import BatchHeader
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.backoff import backoff
 from kavka.wire_client import BrokerUnavailable
@@ -244,10 +245,34 @@ class Copier:
 
     async def _prepare(self, name: str, topic: TopicState, found: TopicState | None) -> list[Pair]:
         """Check all partitions of a topic, and only then create or change its copy."""
-        mode, new_name, count = self._options.mode, self._renamed(name), len(topic.partitions)
+        new_name = self._renamed(name)
+        pairs = await self._pair_partitions(name, topic, found)
+        if self._options.mode != "verify":
+            await for_each(pairs, self._check)
+        wanted = self._adapted(new_name, topic)
+        if found and new_name in self._in_use:  # clearing out the old cluster must not reach it
+            self._note_withheld_changes(name, wanted, found, pairs)
+            wanted = replace(wanted, configs={})
+        elif name in self._paused:
+            self._paused[name] = wanted
+        if found is None and new_name == name and self._is_restore_in_place():
+            self._note(
+                f"{name}: its topic id. The next backup copies it again, with no new directory."
+            )
+        await self._put_topic(name, wanted, found, pairs)
+        self._report_backlog(name, found, pairs)
+        return pairs
+
+    async def _pair_partitions(
+        self, name: str, topic: TopicState, found: TopicState | None
+    ) -> list[Pair]:
+        """Pair each partition with its copy. Raises Diverged if their numbers do not fit."""
+        is_verifying = self._options.mode == "verify"
+        new_name = self._renamed(name)
+        count = len(topic.partitions)
         extents = dict(enumerate(found.partitions if found else ()))
-        if len(extents) > count or (mode == "verify" and len(extents) < count):
-            advice = "" if mode == "verify" else self._advice(name)
+        if len(extents) > count or (is_verifying and len(extents) < count):
+            advice = "" if is_verifying else self._advice(name)
             problem = f"the source has {count} partitions, and the target {len(extents)}"
             raise Diverged(f"{problem}. {advice}".rstrip())
         pairs = []
@@ -256,25 +281,26 @@ class Copier:
             source = Replica(self._source, tp, await self._limited(tp, extent))
             copy = Replica(self._target, tp._replace(topic=new_name), extents.get(index, Extent()))
             pairs.append(Pair(topic, source, copy))
-        if mode != "verify":
-            await for_each(pairs, self._check)
-        wanted = self._adapted(new_name, topic)
-        if found and new_name in self._in_use:  # clearing out the old cluster must not reach it
-            is_purged = any(p.source.extent.start > p.target.extent.start for p in pairs)
-            changed = configs.changed(wanted, self._paused.get(name, found))
-            if is_purged or changed:  # a killed run may have left retention off
-                self._note(
-                    f"{name}: deletions of records and changes of configs, because the topic is "
-                    "in use on the target. Repeat them there if you want them."
-                    + "".join(f" It lacks {key}={value}." for key, value in changed.items())
-                )
-            wanted = replace(wanted, configs={})
-        elif name in self._paused:
-            self._paused[name] = wanted
-        if found is None and new_name == name and self._is_restore_in_place():
+        return pairs
+
+    def _note_withheld_changes(
+        self, name: str, wanted: TopicState, found: TopicState, pairs: list[Pair]
+    ) -> None:
+        is_purged = any(p.source.extent.start > p.target.extent.start for p in pairs)
+        changed = configs.changed(wanted, self._paused.get(name, found))
+        if is_purged or changed:  # a killed run may have left retention off
             self._note(
-                f"{name}: its topic id. The next backup copies it again, with no new directory."
+                f"{name}: deletions of records and changes of configs, because the topic is "
+                "in use on the target. Repeat them there if you want them."
+                + "".join(f" It lacks {key}={value}." for key, value in changed.items())
             )
+
+    async def _put_topic(
+        self, name: str, wanted: TopicState, found: TopicState | None, pairs: list[Pair]
+    ) -> None:
+        """Create or change the target's topic, or only compare its configs."""
+        mode = self._options.mode
+        new_name = self._renamed(name)
         if mode == "copy" and await self._would_expire(wanted, found, pairs):
             await self._target.put_topic(new_name, _unlimited(wanted), found, dry_run=False)
             self._paused[name] = wanted
@@ -283,12 +309,17 @@ class Copier:
         elif found and (changed := configs.changed(wanted, found)):
             key = min(changed)
             self._fail(f"Topic {name}", CopyError(f"the target lacks {key}={changed[key]}"))
-        progress = self.report.topics.setdefault(new_name, TopicReport())
-        progress.partitions, progress.lag = count, 0
+
+    def _report_backlog(self, name: str, found: TopicState | None, pairs: list[Pair]) -> None:
+        """Report how much of a topic is left to copy, and what cannot be copied."""
+        existing_partitions = len(found.partitions) if found else 0
+        progress = self.report.topics.setdefault(self._renamed(name), TopicReport())
+        progress.partitions = len(pairs)
+        progress.lag = 0
         for pair in pairs:
             tp, ours, end = pair.source.tp, pair.source.extent, pair.target.extent.end
             progress.lag += max(ours.end - max(end, ours.start), 0)
-            if tp.partition in extents and end < ours.start:
+            if tp.partition < existing_partitions and end < ours.start:
                 self._report_lost(tp, end, ours.start)
             for defect in pair.defects():
                 self.report.add_lost(defect.describe(tp))
@@ -298,7 +329,6 @@ class Copier:
                 f"{name}: {held} offsets in or after open transactions. Copy again when those "
                 "have ended; kavka transactions lists them."
             )
-        return pairs
 
     async def _would_expire(
         self, topic: TopicState, found: TopicState | None, pairs: list[Pair]
@@ -395,14 +425,8 @@ class Copier:
             self._new_starts.add(tp)
         if theirs.start > ours.start:
             self._note(f"{tp}: the offsets below {theirs.start}, which the target has deleted.")
-        if (
-            last is not None
-            and not is_known
-            and not self._source.is_backup
-            and theirs.end < ours.stable
-            and configs.is_compacted(pair.topic)
-            and now_ms() - last.max_timestamp > int(pair.topic.configs["delete.retention.ms"])
-        ):
+        is_resumed_from_cluster = not is_known and not self._source.is_backup
+        if is_resumed_from_cluster and last is not None and _may_miss_tombstones(pair, last):
             self._note(
                 f"{tp}: tombstones that compaction may have removed since the last copy. "
                 "--verify shows whether the target still has deleted keys."
@@ -501,41 +525,55 @@ class Copier:
         found: GroupState | None,
         pairs: Mapping[TopicPartition, Pair],
     ) -> None:
-        wanted, is_lowered = {}, False
-        for tp, commit in group.offsets.items():
-            if pair := pairs.get(tp):
-                end = pair.source.extent.stable
-                is_lowered |= commit.offset > end
-                wanted[pair.target.tp] = Commit(end) if commit.offset > end else commit
+        wanted = self._target_offsets(name, group, pairs)
         if not wanted:
             return
-        if is_lowered:
-            self._note(f"Group {name}: offsets beyond the copied records. It resumes at their end.")
         if found and found.is_active and self._options.mode != "verify":
             raise CopyError(
                 "it is active on the target. Stop its consumers there and copy again, or leave it "
                 "out with --exclude-group"
             )
-        theirs, written = found.offsets if found else {}, self._committed.get(name, {})
+        theirs = found.offsets if found else {}
         changes = {tp: each for tp, each in wanted.items() if theirs.get(tp) != each}
         for tp, commit in sorted(changes.items()):
-            old = theirs.get(tp)
-            difference = (
-                f"its offset in {tp} is {commit.offset} at the source, and "
-                f"{old.offset if old else 'missing'} on the target"
-            )
-            if self._options.mode == "verify":
-                raise CopyError(difference)
-            is_ahead = old is not None and old.offset > commit.offset and old != written.get(tp)
-            if is_ahead and not self._rewinds_groups:
-                raise CopyError(
-                    f"{difference}. To move it back, delete its offsets on the target and copy "
-                    "again. Otherwise leave it out with --exclude-group"
-                )
+            self._require_changeable(name, tp, commit, theirs.get(tp))
         if changes and self._options.mode == "copy":
             await self._target.put_group(name, GroupState(group.is_share, changes))
         self._committed[name] = wanted
         self.report.groups.append(name)
+
+    def _target_offsets(
+        self, name: str, group: GroupState, pairs: Mapping[TopicPartition, Pair]
+    ) -> dict[TopicPartition, Commit]:
+        """Return a group's offsets in the copied partitions, none beyond the copied records."""
+        wanted = {}
+        is_lowered = False
+        for tp, commit in group.offsets.items():
+            if pair := pairs.get(tp):
+                end = pair.source.extent.stable
+                is_lowered |= commit.offset > end
+                wanted[pair.target.tp] = Commit(end) if commit.offset > end else commit
+        if is_lowered:
+            self._note(f"Group {name}: offsets beyond the copied records. It resumes at their end.")
+        return wanted
+
+    def _require_changeable(
+        self, group: str, tp: TopicPartition, commit: Commit, old: Commit | None
+    ) -> None:
+        """Raise CopyError unless this run may replace the target's offset ``old``."""
+        difference = (
+            f"its offset in {tp} is {commit.offset} at the source, and "
+            f"{old.offset if old else 'missing'} on the target"
+        )
+        if self._options.mode == "verify":
+            raise CopyError(difference)
+        written = self._committed.get(group, {})
+        is_ahead = old is not None and old.offset > commit.offset and old != written.get(tp)
+        if is_ahead and not self._rewinds_groups:
+            raise CopyError(
+                f"{difference}. To move it back, delete its offsets on the target and copy "
+                "again. Otherwise leave it out with --exclude-group"
+            )
 
     def _wants_access(self) -> bool:
         if self._options.with_access is not None:
@@ -547,6 +585,14 @@ class Copier:
 
 def _unlimited(topic: TopicState) -> TopicState:
     return replace(topic, configs=topic.configs | {"retention.ms": "-1"})
+
+
+def _may_miss_tombstones(pair: Pair, last_copied: BatchHeader) -> bool:
+    """Return whether a copy has been behind for longer than the source keeps tombstones."""
+    is_behind = pair.target.extent.end < pair.source.extent.stable
+    if not is_behind or not configs.is_compacted(pair.topic):
+        return False
+    return now_ms() - last_copied.max_timestamp > int(pair.topic.configs["delete.retention.ms"])
 
 
 def _allows_large_batches(pair: Pair) -> bool:

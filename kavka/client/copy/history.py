@@ -5,7 +5,8 @@ from pathlib import Path
 
 import msgspec
 
-from kavka.client.copy.model import CopyError, now_ms
+from kavka.client.copy.manifest import Span
+from kavka.client.copy.model import CopyError, Defect, now_ms
 from kavka.client.copy.store import Store, file_name
 from kavka.protocol.topics import TopicPartition
 
@@ -48,14 +49,22 @@ def _summary(store: Store, number: int, time_ms: int) -> Summary:
     summary.groups = sorted(name for name, each in snapshot.groups.items() if each.offsets)
     for name, topic in sorted(snapshot.topics.items()):
         if generation := store.manifest.generations.get(topic.generation):
-            (summary.deleted_topics if topic.state == "deleted" else summary.topics).append(name)
+            names = summary.deleted_topics if topic.state == "deleted" else summary.topics
+            names.append(name)
             summary.defects += [
                 each.describe(TopicPartition(name, index))
                 for index, span in enumerate(topic.partitions)
                 for each in generation.partitions[index].defects
-                if each.start < span.end and (each.kind != "compacted" or span.end < each.stop)
+                if _affects(each, span)
             ]
     return summary
+
+
+def _affects(defect: Defect, span: Span) -> bool:
+    """Return whether a restore up to the end of ``span`` would have a defect."""
+    if defect.kind == "compacted":
+        return defect.start < span.end < defect.stop
+    return defect.start < span.end
 
 
 def check(directory: Path, max_age_ms: int | None) -> Checked:

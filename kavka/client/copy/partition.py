@@ -35,6 +35,9 @@ _UNMATCHED_KEYS_MAX: Final = 100_000
 _SAMPLE_OFFSETS: Final = 100
 _FOREIGN: Final = "the target holds records that a producer wrote"
 
+_Unmatched = dict[int, tuple[int, str]]
+"""By the hash of its key: the offset of a record that one side lacks, and that side."""
+
 
 @dataclass
 class Replica:
@@ -194,38 +197,55 @@ class Pair:
         """
         ours, theirs = _Reader(self.source, start, stop), _Reader(self.target, start, stop)
         is_compacted = configs.is_compacted(self.topic)
-        unmatched: dict[int, tuple[int, str]] = {}  # offset and lacking side, by hash of the key
+        unmatched: _Unmatched = {}
         while True:
             await ours.advance()
             await theirs.advance()
-            if not unmatched and ours.batch and theirs.batch and ours.content == theirs.content:
+            # While a key is unmatched, even equal batches must be searched for it.
+            if not unmatched and ours.has_same_batch(theirs):
                 ours.batch = theirs.batch = None
                 continue
-            left, right = ours.peek(), theirs.peek()
-            if left and right and left.offset == right.offset:
-                for field, one, other in zip(Record._fields, left, right, strict=True):
-                    if one != other:
-                        return f"the records at offset {left.offset} differ in their {field}"
-                unmatched.pop(hash(left.key), None)
-                ours.records.popleft()
-                theirs.records.popleft()
-                continue
-            if left and (not right or left.offset < right.offset):
-                record, lacking = ours.records.popleft(), "target"
-            elif right:
-                record, lacking = theirs.records.popleft(), "source"
-            else:
+            left, right = _take_next_offset(ours, theirs)
+            record = left or right
+            if record is None:
                 return _lacks(*min(unmatched.values())) if unmatched else None
-            if not is_compacted:
-                if allows_extra and lacking == "source":
-                    continue
+            unmatched.pop(hash(record.key), None)  # it supersedes the key's earlier record
+            if left == right:
+                continue
+            if left and right:
+                return _differ(left, right)
+            lacking = "target" if left else "source"
+            may_be_lacking = is_compacted or (allows_extra and lacking == "source")
+            if not may_be_lacking:
                 return _lacks(record.offset, lacking)
-            unmatched.pop(hash(record.key), None)
-            is_kept = record.key is not None and record.value is not None
-            if is_whole and is_kept and len(unmatched) < _UNMATCHED_KEYS_MAX:
-                unmatched[hash(record.key)] = record.offset, lacking
-            elif is_whole and is_kept:
-                self.has_untracked_keys = True
+            if is_compacted and is_whole:
+                self._expect_successor(record, lacking, unmatched)
+
+    def _expect_successor(self, record: Record, lacking: str, unmatched: _Unmatched) -> None:
+        """Note a record that one side lacks, unless compaction removes it without a successor."""
+        if record.key is None or record.value is None:
+            return
+        if len(unmatched) < _UNMATCHED_KEYS_MAX:
+            unmatched[hash(record.key)] = record.offset, lacking
+        else:
+            self.has_untracked_keys = True
+
+
+def _take_next_offset(ours: "_Reader", theirs: "_Reader") -> tuple[Record | None, Record | None]:
+    """Remove and return each side's record at the lowest offset that either has."""
+    left, right = ours.peek(), theirs.peek()
+    if left and right and left.offset == right.offset:
+        return ours.records.popleft(), theirs.records.popleft()
+    if left and (not right or left.offset < right.offset):
+        return ours.records.popleft(), None
+    if right:
+        return None, theirs.records.popleft()
+    return None, None
+
+
+def _differ(left: Record, right: Record) -> str:
+    field = next(name for name in Record._fields if getattr(left, name) != getattr(right, name))
+    return f"the records at offset {left.offset} differ in their {field}"
 
 
 def _lacks(offset: int, side: str) -> str:
@@ -253,6 +273,10 @@ class _Reader:
                 self._fetched, self._offset = fetched.batches, fetched.next_offset
             else:
                 return
+
+    def has_same_batch(self, other: "_Reader") -> bool:
+        """Return whether both are at the start of equal batches."""
+        return self.batch is not None and other.batch is not None and self.content == other.content
 
     @property
     def content(self) -> tuple[object, ...]:

@@ -21,6 +21,7 @@ from kavka.client.copy.batches import Gaps, Parsed, chunks, rebuilt, trimmed
 from kavka.client.copy.manifest import Manifest, Partition, Segment, Snapshot, Topic
 from kavka.client.copy.model import READ_BYTES, Defect, now_ms
 from kavka.client.copy.store import Store, locked
+from kavka.client.copy.timeline import GenerationFate, OffsetsFate, generation_fates, offsets_fate
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.records.record import Record
 from kavka.protocol.topics import TopicPartition
@@ -90,23 +91,26 @@ def _oldest_needed(store: Store, keep_last: int, keep_ms: int) -> Snapshot:
         return store.snapshot(first)
     # From the latest snapshot, so that the history of a job that has stopped does not run out.
     since = max(min(times[max(times)], now_ms()) - keep_ms, 0)
-    earlier = takewhile(lambda n: n <= first and times[n] < since, times)
+    earlier = takewhile(lambda number: number <= first and times[number] < since, times)
     # By time, since a run whose clock was behind may really lie within the window.
-    found = map(store.snapshot, sorted(earlier, key=lambda n: (times[n], n), reverse=True))
-    return next((each for each in found if each.end_ms < since), Snapshot(time_ms=since))
+    for number in sorted(earlier, key=lambda number: (times[number], number), reverse=True):
+        snapshot = store.snapshot(number)
+        if snapshot.end_ms < since:
+            return snapshot
+    return Snapshot(time_ms=since)
 
 
 def _forget(content: Manifest, oldest: Snapshot) -> list[str]:
     """Forget the topics and offsets that were gone by the oldest snapshot. Return the topics."""
     latest = content.latest
     assert latest is not None
-    live = {each.generation for each in oldest.topics.values() if each.state != "deleted"}
-    gone = [n for n, g in content.generations.items() if n not in live and g.snapshot < oldest.id]
+    fates = generation_fates(content.generations, oldest)
+    gone = [number for number, fate in fates.items() if fate is GenerationFate.GONE]
     names = [content.generations.pop(number).name for number in gone]
     latest.topics = {n: t for n, t in latest.topics.items() if t.generation in content.generations}
     for group in latest.groups.values():
         for name in list(group.offsets):
-            if name not in latest.topics or 0 < group.deleted.get(name, 0) <= oldest.id:
+            if offsets_fate(group, name, latest.topics, oldest) is not OffsetsFate.KEPT:
                 group.forget(name)
     latest.groups = {name: group for name, group in latest.groups.items() if group.offsets}
     return sorted(names)

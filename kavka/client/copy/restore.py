@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from kavka.client.copy.backup import BackupSide
 from kavka.client.copy.copier import Copier
-from kavka.client.copy.manifest import Span
+from kavka.client.copy.manifest import Span, Topic
 from kavka.client.copy.model import (
     CopyError,
     Defect,
@@ -20,6 +20,13 @@ from kavka.client.copy.model import (
 from kavka.client.copy.partition import Pair, Replica
 from kavka.client.copy.report import Report
 from kavka.client.copy.store import Store, file_name
+from kavka.client.copy.timeline import (
+    RestoredOffsets,
+    RestorePoint,
+    is_pruned,
+    restore_point,
+    restored_offsets,
+)
 from kavka.protocol.topics import TopicPartition
 
 
@@ -39,36 +46,50 @@ class SnapshotSide(BackupSide):
     def __init__(self, directory: Path, choice: Choice) -> None:
         """Open a backup. Raises CopyError and OSError."""
         super().__init__(Store(directory))
-        content, until = self.store.manifest, choice.until_ms
+        content = self.store.manifest
         if content.latest is None:
             raise CopyError(f"The backup in {directory} is incomplete. Run the backup again")
-        earlier = [n for n, time in content.times.items() if until is not None and time <= until]
-        self.snapshot = self.store.snapshot(choice.snapshot or max(earlier or content.times))
+        point, number = restore_point(content.times, choice.snapshot, choice.until_ms)
+        self.snapshot = self.store.snapshot(number)
         self._choice = choice
-        first = min(content.times)  # only pruning removes snapshot 1
-        self._is_pruned = until is not None and not earlier and first > 1
+        self._is_pruned = is_pruned(content.times, choice.until_ms)
         if self._is_pruned and choice.offsets_only:
+            first = min(content.times)
             raise CopyError(
                 f"The offsets at that time are not known: the snapshots before {first} were "
                 "pruned. Pass a later --until; kavka backup list shows the times"
             )
-        self._reads_on = bool(earlier) and not choice.snapshot  # from the snapshot up to --until
+        self._reads_on = point is RestorePoint.BEFORE_TIME  # from the snapshot up to --until
         self._states: dict[str, TopicState | None] = {}
-        self._held = {
-            name: topic
-            for name, topic in self.snapshot.topics.items()
-            if topic.generation in content.generations  # a deleted topic may have been pruned
-            and not (choice.exact and topic.state == "deleted")
-        }
-        for each in content.generations.values() if self._reads_on else ():
-            if each.finished and each.finished.snapshot > self.snapshot.id:
-                self._held.setdefault(each.name, each.finished)
+        self._held = self._restorable_topics()
         self.generations = {name: each.generation for name, each in self._held.items()}
-        is_unknown = self._is_pruned and not choice.snapshot
+        self._forget_unusable_offsets(point)
+
+    def _restorable_topics(self) -> dict[str, Topic]:
+        """Return the snapshot's topics, and later ones that may have records before ``--until``."""
+        generations = self.store.manifest.generations
+        topics = {}
+        for name, topic in self.snapshot.topics.items():
+            was_pruned = topic.generation not in generations
+            is_unwanted = self._choice.exact and topic.state == "deleted"
+            if not was_pruned and not is_unwanted:
+                topics[name] = topic
+        if self._reads_on:
+            for each in generations.values():
+                if each.finished and each.finished.snapshot > self.snapshot.id:
+                    topics.setdefault(each.name, each.finished)
+        return topics
+
+    def _forget_unusable_offsets(self, point: RestorePoint) -> None:
         for group in self.snapshot.groups.values():
             for name in list(group.offsets):
-                is_other = self._held.get(name) is not self.snapshot.topics.get(name)
-                if is_other or is_unknown or (choice.exact and name in group.deleted):
+                case = restored_offsets(
+                    point,
+                    is_topic_restored=self._held.get(name) is self.snapshot.topics.get(name),
+                    were_deleted=name in group.deleted,
+                    is_exact=self._choice.exact,
+                )
+                if case is not RestoredOffsets.RESTORED:
                     group.forget(name)
 
     async def topics(self, wanted: Selector) -> Mapping[str, TopicState | Exception]:
