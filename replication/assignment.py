@@ -56,31 +56,8 @@ def assign_replicas(
 
     Raises KafkaError: INVALID_PARTITIONS, INVALID_REPLICATION_FACTOR.
     """
-    if replication_factor <= 0:
-        raise KafkaError(
-            ErrorCode.INVALID_REPLICATION_FACTOR, "Replication factor must be larger than 0."
-        )
-    if partitions <= 0:
-        raise KafkaError(
-            ErrorCode.INVALID_PARTITIONS, "Number of partitions must be larger than 0."
-        )
-    if partitions > PARTITIONS_PER_TOPIC_MAX:
-        raise KafkaError(
-            ErrorCode.INVALID_PARTITIONS,
-            f"Number of partitions: {partitions} larger than {PARTITIONS_PER_TOPIC_MAX}, the "
-            "maximum for one request.",
-        )
-    if replication_factor > len(brokers):
-        raise KafkaError(
-            ErrorCode.INVALID_REPLICATION_FACTOR,
-            f"Replication factor: {replication_factor} larger than available brokers: "
-            f"{len(brokers)}.",
-        )
+    _require_assignable(brokers, partitions, replication_factor)
     down = [broker.broker_id for broker in brokers if not broker.alive]
-    if len(down) == len(brokers):
-        raise KafkaError(
-            ErrorCode.INVALID_REPLICATION_FACTOR, "All brokers are down or shutting down."
-        )
     racks = {broker.broker_id: broker.rack or "" for broker in brokers}
     rack_aware = any(racks.values())
     units = _units(brokers)
@@ -120,6 +97,35 @@ def assign_replicas(
             ]
         assignment[partition] = replicas
     return assignment
+
+
+def _require_assignable(
+    brokers: Sequence[CandidateBroker], partitions: int, replication_factor: int
+) -> None:
+    if replication_factor <= 0:
+        raise KafkaError(
+            ErrorCode.INVALID_REPLICATION_FACTOR, "Replication factor must be larger than 0."
+        )
+    if partitions <= 0:
+        raise KafkaError(
+            ErrorCode.INVALID_PARTITIONS, "Number of partitions must be larger than 0."
+        )
+    if partitions > PARTITIONS_PER_TOPIC_MAX:
+        raise KafkaError(
+            ErrorCode.INVALID_PARTITIONS,
+            f"Number of partitions: {partitions} larger than {PARTITIONS_PER_TOPIC_MAX}, the "
+            "maximum for one request.",
+        )
+    if replication_factor > len(brokers):
+        raise KafkaError(
+            ErrorCode.INVALID_REPLICATION_FACTOR,
+            f"Replication factor: {replication_factor} larger than available brokers: "
+            f"{len(brokers)}.",
+        )
+    if not any(broker.alive for broker in brokers):
+        raise KafkaError(
+            ErrorCode.INVALID_REPLICATION_FACTOR, "All brokers are down or shutting down."
+        )
 
 
 def _units(brokers: Sequence[CandidateBroker]) -> Units:

@@ -13,6 +13,7 @@ import json
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import closing, suppress
+from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.cluster.inter_broker_client import InterBrokerClient
@@ -53,6 +54,13 @@ _Placed = dict[str, dict[str, list[int]]]
 """The znode's content: the replicas on other machines, by topic name and id and by partition."""
 
 
+class _NoWave(Enum):
+    """The reasons to move nothing now."""
+
+    NOTHING_HELPS = auto()  # until the brokers or topics change
+    MUST_WAIT = auto()
+
+
 def spread_replicas(
     partitions: Assignment,
     own: Collection[int],
@@ -79,6 +87,7 @@ def _best_target(
     targets: Collection[int],
     loads: Counter[int],
 ) -> int | None:
+    """Return the least crowded broker that would make ``replicas`` more even over machines."""
     held = sum(node in own for node in replicas)
     machines = Counter(brokers[node].machine for node in replicas)
     racks = Counter(brokers[node].rack for node in replicas)
@@ -86,9 +95,12 @@ def _best_target(
     def crowding(node: int) -> tuple[int, int, int, int]:
         return racks[brokers[node].rack], machines[brokers[node].machine], loads[node], node
 
+    def is_better(node: int) -> bool:
+        held_there_afterwards = machines[brokers[node].machine] + 1
+        return held_there_afterwards < held
+
     free = (node for node in targets if node not in replicas)
-    better = (node for node in free if machines[brokers[node].machine] + 1 < held)
-    return min(better, key=crowding, default=None)
+    return min(filter(is_better, free), key=crowding, default=None)
 
 
 def first_wave(
@@ -99,13 +111,7 @@ def first_wave(
     reports: Mapping[int, CapacityReport],
 ) -> Assignment:
     """Return the moves to start now. Only brokers that are known to have room get replicas."""
-    sizes = {
-        TopicPartition(each.topic, each.partition): each.size
-        for node in own
-        if node in reports
-        for directory in reports[node].directories
-        for each in directory.replicas
-    }
+    sizes = _sizes_on(own, reports)
     measured = {tp: replicas for tp, replicas in partitions.items() if tp in sizes}
     usable = {node for node in targets if node in reports and reports[node].directories}
     while plan := spread_replicas(measured, own, brokers, usable):
@@ -116,6 +122,18 @@ def first_wave(
             return {tp: plan[tp] for tp in found.waves[0]}
         usable -= too_full | found.brokers_to_clean
     return {}
+
+
+def _sizes_on(
+    own: Collection[int], reports: Mapping[int, CapacityReport]
+) -> dict[TopicPartition, int]:
+    return {
+        TopicPartition(each.topic, each.partition): each.size
+        for node in own
+        if node in reports
+        for directory in reports[node].directories
+        for each in directory.replicas
+    }
 
 
 class InternalSpread:
@@ -134,15 +152,19 @@ class InternalSpread:
         """Check whenever the brokers or internal topics change, and regularly while moves wait."""
         while True:
             seen = self._view()
-            attempts = 0
-            while not await self._try_check():
-                attempts += 1
-                pause = backoff(attempts, _FIRST_RETRY_SECONDS, _RETRY_SECONDS)
-                if await self._wait_for_change(seen, pause):
-                    break
+            await self._spread(seen)
             while not await self._wait_for_change(seen, _RETRY_SECONDS):
                 pass
             await asyncio.sleep(_SETTLE_SECONDS)
+
+    async def _spread(self, seen: object) -> None:
+        """Start wave after wave, until none is left or the cluster differs from ``seen``."""
+        attempts = 0
+        while not await self._try_check():
+            attempts += 1
+            pause = backoff(attempts, _FIRST_RETRY_SECONDS, _RETRY_SECONDS)
+            if await self._wait_for_change(seen, pause):
+                return
 
     async def _wait_for_change(self, seen: object, seconds: float) -> bool:
         return await self._metadata.wait_until(lambda: self._view() != seen, seconds)
@@ -171,13 +193,12 @@ class InternalSpread:
         if not partitions:
             return True
         wave = await self._plan(partitions)
-        if wave is None:
-            return True
-        if wave:
-            record = json.dumps(self._placed(topics, partitions | wave)).encode()
-            request = Create(znodes.REASSIGN_PARTITIONS, znodes.encode_reassignment(wave))
-            await self._store.multi([request, SetData(self._path, record)])
-            log.info("Started to spread internal topics to other machines partitions=%d", len(wave))
+        if isinstance(wave, _NoWave):
+            return wave is _NoWave.NOTHING_HELPS
+        record = json.dumps(self._placed(topics, partitions | wave)).encode()
+        request = Create(znodes.REASSIGN_PARTITIONS, znodes.encode_reassignment(wave))
+        await self._store.multi([request, SetData(self._path, record)])
+        log.info("Started to spread internal topics to other machines partitions=%d", len(wave))
         return False
 
     async def _internal_topics(self) -> dict[str, znodes.TopicNode]:
@@ -208,7 +229,8 @@ class InternalSpread:
                 elsewhere = self._elsewhere(replicas)
                 is_crowded = len(replicas) - len(elsewhere) > 1
                 may_become_crowded = not elsewhere  # if its replication factor is raised
-                if (is_crowded or may_become_crowded) and elsewhere == expected.get(str(index)):
+                is_moved_by_operator = elsewhere != expected.get(str(index))
+                if (is_crowded or may_become_crowded) and not is_moved_by_operator:
                     found[TopicPartition(name, index)] = list(replicas)
         return found
 
@@ -221,34 +243,46 @@ class InternalSpread:
             placed[_key(name, topics[name])][str(index)] = self._elsewhere(replicas)
         return placed
 
-    async def _plan(self, partitions: Assignment) -> Assignment | None:
-        """Return the next wave, which is empty if it must wait, or None if no move would help."""
+    async def _plan(self, partitions: Assignment) -> Assignment | _NoWave:
+        """Return the next wave, or why there is none."""
         known = await known_brokers.read(self._store)
-        if not known.keys() >= self._metadata.brokers.keys() | {self._own[0]}:
-            return {}  # the controller has yet to record a broker
+        running = {*self._metadata.brokers, self._own[0]}
+        if not running.issubset(known):
+            return _NoWave.MUST_WAIT  # the controller has yet to record a broker
         brokers = {
             node: CandidateBroker(node, each.rack, machine=each.find_machine(self._peers.listener))
             for node, each in known.items()
             if self._metadata.is_alive(node)
         }
-        this = known[self._own[0]]
-        machine = this.find_machine(self._peers.listener)
-        targets = [node for node, each in brokers.items() if each.machine != machine]
-        if this.encrypts:
-            targets = [node for node in targets if known[node].encrypts]
+        targets = self._targets(known, brokers)
         online = {tp: each for tp, each in partitions.items() if brokers.keys() >= set(each)}
         if not spread_replicas(online, self._own, brokers, targets):
-            return None
-        all_topics = filter(None, (await read_topic_nodes(self._store)).values())
-        if any(each.adding or each.removing for each in all_topics):
-            return {}  # those moves have the free space to themselves
+            return _NoWave.NOTHING_HELPS
+        if await self._has_other_moves():
+            return _NoWave.MUST_WAIT  # those moves have the free space to themselves
         wave = first_wave(online, self._own, brokers, targets, await self._reports(brokers))
         if not wave:
             log.warning(
                 "Internal topics keep several replicas on this machine, because no other is known "
                 "to have room; see kavka cluster spread --dry-run"
             )
+            return _NoWave.MUST_WAIT
         return wave
+
+    def _targets(
+        self, known: Mapping[int, znodes.Registration], brokers: Mapping[int, CandidateBroker]
+    ) -> list[int]:
+        """Return the brokers of other machines, which must encrypt if this one does."""
+        this = known[self._own[0]]
+        machine = this.find_machine(self._peers.listener)
+        targets = [node for node, each in brokers.items() if each.machine != machine]
+        if this.encrypts:
+            targets = [node for node in targets if known[node].encrypts]
+        return targets
+
+    async def _has_other_moves(self) -> bool:
+        topics = filter(None, (await read_topic_nodes(self._store)).values())
+        return any(each.adding or each.removing for each in topics)
 
     async def _reports(self, brokers: Collection[int]) -> dict[int, CapacityReport]:
         request = DescribeHealthRequest(skip_disks=True, with_capacity=True)

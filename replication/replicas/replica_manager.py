@@ -401,26 +401,7 @@ class ReplicaManager:
         self._set_aside_predecessor(topic, topic_id, state)
         partition = self.find(topic, state.partition_index)
         if partition is None:
-            config = config_of(topic)
-            # Requests handle a topic's partitions faster if they all share one config object.
-            sibling = next(iter(self.partitions_of(topic).values()), None)
-            if sibling is not None and _settings(sibling.log.config) == _settings(config):
-                config = sibling.log.config
-            new_log = self._logs.get_or_create(
-                TopicPartition(topic, state.partition_index), config, topic_id, is_new=state.is_new
-            )
-            self._offline.discard((topic, state.partition_index))
-            partition = Partition(
-                topic,
-                new_log.topic_id,
-                state.partition_index,
-                self.node_id,
-                new_log,
-                self._clock,
-                self._lag_max,
-                keep_eligible=self._keep_eligible,
-            )
-            self._topics.setdefault(topic, {})[state.partition_index] = partition
+            partition = self._open_partition(topic, topic_id, state, config_of(topic))
         partition.require_online()  # checked first: the controller probes for failed replicas
         if partition.topic_id == ZERO_UUID != topic_id:  # old controllers send no topic ids
             partition.log.assign_topic_id(topic_id)
@@ -432,6 +413,36 @@ class ReplicaManager:
                 ErrorCode.STALE_CONTROLLER_EPOCH,
                 "the request's leader epoch is not newer than the partition's current leader epoch",
             )
+        self._begin_epoch(partition, state)
+        return partition
+
+    def _open_partition(
+        self, topic: str, topic_id: bytes, state: LeaderAndIsrPartitionState, config: TopicConfig
+    ) -> Partition:
+        """Add a replica to this broker, with its existing log or a new one."""
+        # Requests handle a topic's partitions faster if they all share one config object.
+        sibling = next(iter(self.partitions_of(topic).values()), None)
+        if sibling is not None and _settings(sibling.log.config) == _settings(config):
+            config = sibling.log.config
+        new_log = self._logs.get_or_create(
+            TopicPartition(topic, state.partition_index), config, topic_id, is_new=state.is_new
+        )
+        self._offline.discard((topic, state.partition_index))
+        partition = Partition(
+            topic,
+            new_log.topic_id,
+            state.partition_index,
+            self.node_id,
+            new_log,
+            self._clock,
+            self._lag_max,
+            keep_eligible=self._keep_eligible,
+        )
+        self._topics.setdefault(topic, {})[state.partition_index] = partition
+        return partition
+
+    def _begin_epoch(self, partition: Partition, state: LeaderAndIsrPartitionState) -> None:
+        """Make a replica the leader or a follower of a new leader epoch."""
         leader = state.leader
         if state.leader_epoch < partition.log.leader_epochs.highest_loaded:
             self._adopt_log(partition.log)
@@ -466,7 +477,6 @@ class ReplicaManager:
         if self.repairer and partition.log.is_damaged and partition.awaits_repair:
             self.repairer.start(partition)
         self.purgatory.notify(partition)
-        return partition
 
     def _cancel_epoch_work(self, partition: Partition) -> None:
         """Cancel a partition's fetching and its pending ISR change."""

@@ -63,6 +63,34 @@ class Neighbours(Protocol):
         """Send each broker its request, and return the responses that arrive in time."""
 
 
+class _SharedVolume:
+    """The neighbours' part in one trim of a full volume."""
+
+    def __init__(self, neighbours: Neighbours, volume: str, rules: CapacityRules) -> None:
+        self._neighbours = neighbours
+        self._rules = rules
+        self._request = partial(
+            TrimVolumeRequest, volume=volume, threshold_percent=rules.threshold_percent
+        )
+
+    async def lists(self, gauge: CapacityGauge, size: int) -> dict[int, TrimVolumeResponse] | None:
+        """Return each neighbour's oldest ``size`` bytes, or None if the trim should wait."""
+        alive = self._neighbours.ids()
+        if self._awaits_sibling(gauge, alive):
+            return None
+        lists = await self._neighbours.send(dict.fromkeys(alive, self._request(list_bytes=size)))
+        return None if self._awaits_sibling(gauge, lists) else lists
+
+    async def delete(self, chosen: Mapping[int, list[OldSegment]]) -> None:
+        """Have each neighbour delete its segments."""
+        requests = {node: self._request(delete=chosen[node]) for node in chosen if node != _SELF}
+        await self._neighbours.send(requests)
+
+    def _awaits_sibling(self, gauge: CapacityGauge, present: Collection[int]) -> bool:
+        # The oldest records may be those of a broker that is down, or that does not respond.
+        return self._neighbours.lacks_sibling(present) and _can_wait(gauge, self._rules)
+
+
 class Trimmer:
     """The part of the capacity guard that frees space. Call it only from the event loop."""
 
@@ -90,24 +118,28 @@ class Trimmer:
         Return whether this broker deleted any.
         """
         volumes = await self._full_volumes(rules)
-        volume = None if path is None else volumes.get(path)
-        if path is not None and volume is None:
+        if path is None:
+            return await self._trim(gauge, rules, list(self._logs), shared=None)
+        volume = volumes.get(path)
+        if volume is None:
             return False
-        own = list(self._logs) if volume is None else self._logs_on(volume, volumes)
-        neighbours = None if volume is None else self._neighbours
-        request = partial(
-            TrimVolumeRequest, volume=volume or "", threshold_percent=rules.threshold_percent
-        )
+        shared = None
+        if self._neighbours is not None:
+            shared = _SharedVolume(self._neighbours, volume, rules)
+        return await self._trim(gauge, rules, self._logs_on(volume, volumes), shared)
+
+    async def _trim(
+        self,
+        gauge: CapacityGauge,
+        rules: CapacityRules,
+        own: list[Log],
+        shared: _SharedVolume | None,
+    ) -> bool:
+        """List the oldest segments of ``own`` and the neighbours, choose among them, and delete."""
         most = to_free(max(gauge.used, sum(each.size for each in own)))
-        lists: dict[int, TrimVolumeResponse] = {}
-        if neighbours is not None:
-            alive = neighbours.ids()
-            # The oldest records may be those of a broker that is down, or that does not respond.
-            if neighbours.lacks_sibling(alive) and _can_wait(gauge, rules):
-                return False
-            lists = await neighbours.send(dict.fromkeys(alive, request(list_bytes=most)))
-            if neighbours.lacks_sibling(lists) and _can_wait(gauge, rules):
-                return False
+        lists = {} if shared is None else await shared.lists(gauge, most)
+        if lists is None:
+            return False
         lists[_SELF] = await self._list(own, most)
         await self._measure()
         if not gauge.full:
@@ -123,21 +155,11 @@ class Trimmer:
         if chosen:
             gauge.stuck = False
         has_deleted = await self._delete(own, chosen.get(_SELF, []), gauge.name)
-        if neighbours is not None:
-            await neighbours.send(
-                {node: request(delete=chosen[node]) for node in chosen if node != _SELF}
-            )
+        if shared is not None:
+            await shared.delete(chosen)
         await self._measure()
-        if gauge.full and not chosen and not gauge.stuck:
-            gauge.stuck = True
-            log.error(
-                "Deleting records cannot free enough space, so the broker is rejecting "
-                "producers: %s used_bytes=%d total_bytes=%d deletable_bytes=%d",
-                gauge.name,
-                gauge.used,
-                gauge.total,
-                deletable,
-            )
+        if gauge.full and not chosen:
+            _mark_stuck(gauge, deletable)
         return has_deleted
 
     async def serve(self, request: TrimVolumeRequest, rules: CapacityRules) -> TrimVolumeResponse:
@@ -278,6 +300,19 @@ class Trimmer:
 def _can_wait(gauge: CapacityGauge, rules: CapacityRules) -> bool:
     """Return whether at least half of the space above the threshold is still free."""
     return 2 * gauge.percent < 100 + rules.threshold_percent
+
+
+def _mark_stuck(gauge: CapacityGauge, deletable: int) -> None:
+    if not gauge.stuck:
+        gauge.stuck = True
+        log.error(
+            "Deleting records cannot free enough space, so the broker is rejecting "
+            "producers: %s used_bytes=%d total_bytes=%d deletable_bytes=%d",
+            gauge.name,
+            gauge.used,
+            gauge.total,
+            deletable,
+        )
 
 
 async def _roll_only_segments(logs: list[Log]) -> None:

@@ -169,25 +169,29 @@ class LogDirectories:
         """Return which records of a partition this broker may have lost since it last ran."""
         for directory in self:
             found = directory.find(topic_partition)
-            if found is None:
-                continue
-            lost = found.lost_tail
-            if not (self.lost_unsynced_writes or directory.is_replaced or lost):
-                return DataLoss.NONE
-            syncs = found.config.flush_messages <= 1 and not directory.may_be_snapshot
-            synced = syncs or not directory.lost_unsynced_writes
-            is_short = lost and (lost.had_intact or lost.end_offset > found.log_end_offset)
-            if synced and not (directory.is_replaced or is_short):
-                return DataLoss.UNACKNOWLEDGED
-            if not found.log_end_offset:
-                return DataLoss.EMPTY
-            is_copy = directory.is_replaced or directory.may_be_snapshot
-            return DataLoss.OUTDATED if is_copy else DataLoss.TAIL
+            if found is not None:
+                return self._loss_in(found, directory)
         if any(directory.offline for directory in self):  # the log may be intact on that disk
             return DataLoss.EMPTY if self.lost_unsynced_writes else DataLoss.NONE
         if any(each.is_replaced or each.high_watermarks.get(topic_partition) for each in self):
             return DataLoss.WIPED
         return DataLoss.EMPTY
+
+    def _loss_in(self, found: Log, directory: LogDirectory) -> DataLoss:
+        """Return which records a log that still exists may have lost."""
+        lost = found.lost_tail
+        if not (self.lost_unsynced_writes or directory.is_replaced or lost):
+            return DataLoss.NONE
+        syncs = found.config.flush_messages <= 1 and not directory.may_be_snapshot
+        kept_acknowledged = syncs or not directory.lost_unsynced_writes
+        is_short = lost and (lost.had_intact or lost.end_offset > found.log_end_offset)
+        if kept_acknowledged and not directory.is_replaced and not is_short:
+            return DataLoss.UNACKNOWLEDGED
+        if not found.log_end_offset:
+            return DataLoss.EMPTY
+        if directory.is_replaced or directory.may_be_snapshot:
+            return DataLoss.OUTDATED
+        return DataLoss.TAIL
 
     async def clear_data_loss(self, generation: int | None = None) -> None:
         """Mark any data loss as handled, in the files of each online directory.

@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Collection
-from typing import Final
+from typing import Final, NamedTuple
 
 from kavka.config.topic import TopicConfig
 from kavka.storage.encryption.keys import Keyring
@@ -29,6 +29,15 @@ from kavka.storage.open_files import OpenFiles
 
 MAX_OFFSET: Final = 2**63 - 1  # larger than any record's offset
 _LEFTOVER_SUFFIXES: Final = (DELETED_SUFFIX, CLEANED_SUFFIX, SWAP_SUFFIX, TEMPORARY_SUFFIX)
+
+
+class _CleanerFile(NamedTuple):
+    """A file of a segment that compaction was writing or swapping in."""
+
+    name: str
+    base_offset: int
+    kind: str  # such as ``.log`` or ``.index``
+    stage: str  # ``.cleaned`` or ``.swap``
 
 
 class PartitionFiles:
@@ -73,36 +82,35 @@ class PartitionFiles:
         leftovers = sorted(temporary - current_notes(temporary))
         if not leftovers:
             return []
-        cleaned: list[int] = []
-        swaps: list[tuple[int, str]] = []
+        self._finish_deletions(leftovers)
+        return self._undo_incomplete_swaps(_cleaner_files(leftovers))
+
+    def _finish_deletions(self, leftovers: list[str]) -> None:
+        """Remove the deleted and half-written files among ``leftovers``."""
         listed = frozenset(self.names)
         for name in leftovers:
             stem, suffix = split_suffix(name)
-            found = parse_segment_file(stem)
-            if suffix in (DELETED_SUFFIX, TEMPORARY_SUFFIX):
-                is_gone = found and found[1] == LOG_SUFFIX and stem not in listed
-                if found and is_gone and is_half_deleted(found[0], listed):
-                    self.drop_indexes([found[0]])  # or they would suggest a vanished segment
-                self.remove(name)
-            elif found is None:
+            if suffix not in (DELETED_SUFFIX, TEMPORARY_SUFFIX):
                 continue
-            elif suffix == CLEANED_SUFFIX:
-                cleaned.append(found[0])
-            elif suffix == SWAP_SUFFIX:
-                swaps.append(found)
+            if found := parse_segment_file(stem):
+                base_offset, kind = found
+                is_segment_gone = kind == LOG_SUFFIX and stem not in listed
+                if is_segment_gone and is_half_deleted(base_offset, listed):
+                    self.drop_indexes([base_offset])  # or they would suggest a vanished segment
+            self.remove(name)
+
+    def _undo_incomplete_swaps(self, files: list[_CleanerFile]) -> list[int]:
+        """Remove what compaction had not finished, and return the base offsets of the rest."""
         # A .swap file is not valid while a .cleaned file at or below its offset exists. Its source
         # segments are still intact in that case.
+        cleaned = [each.base_offset for each in files if each.stage == CLEANED_SUFFIX]
         first_cleaned = min(cleaned, default=MAX_OFFSET)
-        swaps = [found for found in swaps if found[0] < first_cleaned]
-        valid = [base for base, suffix in swaps if suffix == LOG_SUFFIX]
-        self.drop_indexes({base for base, _ in swaps})
-        for name in leftovers:
-            stem, suffix = split_suffix(name)
-            found = parse_segment_file(stem)
-            if found and (
-                suffix == CLEANED_SUFFIX or (suffix == SWAP_SUFFIX and found[0] not in valid)
-            ):
-                self.remove(name)
+        swaps = [each for each in files if each.base_offset < first_cleaned]
+        valid = [each.base_offset for each in swaps if each.kind == LOG_SUFFIX]
+        self.drop_indexes({each.base_offset for each in swaps})
+        for each in files:
+            if each.base_offset not in valid:
+                self.remove(each.name)
         return valid
 
     def drop_indexes(self, bases: Collection[int]) -> None:
@@ -201,3 +209,13 @@ class PartitionFiles:
         # The indexes go first, because an index without its segment suggests a loss.
         for path in (*segment.paths()[1:], segment.path):
             self.fs.unlink(path, missing_ok=True)
+
+
+def _cleaner_files(names: list[str]) -> list[_CleanerFile]:
+    files = []
+    for name in names:
+        stem, stage = split_suffix(name)
+        if stage in (CLEANED_SUFFIX, SWAP_SUFFIX) and (found := parse_segment_file(stem)):
+            base_offset, kind = found
+            files.append(_CleanerFile(name, base_offset, kind, stage))
+    return files

@@ -1,7 +1,7 @@
 """Log recovery of one segment: verify its batches, and rebuild all that is derived from them."""
 
 from kavka.protocol.errors import KafkaError
-from kavka.storage.integrity.survey import Damage
+from kavka.storage.integrity.survey import BatchReader, Damage
 from kavka.storage.log.epochs import LeaderEpochCache
 from kavka.storage.log.replay import replay_batch, skip_in_replay
 from kavka.storage.log.savepoint import Savepoint
@@ -29,20 +29,23 @@ class SegmentRecovery:
         Returns whether there were such zeros. The producer state must match ``start``, or else the
         start of the segment, and is advanced to the end of the segment.
         """
-        reader, end, expected = segment.reader(), segment.size, segment.base_offset
-        if start is None:
-            segment.reset_indexes()
-            segment.txn_index.reset()
-        else:
-            segment.rewind(start.state)
-            expected = start.offset
-        segment.damage = ()
+        reader = segment.reader()
+        file_size = segment.size
+        next_offset = _rewind(segment, start)
+        self._replay(segment, reader, next_offset, recovery_point)
+        self.recovered.add(segment.base_offset)
+        has_zeros = segment.size < file_size
+        if has_zeros:
+            segment.cut_file()
+        return has_zeros
+
+    def _replay(
+        self, segment: Segment, reader: BatchReader, expected: int, recovery_point: int
+    ) -> None:
+        """Extend a rewound segment over the rest of its file, from the offset ``expected``."""
         for batch in reader.survey(segment.size, expected):
             if isinstance(batch, Damage):
-                size = reader.data_end(batch.position, expected) - batch.position
-                if segment.next_base is not None and (whole := reader.batch_at(batch.position)):
-                    size = max(size, whole.size)  # it may end in zeros, and a patch needs its size
-                self._skip(segment, batch._replace(size=min(size, batch.size)))
+                self._skip(segment, _without_zeros(batch, segment, reader, expected))
                 expected = batch.last_offset + 1
                 continue
             position, size, base_offset, last_offset, timestamp, _ = batch
@@ -61,12 +64,28 @@ class SegmentRecovery:
             segment.account(position, size, base_offset, last_offset, timestamp, last_offset)
             self._producers.end_offset = expected
             segment.last_batch = batch
-        self.recovered.add(segment.base_offset)
-        if segment.size < end:
-            segment.cut_file()
-        return segment.size < end
 
     def _skip(self, segment: Segment, found: Damage) -> None:
         if found.size:
             skip_in_replay(self._producers, segment, found)
             segment.size = found.position + found.size
+
+
+def _rewind(segment: Segment, start: Savepoint | None) -> int:
+    """Forget what a segment knows beyond ``start``, or everything. Return its next offset."""
+    if start is None:
+        segment.reset_indexes()
+        segment.txn_index.reset()
+    else:
+        segment.rewind(start.state)
+    segment.damage = ()
+    return segment.base_offset if start is None else start.offset
+
+
+def _without_zeros(found: Damage, segment: Segment, reader: BatchReader, expected: int) -> Damage:
+    """Return a damaged range without the preallocated zeros at the end of the file."""
+    size = reader.data_end(found.position, expected) - found.position
+    is_rolled = segment.next_base is not None
+    if is_rolled and (batch := reader.batch_at(found.position)):
+        size = max(size, batch.size)  # it may end in zeros, and a patch needs its size
+    return found._replace(size=min(size, found.size))

@@ -52,6 +52,14 @@ class Plan(NamedTuple):
     diverged: Sequence[Copy]  # logs with records that the chosen log lacks
 
 
+class _Cluster(NamedTuple):
+    """The facts that hold for all topics."""
+
+    surveyed: Collection[int]
+    ahead: Collection[int]  # see plan_recovery()
+    new_epoch: int
+
+
 def plan_recovery(
     surveys: Sequence[Survey], stored: Mapping[str, StoredTopic], ahead: Collection[int]
 ) -> Plan:
@@ -65,9 +73,7 @@ def plan_recovery(
     for survey in surveys:
         for copy in survey.copies:
             by_topic.setdefault(copy.topic, []).append(copy)
-    known_epochs = [copy.latest_epoch for survey in surveys for copy in survey.copies]
-    known_epochs += [each for topic in stored.values() for each in topic.leader_epochs.values()]
-    epoch = max([0, *known_epochs]) + EPOCH_GAP
+    cluster = _Cluster(surveyed, ahead, _latest_epoch(surveys, stored) + EPOCH_GAP)
     topics: dict[str, TopicPlan] = {}
     dropped: list[str] = []
     diverged: list[Copy] = []
@@ -76,35 +82,64 @@ def plan_recovery(
         if old is not None and not copies and surveyed >= _brokers_of(old.node):
             dropped.append(name)
             continue
-        topic_id = _current_id(copies, ahead) or (old.node.topic_id if old else ZERO_UUID)
-        is_recreated = old is not None and old.node.topic_id not in (topic_id, ZERO_UUID)
-        old = None if is_recreated else old
-        by_index: dict[int, list[Copy]] = {}
-        for copy in copies:
-            if copy.topic_id == _NO_ID:  # a log stores its topic id with its first record
-                is_current = copy.broker_id in ahead or not is_recreated
-            else:
-                is_current = copy.topic_id == znodes.encode_uuid(topic_id)
-            if is_current:
-                by_index.setdefault(copy.partition, []).append(copy)
-            else:
-                diverged.append(copy)
-        assigned = old.node.partitions if old else {}
-        partitions = []
-        for index in range(max((*by_index, *assigned), default=-1) + 1):
-            replicas = tuple(assigned.get(index, ()))
-            if index in by_index:
-                partition, losers = _with_logs(by_index[index], replicas, epoch, ahead)
-                diverged += losers
-            else:
-                sibling = next(iter(by_index.values()), [])
-                replicas = replicas or tuple(copy.broker_id for copy in sibling)
-                # A broker that was not surveyed may have the records, so only it may lead.
-                isr = tuple(each for each in replicas if each not in surveyed) or replicas
-                partition = PartitionPlan(replicas, isr, epoch, None)
-            partitions.append(partition)
-        topics[name] = TopicPlan(topic_id, partitions, is_stored=old is not None)
+        topics[name], losers = _plan_topic(old, copies, cluster)
+        diverged += losers
     return Plan(topics, dropped, diverged)
+
+
+def _latest_epoch(surveys: Sequence[Survey], stored: Mapping[str, StoredTopic]) -> int:
+    on_disks = [copy.latest_epoch for survey in surveys for copy in survey.copies]
+    in_zookeeper = [each for topic in stored.values() for each in topic.leader_epochs.values()]
+    return max([0, *on_disks, *in_zookeeper])
+
+
+def _plan_topic(
+    old: StoredTopic | None, copies: Sequence[Copy], cluster: _Cluster
+) -> tuple[TopicPlan, list[Copy]]:
+    """Plan the latest topic of one name. Also return the logs that conflict with it."""
+    stored_id = old.node.topic_id if old else ZERO_UUID
+    topic_id = _current_id(copies, cluster.ahead) or stored_id
+    is_recreated = stored_id not in (topic_id, ZERO_UUID)
+    stored = None if is_recreated else old
+
+    def is_current(copy: Copy) -> bool:
+        if copy.topic_id == _NO_ID:  # a log stores its topic id with its first record
+            return copy.broker_id in cluster.ahead or not is_recreated
+        return copy.topic_id == znodes.encode_uuid(topic_id)
+
+    current = [copy for copy in copies if is_current(copy)]
+    of_earlier_topics = [copy for copy in copies if not is_current(copy)]
+    assigned = stored.node.partitions if stored else {}
+    partitions, losers = _plan_partitions(current, assigned, cluster)
+    return TopicPlan(topic_id, partitions, is_stored=stored is not None), of_earlier_topics + losers
+
+
+def _plan_partitions(
+    copies: Sequence[Copy], assigned: Mapping[int, Sequence[int]], cluster: _Cluster
+) -> tuple[list[PartitionPlan], list[Copy]]:
+    """Plan all partitions of a topic. Also return the logs that conflict with the chosen ones."""
+    by_index: dict[int, list[Copy]] = {}
+    for copy in copies:
+        by_index.setdefault(copy.partition, []).append(copy)
+    sibling = next(iter(by_index.values()), [])
+    default_replicas = tuple(copy.broker_id for copy in sibling)
+    partitions = []
+    diverged = []
+    for index in range(max((*by_index, *assigned), default=-1) + 1):
+        replicas = tuple(assigned.get(index, ()))
+        if logs := by_index.get(index):
+            partition, losers = _with_logs(logs, replicas, cluster.new_epoch, cluster.ahead)
+            diverged += losers
+        else:
+            partition = _without_logs(replicas or default_replicas, cluster)
+        partitions.append(partition)
+    return partitions, diverged
+
+
+def _without_logs(replicas: tuple[int, ...], cluster: _Cluster) -> PartitionPlan:
+    # A broker that was not surveyed may have the records, so only it may lead.
+    unsurveyed = tuple(each for each in replicas if each not in cluster.surveyed)
+    return PartitionPlan(replicas, unsurveyed or replicas, cluster.new_epoch, None)
 
 
 def partition_of(copy: Copy) -> TopicPartition:
