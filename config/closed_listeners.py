@@ -63,19 +63,29 @@ def _replaced_listeners(config: BrokerValues, stored: Mapping[str, str]) -> list
 
 def _guards(config: BrokerValues, listener: Endpoint, name: str) -> bool:
     """Return whether the setting ``name`` decides who may use ``listener``."""
+    return _applies_to(config, listener, name) and _decides_access(config, listener, name)
+
+
+def _applies_to(config: BrokerValues, listener: Endpoint, name: str) -> bool:
+    """Return whether ``listener`` would take its value from the setting ``name``."""
+    is_prefixed = (base_name(name) or name) != name
+    if is_prefixed:
+        return name.startswith(f"{LISTENER_PREFIX}{listener.name.lower()}.")
+    if config.is_set_for_listener(listener.name, name):
+        return False
+    if name in (ALLOW, DENY):
+        needs_prefix = _is_inter_broker(config, listener) and len(config.listeners) > 1
+        return not needs_prefix
+    return True
+
+
+def _decides_access(config: BrokerValues, listener: Endpoint, name: str) -> bool:
+    """Return whether a listener of this kind admits clients by the setting ``name``."""
     setting = base_name(name) or name
-    is_prefixed = setting != name
-    if is_prefixed and not name.startswith(f"{LISTENER_PREFIX}{listener.name.lower()}."):
-        return False
-    if not is_prefixed and config.is_set_for_listener(listener.name, setting):
-        return False
-    of_brokers = not config.embedded and listener.name == config.inter_broker_listener
+    if setting in (ALLOW, DENY, allowed_users.SETTING):
+        return True
     if setting == SETS:
-        rules = (entries_of(config, listener.name, key, of_brokers) for key in (ALLOW, DENY))
-        return any(entry.startswith("@") for rule in rules for entry in rule)
-    if setting in (ALLOW, DENY):
-        needs_prefix = of_brokers and len(config.listeners) > 1
-        return is_prefixed or not needs_prefix
+        return _uses_address_sets(config, listener)
     if setting in _SASL_SETTINGS:
         return listener.protocol.startswith("SASL_")
     if setting == "ssl.client.auth":
@@ -83,4 +93,14 @@ def _guards(config: BrokerValues, listener: Endpoint, name: str) -> bool:
     if setting.startswith("ssl.truststore."):
         verifies_clients = config.listener_value(listener.name, "ssl.client.auth") != "none"
         return listener.protocol.endswith("SSL") and verifies_clients
-    return setting == allowed_users.SETTING
+    return False
+
+
+def _uses_address_sets(config: BrokerValues, listener: Endpoint) -> bool:
+    is_inter_broker = _is_inter_broker(config, listener)
+    rules = (entries_of(config, listener.name, key, is_inter_broker) for key in (ALLOW, DENY))
+    return any(entry.startswith("@") for rule in rules for entry in rule)
+
+
+def _is_inter_broker(config: BrokerValues, listener: Endpoint) -> bool:
+    return not config.embedded and listener.name == config.inter_broker_listener

@@ -318,23 +318,40 @@ def with_sasl_users(
     """
     sections = _jaas_sections(environment)
     added: dict[str, str] = {}
-    offers_scram = False
-    listeners = [each.name for each in config.listeners if each.protocol.startswith("SASL_")]
-    for listener in listeners:
+    listeners = _sasl_mechanisms(config)
+    for listener, mechanisms in listeners.items():
         inter_broker = listener == config.inter_broker_listener
         entries = (
             sections.get(f"{listener.lower()}.KafkaServer")
             or sections.get("KafkaServer")
             or _bitnami_entries(environment, inter_broker)
         )
-        mechanisms = config.listener_value(listener, "sasl.enabled.mechanisms")
-        assert isinstance(mechanisms, tuple)
         for mechanism in mechanisms:
-            offers_scram |= mechanism.startswith("SCRAM")
             entry = next((e for e in entries if e.module == jaas.LOGIN_MODULES[mechanism]), None)
             if entry is not None and config.listener_value(listener, _JAAS, mechanism) is None:
                 name = f"{LISTENER_PREFIX}{listener}.{mechanism}.{_JAAS}".lower()
                 added[name] = jaas.render(entry)
+    warnings = _unused_user_warnings(environment, list(sections), listeners)
+    return BrokerConfig({**config.static, **added}) if added else config, warnings
+
+
+def _sasl_mechanisms(config: BrokerConfig) -> dict[str, tuple[str, ...]]:
+    """Return the mechanisms of each SASL listener."""
+    found = {}
+    for listener in config.listeners:
+        if listener.protocol.startswith("SASL_"):
+            mechanisms = config.listener_value(listener.name, "sasl.enabled.mechanisms")
+            assert isinstance(mechanisms, tuple)
+            found[listener.name] = mechanisms
+    return found
+
+
+def _unused_user_warnings(
+    environment: Mapping[str, str], sections: list[str], listeners: Mapping[str, tuple[str, ...]]
+) -> list[str]:
+    """Return warnings for the variables and JAAS sections that the SASL listeners do not use."""
+    offered = [each for mechanisms in listeners.values() for each in mechanisms]
+    offers_scram = any(each.startswith("SCRAM") for each in offered)
     warnings = []
     if environment.get("KAFKA_CLIENT_USERS") and not listeners:
         warnings.append("WARNING: KAFKA_CLIENT_USERS is NOT applied: no listener uses SASL")
@@ -346,7 +363,7 @@ def with_sasl_users(
     used = ("KafkaClient", "KafkaServer") if listeners else ("KafkaClient",)
     if unused := [name for name in sections if not name.endswith(used)]:
         warnings.append(f"Ignoring sections of the JAAS file: {', '.join(unused)}")
-    return BrokerConfig({**config.static, **added}) if added else config, warnings
+    return warnings
 
 
 def client_login(environment: Mapping[str, str]) -> str | None:

@@ -5,7 +5,7 @@ unknown, the alarm keeps its state.
 """
 
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 import msgspec
@@ -136,6 +136,14 @@ class MetricWindow:
         return [each for each in self._values.get(rule.figure, ()) if first <= each.start <= minute]
 
 
+class _Moment(NamedTuple):
+    """The time of an evaluation."""
+
+    minute: int  # its start, in Unix seconds
+    now_ms: int
+    is_early: bool  # the minute has not ended
+
+
 def evaluate(
     rules: Mapping[str, Rule],
     open_: Sequence[Alarm],
@@ -152,37 +160,59 @@ def evaluate(
     alarm as soon as their threshold is crossed.
     """
     now_ms = (minute + _MINUTE) * 1000 if early_ms is None else early_ms
-    before = {alarm.series: alarm for alarm in open_}
+    moment = _Moment(minute, now_ms, is_early=early_ms is not None)
+    enabled = {name: rule for name, rule in rules.items() if rule.enabled}
     after: list[Alarm] = []
     changed: list[Alarm] = []
-    for name, rule in rules.items():
-        previous = {key: alarm for (rule_id, key), alarm in before.items() if rule_id == name}
-        if not rule.enabled:
+    for name, rule in enabled.items():
+        previous = {alarm.key: alarm for alarm in open_ if alarm.rule == name}
+        if not _is_due(rule, moment):
+            after += previous.values()
             continue
-        is_immediate = rule.period == rule.periods == 1
-        if (minute // _MINUTE + 1) % rule.period or (early_ms is not None and not is_immediate):
-            after += previous.values()  # the period has not ended yet
-            continue
-        values = window.statistics(rule, minute)
-        for key in sorted(previous.keys() | values.keys()):
-            value, old = values.get(key), previous.get(key)
-            undecided = (value is None and early_ms is not None) or (
-                window.is_uncertain(rule, key, minute) and not _proves_breach(rule, value)
-            )
-            alarm = old if undecided else _transition(name, rule, key, value, old, now_ms)
-            if alarm is None:
-                continue
+        for key, alarm in _evaluate_rule(name, rule, previous, window, moment):
             if alarm.state != "cleared":
                 alarm = msgspec.structs.replace(alarm, cause=cause_of(rule.figure, key))
                 after.append(alarm)
-            if alarm.state != "pending" and (old is None or old.state != alarm.state):
+            if _is_news(alarm, previous.get(key)):
                 changed.append(alarm)
-    # Clear the alarms of deleted and disabled rules.
-    watched = {name for name, rule in rules.items() if rule.enabled}
-    for alarm in open_:
-        if alarm.rule not in watched and alarm.state == "raised":
-            changed.append(_cleared(alarm, now_ms))
-    kept = within_limit(after)
+    unwatched = [alarm for alarm in open_ if alarm.rule not in enabled]
+    changed += (_cleared(alarm, now_ms) for alarm in unwatched if alarm.state == "raised")
+    return _limited(after, changed)
+
+
+def _is_due(rule: Rule, moment: _Moment) -> bool:
+    if moment.is_early:
+        return rule.period == 1 and rule.periods == 1
+    minutes_ended = moment.minute // _MINUTE + 1
+    return minutes_ended % rule.period == 0
+
+
+def _evaluate_rule(
+    name: str, rule: Rule, previous: "Mapping[Key, Alarm]", window: MetricWindow, moment: _Moment
+) -> "Iterator[tuple[Key, Alarm]]":
+    """Yield each series of a rule that now has a pending, raised or just cleared alarm."""
+    values = window.statistics(rule, moment.minute)
+    for key in sorted(previous.keys() | values.keys()):
+        value = values.get(key)
+        alarm = previous.get(key)
+        may_still_arrive = value is None and moment.is_early
+        is_incomplete = window.is_uncertain(rule, key, moment.minute)
+        is_undecided = may_still_arrive or (is_incomplete and not _proves_breach(rule, value))
+        if not is_undecided:
+            alarm = _transition(name, rule, key, value, alarm, moment.now_ms)
+        if alarm is not None:
+            yield key, alarm
+
+
+def _is_news(alarm: Alarm, old: Alarm | None) -> bool:
+    """Return whether an alarm has just been raised or cleared."""
+    has_changed = old is None or old.state != alarm.state
+    return has_changed and alarm.state != "pending"
+
+
+def _limited(open_: list[Alarm], changed: list[Alarm]) -> Evaluation:
+    """Return the result without the open alarms that there is no room for."""
+    kept = within_limit(open_)
     kept_series = {alarm.series for alarm in kept}
     events = [each for each in changed if each.state == "cleared" or each.series in kept_series]
     return Evaluation(kept, events)

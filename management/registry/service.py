@@ -16,7 +16,7 @@ from kavka.management.registry import decisions
 from kavka.management.registry.decisions import Plan
 from kavka.management.registry.errors import Code, RegistryError
 from kavka.management.registry.model import IMPORT, Content, SchemaRequest, Version
-from kavka.management.registry.parsing import Parser
+from kavka.management.registry.parsing import Parsed, Parser
 from kavka.management.registry.state import State
 from kavka.management.registry.store import OutcomeUnknown, Store, TemporaryFailure
 from kavka.runtime.backoff import backoff
@@ -271,18 +271,40 @@ class Registry:
         for each in candidates:
             if each.content.text == text:
                 return content, each
+        return content, await self._equivalent(
+            state, parsed, sent.type, candidates, normalize=normalize, same_indexes=same_indexes
+        )
+
+    async def _equivalent(
+        self,
+        state: State,
+        parsed: Parsed,
+        schema_type: str,
+        candidates: list[Version],
+        *,
+        normalize: bool,
+        same_indexes: bool,
+    ) -> Version | None:
+        """Return the first of ``candidates`` that has the same schema in another text."""
+        parser = self.parser
+
+        async def matches(version: Version, *, rounded: bool) -> bool:
+            wanted = await parser.fingerprint(parsed, normalize=normalize, rounded=rounded)
+            if not await parser.has_fingerprint(state, version, wanted, normalize=normalize):
+                return False
+            if same_indexes and not normalize:
+                return await parser.has_message_indexes(state, version, parsed)
+            return True
+
+        for each in candidates:
+            if await matches(each, rounded=False):
+                return each
         # Earlier releases stored long numbers rounded. Their clients must still find those ids.
-        older = [each for each in candidates if sent.type != "PROTOBUF" and not each.exact_numbers]
-        for rounded, versions in ((False, candidates), (True, older)):
-            for each in versions:
-                wanted = await self.parser.fingerprint(parsed, normalize=normalize, rounded=rounded)
-                if await self.parser.has_fingerprint(state, each, wanted, normalize=normalize) and (
-                    normalize
-                    or not same_indexes
-                    or await self.parser.has_message_indexes(state, each, parsed)
-                ):
-                    return content, each
-        return content, None
+        for each in candidates:
+            may_be_rounded = schema_type != "PROTOBUF" and not each.exact_numbers
+            if may_be_rounded and await matches(each, rounded=True):
+                return each
+        return None
 
     async def _compare(
         self, state: State, subject: str, content: Content, versions: list[Version]

@@ -101,51 +101,73 @@ async def diagnose(settings: ClientSettings) -> AsyncIterator[Finding]:
                 yield finding
         if not sessions:
             return
-        addresses = list(
-            dict.fromkeys(
-                BrokerAddress(each.node_id, each.host, each.port)
-                for session in sessions
-                for each in session.metadata.brokers
-            )
-        )
+        addresses = _advertised_addresses(sessions)
         ids = sorted({each.node_id for each in addresses})
         names = await asyncio.gather(*(resolve(settings, each) for each in addresses))
         for address, name in zip(addresses, names, strict=True):
             if not name.conclusive and (address.host, address.port) not in settings.servers:
                 yield name
-        visits = await asyncio.gather(*map(partial(_visit, settings, ids), addresses, names))
-        reports = {
-            each.identity.broker_id: each.identity.report
-            for each in sessions
-            if each.identity.broker_id is not None
-        }
-        if all(visit.failure for visit in visits) and not reports:
-            # No advertised address works, although one of these brokers responded as the bootstrap
-            # server. Treat the brokers as running, so that the addresses are blamed.
-            reports = dict.fromkeys(ids)
-        for address, visit in zip(addresses, visits, strict=True):
-            yield _advertised(address, visit, is_running=address.node_id in reports)
-            if visit.failure is None:
-                reports.setdefault(address.node_id, visit.identity.report)
-        cluster, metadata, _ = sessions[0]
-        identities = [each.identity for each in sessions] + [each.identity for each in visits]
-        visited = [each for each, visit in zip(addresses, visits, strict=True) if not visit.failure]
-        racks = {each.node_id: each.rack for each in metadata.brokers}
-        others = [
-            *check_clocks(identities),
-            *check_certificates(reports, await _certificates(settings, reports, visited)),
-            *check_differences(reports),
-            *check_oldest_segments(reports),
-            *await check_machine_loss(cluster, metadata, reports),
-            *check_spread(racks, reports, topics_of(metadata)),
-            *await check_internal_topics(cluster, metadata, reports),
-            *await check_dead_letter_topics(cluster, reports),
-        ]
-        health = await check_health(cluster, metadata, reports)
-        if not all(each.good for each in others):  # do not say that all checks passed
-            health = [each for each in health if not (each.good and each.conclusive)]
-        for finding in health + others:
+        outcomes = await asyncio.gather(*map(partial(_visit, settings, ids), addresses, names))
+        visits = dict(zip(addresses, outcomes, strict=True))
+        findings, reports = _check_addresses(sessions, visits)
+        for finding in findings:
             yield finding
+        for finding in await _check_cluster(settings, sessions, visits, reports):
+            yield finding
+
+
+def _advertised_addresses(sessions: list[_Session]) -> list[BrokerAddress]:
+    brokers = (each for session in sessions for each in session.metadata.brokers)
+    addresses = (BrokerAddress(each.node_id, each.host, each.port) for each in brokers)
+    return list(dict.fromkeys(addresses))
+
+
+def _check_addresses(
+    sessions: list[_Session], visits: dict[BrokerAddress, _Visit]
+) -> tuple[list[Finding], Reports]:
+    """Return a finding for each advertised address, and the reports of the running brokers."""
+    reports = {
+        each.identity.broker_id: each.identity.report
+        for each in sessions
+        if each.identity.broker_id is not None
+    }
+    if all(visit.failure for visit in visits.values()) and not reports:
+        # No advertised address works, although one of these brokers responded as the bootstrap
+        # server. Treat the brokers as running, so that the addresses are blamed.
+        reports = dict.fromkeys(sorted(address.node_id for address in visits))
+    findings = []
+    for address, visit in visits.items():
+        findings.append(_advertised(address, visit, is_running=address.node_id in reports))
+        if visit.failure is None:
+            reports.setdefault(address.node_id, visit.identity.report)
+    return findings, reports
+
+
+async def _check_cluster(
+    settings: ClientSettings,
+    sessions: list[_Session],
+    visits: dict[BrokerAddress, _Visit],
+    reports: Reports,
+) -> list[Finding]:
+    """Check the health of the cluster as a whole, and what puts it at risk."""
+    cluster, metadata, _ = sessions[0]
+    identities = [each.identity for each in sessions] + [each.identity for each in visits.values()]
+    visited = [address for address, visit in visits.items() if not visit.failure]
+    racks = {each.node_id: each.rack for each in metadata.brokers}
+    others = [
+        *check_clocks(identities),
+        *check_certificates(reports, await _certificates(settings, reports, visited)),
+        *check_differences(reports),
+        *check_oldest_segments(reports),
+        *await check_machine_loss(cluster, metadata, reports),
+        *check_spread(racks, reports, topics_of(metadata)),
+        *await check_internal_topics(cluster, metadata, reports),
+        *await check_dead_letter_topics(cluster, reports),
+    ]
+    health = await check_health(cluster, metadata, reports)
+    if not all(each.good for each in others):  # do not say that all checks passed
+        health = [each for each in health if not (each.good and each.conclusive)]
+    return health + others
 
 
 async def _certificates(

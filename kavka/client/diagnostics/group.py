@@ -72,73 +72,19 @@ async def diagnose_group(
 
 def explain(found: GroupObservation) -> Iterator[CheckResult]:
     """Yield the result of each check that applies to the group."""
-    now, group = found.now, found.now.group
-    is_share = group.type == SHARE
-    behind = sorted((e for e in now.partitions if e.lag and e.lag > 0), key=lambda e: -(e.lag or 0))
-    total = now.total
+    now = found.now
+    is_share = now.group.type == SHARE
+    behind = _largest_lag_first(now)
     unknown = [_name(e) for e in now.partitions if e.topic is not None and e.end is None]
-    begins = [name for name in found.uncommitted if name not in unknown]
-    if not behind and unknown:
-        yield CheckResult(
-            _BEHIND,
-            None,
-            tr(
-                "No broker reported the log end offset of %(partitions)s",
-                partitions=format_list(unknown),
-            ),
-        )
-    elif not behind and begins and is_share:
-        yield CheckResult(
-            _BEHIND,
-            None,
-            tr("No consumer has fetched from %(partitions)s yet", partitions=format_list(begins)),
-            tr("The first fetch sets the start offset according to share.auto.offset.reset"),
-        )
-    elif not behind and begins:
-        yield CheckResult(
-            _BEHIND,
-            None,
-            tr(
-                "No committed offsets for partitions that contain messages: %(partitions)s",
-                partitions=format_list(begins),
-            ),
-            tr(
-                "This is normal if the group has just started or reads only new messages "
-                "(auto.offset.reset=latest). Otherwise, check the consumer logs"
-            ),
-        )
-    elif not behind:
-        yield CheckResult(_BEHIND, True, tr("No lag"))
+    not_begun = [name for name in found.uncommitted if name not in unknown]
+    uncounted = unknown + not_begun
+    if behind:
+        yield _describe_lag(now, behind, uncounted)
     else:
-        text: str = tr(
-            "%(total)s messages in %(count)s of %(partitions)s partitions; the largest lag is "
-            "in %(partition)s: %(lag)s",
-            total=format_number(total),
-            count=len(behind),
-            partitions=len(now.partitions),
-            partition=_name(behind[0]),
-            lag=format_number(behind[0].lag or 0),
-        )
-        if uncounted := [*unknown, *begins]:
-            omitted = tr(
-                "the lag of %(partitions)s is unknown and not included",
-                partitions=format_list(uncounted),
-            )
-            text = join((text, omitted))
-        yield CheckResult(_BEHIND, False, text)
-    if group.members:
-        yield CheckResult(
-            _READERS, True, tr("Active consumers: %(count)s", count=len(group.members))
-        )
-    else:
-        yield CheckResult(
-            _READERS,
-            False if behind else None if unknown or begins else True,
-            tr("The group has no active consumers"),
-            tr("Start the consumers. If they were running, check their logs to see why they left")
-            if behind
-            else None,
-        )
+        yield _describe_no_lag(unknown, not_begun, is_share=is_share)
+    yield _check_members(
+        len(now.group.members), is_behind=bool(behind), may_be_behind=bool(uncounted)
+    )
     # Rebalances do not pause the consumers of a share group.
     rebalances = [] if is_share else list(_check_rebalances(found))
     offsets, transactions = _check_offsets(found), _check_transactions(found)
@@ -148,13 +94,96 @@ def explain(found: GroupObservation) -> Iterator[CheckResult]:
     yield from damage
     yield from rebalances
     if found.seconds:
-        yield _check_rates(found, total, cause_found=cause_found)
+        yield _check_rates(found, now.total, cause_found=cause_found)
     if behind and len(now.partitions) > 1 and not (cause_found or unknown):
-        yield _check_skew(behind, total, is_share)
-    yield _check_coverage(now, found.never, begins)
+        yield _check_skew(behind, now.total, is_share)
+    yield _check_coverage(now, found.never, not_begun)
     yield offsets
     yield transactions
-    if found.limits and behind:
+    yield from _check_quotas(found, is_behind=bool(behind))
+
+
+def _name(row: PartitionLag) -> str:
+    return f"{row.topic}-{row.partition}"
+
+
+def _largest_lag_first(now: GroupLag) -> list[PartitionLag]:
+    behind = (each for each in now.partitions if each.lag and each.lag > 0)
+    return sorted(behind, key=lambda each: -(each.lag or 0))
+
+
+def _describe_lag(now: GroupLag, behind: list[PartitionLag], uncounted: list[str]) -> CheckResult:
+    text: str = tr(
+        "%(total)s messages in %(count)s of %(partitions)s partitions; the largest lag is "
+        "in %(partition)s: %(lag)s",
+        total=format_number(now.total),
+        count=len(behind),
+        partitions=len(now.partitions),
+        partition=_name(behind[0]),
+        lag=format_number(behind[0].lag or 0),
+    )
+    if uncounted:
+        omitted = tr(
+            "the lag of %(partitions)s is unknown and not included",
+            partitions=format_list(uncounted),
+        )
+        text = join((text, omitted))
+    return CheckResult(_BEHIND, False, text)
+
+
+def _describe_no_lag(unknown: list[str], not_begun: list[str], *, is_share: bool) -> CheckResult:
+    """Describe a group without known lag.
+
+    The ``unknown`` partitions have no end offset, and those ``not_begun`` no committed one.
+    """
+    if unknown:
+        return CheckResult(
+            _BEHIND,
+            None,
+            tr(
+                "No broker reported the log end offset of %(partitions)s",
+                partitions=format_list(unknown),
+            ),
+        )
+    if not_begun and is_share:
+        return CheckResult(
+            _BEHIND,
+            None,
+            tr(
+                "No consumer has fetched from %(partitions)s yet", partitions=format_list(not_begun)
+            ),
+            tr("The first fetch sets the start offset according to share.auto.offset.reset"),
+        )
+    if not_begun:
+        return CheckResult(
+            _BEHIND,
+            None,
+            tr(
+                "No committed offsets for partitions that contain messages: %(partitions)s",
+                partitions=format_list(not_begun),
+            ),
+            tr(
+                "This is normal if the group has just started or reads only new messages "
+                "(auto.offset.reset=latest). Otherwise, check the consumer logs"
+            ),
+        )
+    return CheckResult(_BEHIND, True, tr("No lag"))
+
+
+def _check_members(count: int, *, is_behind: bool, may_be_behind: bool) -> CheckResult:
+    if count:
+        return CheckResult(_READERS, True, tr("Active consumers: %(count)s", count=count))
+    text = tr("The group has no active consumers")
+    if is_behind:
+        advice = tr(
+            "Start the consumers. If they were running, check their logs to see why they left"
+        )
+        return CheckResult(_READERS, False, text, advice)
+    return CheckResult(_READERS, None if may_be_behind else True, text)
+
+
+def _check_quotas(found: GroupObservation, *, is_behind: bool) -> Iterator[CheckResult]:
+    if found.limits and is_behind:
         summary = format_list(
             f"{name}: {format_number(rate)} B/s" for name, rate in found.limits.items()
         )
@@ -166,10 +195,6 @@ def explain(found: GroupObservation) -> Iterator[CheckResult]:
         )
     elif found.limits is not None:
         yield CheckResult(_QUOTA, True, tr("No quota applies to the group's client IDs"))
-
-
-def _name(row: PartitionLag) -> str:
-    return f"{row.topic}-{row.partition}"
 
 
 def _check_rebalances(found: GroupObservation) -> Iterator[CheckResult]:
@@ -249,46 +274,11 @@ def _check_rates(found: GroupObservation, total: int, *, cause_found: bool) -> C
     ``cause_found`` means that another check has already explained the lag. In that case, the result
     does not speculate about why the consumers have stalled.
     """
-    previous = {topic_partition_of(each): each for each in found.before.partitions}
-    group = found.now.group
-    read = written = 0
-    for each in found.now.partitions:
-        earlier = previous.get(topic_partition_of(each))
-        if earlier is None:
-            continue
-        if group.type != SHARE:
-            read += (each.offset or 0) - (earlier.offset or each.offset or 0)
-        elif None not in (each.lag, each.end, earlier.lag, earlier.end):
-            read += _completed(each) - _completed(earlier)
-        written += (each.end or 0) - (earlier.end or each.end or 0)
+    read, written = _progress(found)
     reads, writes = read / found.seconds, written / found.seconds
-    if read <= 0 and group.type == SHARE:
-        return CheckResult(
-            _SPEED,
-            False if total else None,
-            tr(
-                "No messages were acknowledged in %(seconds)s seconds",
-                seconds=f"{found.seconds:.0f}",
-            ),
-            None if cause_found else _STUCK_SHARE_CONSUMER,
-        )
     if read <= 0:
-        return CheckResult(
-            _SPEED,
-            False if total else None,
-            tr(
-                "No offsets were committed in %(seconds)s seconds, while %(produced)s messages/s "
-                "were produced",
-                seconds=f"{found.seconds:.0f}",
-                produced=format_number(writes),
-            ),
-            None
-            if cause_found
-            else tr(
-                "The consumers may be blocked on another system or failing repeatedly on the same "
-                "message. Check their logs"
-            ),
-        )
+        text, advice = _describe_stall(found, writes)
+        return CheckResult(_SPEED, False if total else None, text, None if cause_found else advice)
     if reads > writes and (found.uncommitted or found.now.is_partial):
         return CheckResult(
             _SPEED,
@@ -313,24 +303,6 @@ def _check_rates(found: GroupObservation, total: int, *, cause_found: bool) -> C
                 seconds=format_number(left),
             ),
         )
-    busy = sum(bool(each.assigned_partitions()) for each in group.members)
-    assigned = sum(
-        each.member is not None and each.topic is not None for each in found.now.partitions
-    )
-    advice = (
-        tr(
-            "Add consumers: up to %(partitions)s can work in parallel, and the group currently "
-            "uses %(consumers)s",
-            partitions=assigned,
-            consumers=busy,
-        )
-        if busy < assigned
-        else tr(
-            "Every partition already has its own consumer. Speed up the consumers or add partitions"
-        )
-    )
-    if group.type == SHARE:
-        advice = tr("Add consumers: a share group can have more consumers than partitions")
     return CheckResult(
         _SPEED,
         False,
@@ -339,7 +311,60 @@ def _check_rates(found: GroupObservation, total: int, *, cause_found: bool) -> C
             consumed=format_number(reads),
             produced=format_number(writes),
         ),
-        advice,
+        _scaling_advice(found.now),
+    )
+
+
+def _progress(found: GroupObservation) -> tuple[int, int]:
+    """Return how many messages were consumed and produced between the two samples."""
+    previous = {topic_partition_of(each): each for each in found.before.partitions}
+    group = found.now.group
+    read = written = 0
+    for each in found.now.partitions:
+        earlier = previous.get(topic_partition_of(each))
+        if earlier is None:
+            continue
+        if group.type != SHARE:
+            read += (each.offset or 0) - (earlier.offset or each.offset or 0)
+        elif None not in (each.lag, each.end, earlier.lag, earlier.end):
+            read += _completed(each) - _completed(earlier)
+        written += (each.end or 0) - (earlier.end or each.end or 0)
+    return read, written
+
+
+def _describe_stall(found: GroupObservation, produce_rate: float) -> tuple[str, str]:
+    """Return the finding and the advice for a group that has made no progress."""
+    seconds = f"{found.seconds:.0f}"
+    if found.now.group.type == SHARE:
+        text = tr("No messages were acknowledged in %(seconds)s seconds", seconds=seconds)
+        return text, _STUCK_SHARE_CONSUMER
+    text = tr(
+        "No offsets were committed in %(seconds)s seconds, while %(produced)s messages/s "
+        "were produced",
+        seconds=seconds,
+        produced=format_number(produce_rate),
+    )
+    advice = tr(
+        "The consumers may be blocked on another system or failing repeatedly on the same "
+        "message. Check their logs"
+    )
+    return text, advice
+
+
+def _scaling_advice(now: GroupLag) -> str:
+    if now.group.type == SHARE:
+        return tr("Add consumers: a share group can have more consumers than partitions")
+    busy = sum(bool(each.assigned_partitions()) for each in now.group.members)
+    assigned = sum(each.member is not None and each.topic is not None for each in now.partitions)
+    if busy < assigned:
+        return tr(
+            "Add consumers: up to %(partitions)s can work in parallel, and the group currently "
+            "uses %(consumers)s",
+            partitions=assigned,
+            consumers=busy,
+        )
+    return tr(
+        "Every partition already has its own consumer. Speed up the consumers or add partitions"
     )
 
 

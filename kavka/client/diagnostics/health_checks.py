@@ -387,6 +387,29 @@ class _Partitions(NamedTuple):
     under_replicated: list[str]
     blocked: list[str]
 
+    def add_offline(self, name: str, partition: Partition, responding: Collection[int]) -> None:
+        """Add a partition that has no working leader."""
+        for names in (self.offline, self.under_min_isr, self.under_replicated, self.blocked):
+            names.append(name)
+        if partition.leader is not None or partition.isr:
+            return
+        all_respond = all(node in responding for node in partition.replicas)
+        if all_respond and not partition.offline:
+            self.without_complete_replica.append(name)
+        else:
+            self.awaiting_replicas.append(name)
+
+    def add_short(self, name: str, in_sync: int, min_isr: int | None, *, is_full: bool) -> None:
+        """Add a partition whose leader works, but has only ``in_sync`` of its replicas."""
+        has_too_few = min_isr is not None and in_sync < min_isr
+        self.under_replicated.append(name)
+        if min_isr is None:
+            self.min_isr_unknown.append(name)
+        if has_too_few:
+            self.under_min_isr.append(name)
+        if has_too_few or is_full:
+            self.blocked.append(name)
+
 
 def _classify(facts: Facts, full: Collection[int]) -> _Partitions:
     """Group the unhealthy partitions by their kind of problem.
@@ -413,21 +436,13 @@ def _classify(facts: Facts, full: Collection[int]) -> _Partitions:
             if not (is_short or is_full):
                 continue
             name = f"{topic.name}-{each.index}"
-            min_isr = reported.get((each.leader, topic.name, each.index)) or configured
-            too_few = is_offline or (is_short and min_isr is not None and in_sync < min_isr)
-            no_isr = each.leader is None and not each.isr
-            all_present = not each.offline and all(node in responding for node in each.replicas)
-            for names, applies in (
-                (found.without_complete_replica, no_isr and all_present),
-                (found.awaiting_replicas, no_isr and not all_present),
-                (found.offline, is_offline),
-                (found.under_min_isr, too_few),
-                (found.min_isr_unknown, is_short and not too_few and min_isr is None),
-                (found.under_replicated, is_short),
-                (found.blocked, too_few or is_full),
-            ):
-                if applies:
-                    names.append(name)
+            if is_offline:
+                found.add_offline(name, each, responding)
+            elif is_short:
+                min_isr = reported.get((each.leader, topic.name, each.index)) or configured
+                found.add_short(name, in_sync, min_isr, is_full=is_full)
+            else:
+                found.blocked.append(name)
     return found
 
 

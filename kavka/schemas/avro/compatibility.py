@@ -16,6 +16,9 @@ _PROMOTIONS: Final = {
     "bytes": ("string",),
 }
 
+_Pending = deque[tuple[Type, Type, str]]
+"""The types that are left to compare: the reader's, the writer's, and their path."""
+
 
 def compare(reader: Type, writer: Type, budget: Budget) -> Iterator[str]:
     """Yield the reasons why the type ``reader`` cannot read data written with the type ``writer``.
@@ -32,28 +35,43 @@ def compare(reader: Type, writer: Type, budget: Budget) -> Iterator[str]:
         seen.add((reader, writer))
         budget.spend(1 + len(reader.fields) + len(writer.children) + len(reader.children) // 4)
         budget.spend(sum(len(each.aliases) for each in (reader, *reader.children)) // 50)
-        place = f"{path}: " if path else ""
-        if writer.kind == "union":
-            pending += ((reader, branch, path) for branch in writer.children)
-        elif reader.kind == "union" and (branch := _choose_branch(reader, writer)):
-            pending.append((branch, writer, path))
-        elif not _matches(reader, writer):
-            yield f"{place}the reader expects {reader}, but the writer can write {writer}"
-        elif reader.kind in ("array", "map"):
-            pending.append((reader.children[0], writer.children[0], f"{path}[]"))
-        elif reader.size != writer.size:
-            yield f"{place}the reader's size is {reader.size}, but the writer's is {writer.size}"
-        elif reader.kind == "enum" and reader.default_symbol is None:
-            budget.spend((len(reader.symbols) + len(writer.symbols)) // 10)
-            if missing := sorted(set(writer.symbols) - set(reader.symbols)):
-                yield f"{place}the reader's enum lacks the symbols {show(missing)} and a default"
-        for field in reader.fields.values() if _matches(reader, writer) else ():
-            budget.spend(len(field.aliases))
-            field_path = shorten(f"{path}.{field.name}".removeprefix("."))
-            names = [name for name in (field.name, *field.aliases) if name in writer.fields]
-            pending += ((field.type, writer.fields[name].type, field_path) for name in names)
-            if not names and field.default is NO_DEFAULT:
-                yield f"{field_path}: the writer lacks this field, and the reader has no default"
+        yield from _compare_types(reader, writer, path, pending, budget)
+        if reader.fields and _matches(reader, writer):
+            yield from _compare_fields(reader, writer, path, pending, budget)
+
+
+def _compare_types(
+    reader: Type, writer: Type, path: str, pending: _Pending, budget: Budget
+) -> Iterator[str]:
+    """Compare two types themselves, and add their branches or items to ``pending``."""
+    place = f"{path}: " if path else ""
+    if writer.kind == "union":
+        pending += ((reader, branch, path) for branch in writer.children)
+    elif reader.kind == "union" and (branch := _choose_branch(reader, writer)):
+        pending.append((branch, writer, path))
+    elif not _matches(reader, writer):
+        yield f"{place}the reader expects {reader}, but the writer can write {writer}"
+    elif reader.kind in ("array", "map"):
+        pending.append((reader.children[0], writer.children[0], f"{path}[]"))
+    elif reader.size != writer.size:
+        yield f"{place}the reader's size is {reader.size}, but the writer's is {writer.size}"
+    elif reader.kind == "enum" and reader.default_symbol is None:
+        budget.spend((len(reader.symbols) + len(writer.symbols)) // 10)
+        if missing := sorted(set(writer.symbols) - set(reader.symbols)):
+            yield f"{place}the reader's enum lacks the symbols {show(missing)} and a default"
+
+
+def _compare_fields(
+    reader: Type, writer: Type, path: str, pending: _Pending, budget: Budget
+) -> Iterator[str]:
+    """Match the fields of two records, and add their types to ``pending``."""
+    for field in reader.fields.values():
+        budget.spend(len(field.aliases))
+        field_path = shorten(f"{path}.{field.name}".removeprefix("."))
+        names = [name for name in (field.name, *field.aliases) if name in writer.fields]
+        pending += ((field.type, writer.fields[name].type, field_path) for name in names)
+        if not names and field.default is NO_DEFAULT:
+            yield f"{field_path}: the writer lacks this field, and the reader has no default"
 
 
 def _matches(reader: Type, writer: Type) -> bool:

@@ -241,6 +241,18 @@ class Comparison:
         yield from self._enum(reader, writer, place)
         if "$ref" in reader and reader["$ref"] != writer.get("$ref"):
             yield f"{place}: the reader's $ref {show(reader['$ref'])} has no target"
+        yield from self._conditions(reader, writer, place)
+        if "integer" in types:
+            yield from _numbers(reader, writer, place)
+        if "string" in types:
+            yield from _strings(reader, writer, place)
+        if "array" in types:
+            yield from self._arrays(reader, writer, place)
+        if "object" in types:
+            yield from self._properties(reader, writer, place)
+            yield from self._objects(reader, writer, place)
+
+    def _conditions(self, reader: Keywords, writer: Keywords, place: str) -> Iterator[str]:
         if "not" in reader and self.compare(writer.get("not", False), reader["not"], place):
             yield f"{place}: the reader's 'not' excludes more than the writer's"
         if "if" in reader:
@@ -248,17 +260,6 @@ class Comparison:
             for keyword in ("then", "else"):
                 written = writer.get(keyword, True) if is_same else writer
                 yield from self.compare(reader.get(keyword, True), written, pointer(place, keyword))
-        if "integer" in types:
-            yield from _numbers(reader, writer, place)
-        if "string" in types:
-            yield from _counts(reader, writer, "Length", place)
-            if "pattern" in reader and reader["pattern"] != writer.get("pattern"):
-                yield _stricter(reader, writer, "pattern", place)
-        if "array" in types:
-            yield from self._arrays(reader, writer, place)
-        if "object" in types:
-            yield from self._properties(reader, writer, place)
-            yield from self._objects(reader, writer, place)
 
     def _equivalent(self, first: Any, second: Any, place: str) -> bool:
         return not self.compare(first, second, place) and not self.compare(second, first, place)
@@ -443,6 +444,12 @@ def _counts(
         yield _stricter(reader, writer, f"min{what}", place)
     if reader.get(f"max{what}", math.inf) < writer.get(f"max{what}", math.inf):
         yield _stricter(reader, writer, f"max{what}", place)
+
+
+def _strings(reader: Keywords, writer: Keywords, place: str) -> Iterator[str]:
+    yield from _counts(reader, writer, "Length", place)
+    if "pattern" in reader and reader["pattern"] != writer.get("pattern"):
+        yield _stricter(reader, writer, "pattern", place)
 
 
 def _numbers(reader: Keywords, writer: Keywords, place: str) -> Iterator[str]:

@@ -70,6 +70,10 @@ _REFERENCE_KEYWORDS: Final = ("$recursiveRef", "$dynamicRef", "$ref")
 _MALFORMED: Final = (AttributeError, TypeError, ValueError, LookupError, ArithmeticError)
 
 
+_Subschema = tuple[Any, Any, Steps]
+"""A subschema, the resolver for its references, and its path."""
+
+
 class JsonSchema(Schema):
     """A JSON schema.
 
@@ -168,8 +172,8 @@ class JsonSchema(Schema):
     def _resolve_references(self, strict: bool) -> None:
         """Find the target of every ``$ref``. If ``strict``, check the subschemas in use."""
         root = META_SCHEMAS.combine(self._registry).resolver(self._resource.id() or "")
-        used: list[tuple[Any, Any, Steps]] = [(self._document, root, ("#",))]
-        unused: list[tuple[Any, Any, Steps]] = []
+        used: list[_Subschema] = [(self._document, root, ("#",))]
+        unused: list[_Subschema] = []
         seen: set[int] = set()
         while used or unused:
             pending = used or unused
@@ -181,20 +185,29 @@ class JsonSchema(Schema):
             is_only_reference = isinstance(node.get("$ref"), str) and self._draft.ignores_siblings
             if is_checked and not is_only_reference:
                 self._check(node, path)
-            for keyword in self._mistakes.get(id(node), ()) if pending is used else ():
-                node.pop(keyword, None)
-            if id(node) not in self._targets:  # otherwise, a referenced schema has resolved it
-                for keyword in filter(node.__contains__, _REFERENCE_KEYWORDS):
-                    if target := _look_up(node[keyword], resolver, root):
-                        self._targets[id(node)] = target.contents
-                        pending.append((target.contents, target.resolver, (node[keyword],)))
-                    elif is_checked and self._draft.checks(node, keyword):
-                        reason = f"{show(node[keyword])} is not in the schema or in its references"
-                        raise InvalidSchema(reason, _place((*path, keyword)))
+            if pending is used:
+                for keyword in self._mistakes.get(id(node), ()):
+                    node.pop(keyword, None)
+            pending += self._link((node, resolver, path), root, is_checked=is_checked)
             for steps, child in subschemas(node):
                 is_unused = is_only_reference or not self._draft.checks(node, str(steps[0]))
                 entry = child, self._resolver_in(child, resolver), path + steps
                 (unused if is_unused else pending).append(entry)
+
+    def _link(self, subschema: _Subschema, root: Any, *, is_checked: bool) -> list[_Subschema]:
+        """Record and return the targets of a subschema's own references."""
+        node, resolver, path = subschema
+        if id(node) in self._targets:  # a referenced schema has resolved it
+            return []
+        targets: list[_Subschema] = []
+        for keyword in filter(node.__contains__, _REFERENCE_KEYWORDS):
+            if target := _look_up(node[keyword], resolver, root):
+                self._targets[id(node)] = target.contents
+                targets.append((target.contents, target.resolver, (node[keyword],)))
+            elif is_checked and self._draft.checks(node, keyword):
+                reason = f"{show(node[keyword])} is not in the schema or in its references"
+                raise InvalidSchema(reason, _place((*path, keyword)))
+        return targets
 
     def _resolver_in(self, node: Keywords, outer: Any) -> Any:
         if "$id" in node or "id" in node:

@@ -53,6 +53,14 @@ class _Side:
             "enum" if field.type == Field.TYPE_ENUM else "group"
         )
 
+    def encoding(self, field: Field) -> str:
+        """Return a name that is the same for all kinds that can read each other."""
+        kind = self.kind(field)
+        return _ENCODINGS.get(kind, kind)
+
+    def is_number(self, field: Field) -> bool:
+        return self.encoding(field) not in ("bytes", "message", "group", "map")
+
     def describe(self, field: Field) -> str:
         kind = self.kind(field)
         return kind if kind == "map" else f"{kind} {type_name_of(field)}".rstrip()
@@ -74,6 +82,7 @@ def compare(reader: CompiledFile, writer: CompiledFile, budget: Budget) -> Itera
         yield f"the reader's package is {show(package)}, but the writer's is {show(other)}"
         return
     read, written = _Side(reader, budget), _Side(writer, budget)
+    comparison = _Comparison(read, written, budget)
     pending = deque(
         (name, name)
         for name, _, message in walk_messages(writer.descriptor, package)
@@ -85,46 +94,72 @@ def compare(reader: CompiledFile, writer: CompiledFile, budget: Budget) -> Itera
         if name not in read.messages or written_name not in written.messages:
             yield f"{name}: the writer has this message, but the reader does not"
             continue
+        pairs: list[tuple[str, str]] = []
+        yield from comparison.messages(name, written_name, pairs)
+        pending += (pair for pair in dict.fromkeys(pairs) if pair not in seen)
+        seen.update(pairs)
+
+
+class _Comparison:
+    """The rules for the messages and fields of two schemas."""
+
+    def __init__(self, read: _Side, written: _Side, budget: Budget) -> None:
+        self._read = read
+        self._written = written
+        self._budget = budget
+
+    def messages(self, name: str, written_name: str, inner: list[tuple[str, str]]) -> Iterator[str]:
+        """Compare two messages, and add the pairs of messages within them to ``inner``."""
+        read, written = self._read, self._written
         message, written_message = read.messages[name], written.messages[written_name]
-        budget.spend(1 + len(message.field) + len(written_message.field))
-        sources = _by_number(written_message)
+        self._budget.spend(1 + len(message.field) + len(written_message.field))
         yield from _required_fields(name, message, written_message)
         yield from _oneofs(name, message, written_message)
-        pairs = [
+        inner += (
             (f"{name}.{each.name}", f"{written_name}.{each.name}")
             for each in written_message.nested_type
             if not each.options.map_entry
-        ]
+        )
+        sources = _by_number(written_message)
         for field in _by_number(message).values():
             if (source := sources.get(field.number)) is None:
                 continue
-            place, kind, written_kind = _place(name, field), read.kind(field), written.kind(source)
-            encoding = _ENCODINGS.get(kind, kind)
-            if encoding != _ENCODINGS.get(written_kind, written_kind) or (
-                kind in ("message", "group")
-                and read.local_name(field) != written.local_name(source)
-            ):
+            if not self._can_read_type(field, source):
                 yield (
-                    f"{place}: the reader expects {read.describe(field)}, "
+                    f"{_place(name, field)}: the reader expects {read.describe(field)}, "
                     f"but the writer writes {written.describe(source)}"
                 )
                 continue
             if type_name_of(field) in read.messages and type_name_of(source) in written.messages:
-                pairs.append((type_name_of(field), type_name_of(source)))
-            # A repeated numeric field may use the packed encoding, which a reader that expects a
-            # single number cannot parse.
-            is_number = encoding not in ("bytes", "message", "group", "map")
-            labelled = read.has_label(name, field) and written.has_label(written_name, source)
-            if field.label != source.label and (
-                field.label == Field.LABEL_REQUIRED
-                or (is_number and (labelled or source.label == Field.LABEL_REPEATED))
-            ):
+                inner.append((type_name_of(field), type_name_of(source)))
+            if not self._can_read_label(name, field, written_name, source):
                 yield (
-                    f"{place}: the reader's field is {LABEL_NAMES[field.label]}, "
+                    f"{_place(name, field)}: the reader's field is {LABEL_NAMES[field.label]}, "
                     f"but the writer's is {LABEL_NAMES[source.label]}"
                 )
-        pending += (pair for pair in dict.fromkeys(pairs) if pair not in seen)
-        seen.update(pairs)
+
+    def _can_read_type(self, field: Field, source: Field) -> bool:
+        encoding = self._read.encoding(field)
+        if encoding != self._written.encoding(source):
+            return False
+        if encoding in ("message", "group"):
+            return self._read.local_name(field) == self._written.local_name(source)
+        return True
+
+    def _can_read_label(self, name: str, field: Field, written_name: str, source: Field) -> bool:
+        if field.label == source.label:
+            return True
+        if field.label == Field.LABEL_REQUIRED:
+            return False
+        if not self._read.is_number(field):
+            return True
+        # A repeated numeric field may use the packed encoding, which a reader that expects a
+        # single number cannot parse.
+        if source.label == Field.LABEL_REPEATED:
+            return False
+        reader_has_label = self._read.has_label(name, field)
+        writer_has_label = self._written.has_label(written_name, source)
+        return not (reader_has_label and writer_has_label)
 
 
 def _by_number(message: Message) -> dict[int, Field]:

@@ -124,15 +124,36 @@ class _Printer:
                 definable.setdefault(f".{qualify(scope, each.name)}", deque()).append((index, each))
         fields = [] if isinstance(parent, File) else self._fields(parent, scope, definable)
         extensions = self._extensions([_claim(each, definable) for each in parent.extension], scope)
-        implicit = {index for each in (*fields, *extensions) for index in each.declares}
+        if self._regroup:
+            lines = self._messages_last([*fields, *extensions], messages, scope)
+        else:
+            merged = heapq.merge(
+                _with_order(fields), _with_order(extensions), key=lambda each: each[0]
+            )
+            lines = self._messages_in_place([each for _, each in merged], messages, scope)
+        for enum in parent.enum_type:
+            lines += ["", *self._enum(enum, scope)]
+        return _paragraphs(*(list(run) for filled, run in groupby(lines, bool) if filled))
+
+    def _messages_last(
+        self, statements: list[_Statement], messages: Sequence[Message], scope: str
+    ) -> list[str]:
+        """Print the statements, and then the messages that they do not define."""
+        implicit = {index for each in statements for index in each.declares}
+        lines = [line for each in statements for line in each.lines]
+        for index, message in enumerate(messages):
+            if index not in implicit:
+                lines += ["", *self._message(message, scope)]
+        return lines
+
+    def _messages_in_place(
+        self, statements: list[_Statement], messages: Sequence[Message], scope: str
+    ) -> list[str]:
+        """Print the messages between the statements, so that each keeps its index."""
+        implicit = {index for each in statements for index in each.declares}
         lines: list[str] = []
         position = 0
-        if self._regroup:
-            lines += (line for each in (*fields, *extensions) for line in each.lines)
-            messages = [each for index, each in enumerate(messages) if index not in implicit]
-            fields = extensions = []
-        merged = heapq.merge(_with_order(fields), _with_order(extensions), key=lambda each: each[0])
-        for _, statement in merged:
+        for statement in statements:
             for _ in statement.declares:
                 while position < len(messages) and position not in implicit:
                     lines += ["", *self._message(messages[position], scope), ""]
@@ -141,9 +162,7 @@ class _Printer:
             lines += statement.lines
         for message in messages[position:]:
             lines += ["", *self._message(message, scope)]
-        for enum in parent.enum_type:
-            lines += ["", *self._enum(enum, scope)]
-        return _paragraphs(*(list(run) for filled, run in groupby(lines, bool) if filled))
+        return lines
 
     def _keeps_entries(self, messages: Sequence[Message]) -> bool:
         """Return whether the map entries among ``messages`` must stay spelled out.

@@ -26,7 +26,7 @@ from kavka.security.tls.context import (
     server_context,
     verifies,
 )
-from kavka.security.tls.entries import KeyStoreError
+from kavka.security.tls.entries import KeyEntry, KeyStoreError
 from kavka.security.tls.generate import PUBLIC_TRUST_PASSWORD
 from kavka.security.tls.renewal import NOT_FOR_CLIENTS, is_accepted
 from kavka.security.tls.seal import Seal
@@ -110,28 +110,9 @@ class Staging:
         ``mutual`` that they do so in both directions.
         Raises ConfigError with the name of the upload form's invalid field.
         """
-        with _blame("key_store"):
-            keys = read_store(
-                upload.key_store, upload.key_store_password or None, upload.key_password or None
-            )
-        entries = [each for each in keys.keys if each.chain]
-        if not entries:
-            raise ConfigError(
-                "key_store",
-                "The key store has no private key with a certificate. Is it a trust store?",
-            )
-        _check_password("key_store", upload.key_store_password)
-        _check_password("key_password", upload.key_password)
+        entries = _read_keys(upload)
         text = b"".join(map(pem.encode_entry, entries))
-        trust = b""
-        if upload.trust_store:
-            with _blame("trust_store"):
-                trusted = read_trusted(upload.trust_store, upload.trust_store_password or None)
-            if upload.trust_store_password != PUBLIC_TRUST_PASSWORD:
-                _check_password("trust_store", upload.trust_store_password)
-            if not trusted:
-                raise ConfigError("trust_store", "The trust store has no trusted certificate")
-            trust = b"".join(pem.encode("CERTIFICATE", each) for each in trusted)
+        trust = _read_trust(upload)
         if validate_only:
             # OpenSSL needs files. They must not be those of a real upload of the same stores.
             name = secrets.token_hex(_NAME_CHARACTERS // 2)
@@ -145,17 +126,7 @@ class Staging:
         )
         keep = False
         try:
-            loaded = _check_with_openssl(staged)
-            for entry in entries:
-                _check_validity(entry.chain[0])
-            if for_brokers and trust and not verifies(loaded, loaded.trusted):
-                raise ConfigError(
-                    "trust_store",
-                    "The brokers would reject each other's certificate. Check that the trust store "
-                    "has its CA, and that its chain is complete and valid",
-                )
-            if mutual and is_accepted(loaded) and not is_accepted(loaded, as_client=True):
-                raise ConfigError("key_store", f"Replication would stop: {NOT_FOR_CLIENTS}")
+            _check_usable(staged, entries, for_brokers=for_brokers, mutual=mutual)
             keep = not validate_only
         finally:
             if not keep:
@@ -180,6 +151,53 @@ class Staging:
         files.sort(key=lambda each: each.stat().st_mtime, reverse=True)
         for path in files[_UNUSED_MAX:]:
             path.unlink(missing_ok=True)
+
+
+def _read_keys(upload: Upload) -> list[KeyEntry]:
+    """Return the uploaded keys that have a certificate. Raises ConfigError."""
+    with _blame("key_store"):
+        keys = read_store(
+            upload.key_store, upload.key_store_password or None, upload.key_password or None
+        )
+    entries = [each for each in keys.keys if each.chain]
+    if not entries:
+        raise ConfigError(
+            "key_store",
+            "The key store has no private key with a certificate. Is it a trust store?",
+        )
+    _check_password("key_store", upload.key_store_password)
+    _check_password("key_password", upload.key_password)
+    return entries
+
+
+def _read_trust(upload: Upload) -> bytes:
+    """Return the uploaded trust store, if any, in PEM format. Raises ConfigError."""
+    if not upload.trust_store:
+        return b""
+    with _blame("trust_store"):
+        trusted = read_trusted(upload.trust_store, upload.trust_store_password or None)
+    if upload.trust_store_password != PUBLIC_TRUST_PASSWORD:
+        _check_password("trust_store", upload.trust_store_password)
+    if not trusted:
+        raise ConfigError("trust_store", "The trust store has no trusted certificate")
+    return b"".join(pem.encode("CERTIFICATE", each) for each in trusted)
+
+
+def _check_usable(
+    staged: Staged, entries: list[KeyEntry], *, for_brokers: bool, mutual: bool
+) -> None:
+    """Raise ConfigError if clients or other brokers could not connect with the saved stores."""
+    loaded = _check_with_openssl(staged)
+    for entry in entries:
+        _check_validity(entry.chain[0])
+    if for_brokers and staged.trust_store and not verifies(loaded, loaded.trusted):
+        raise ConfigError(
+            "trust_store",
+            "The brokers would reject each other's certificate. Check that the trust store "
+            "has its CA, and that its chain is complete and valid",
+        )
+    if mutual and is_accepted(loaded) and not is_accepted(loaded, as_client=True):
+        raise ConfigError("key_store", f"Replication would stop: {NOT_FOR_CLIENTS}")
 
 
 @contextmanager
