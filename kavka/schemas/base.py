@@ -9,6 +9,7 @@ from typing import Any, ClassVar, Final, Literal, Self, get_args
 
 from kavka.schemas import limits
 from kavka.schemas.errors import InvalidRecord, shorten
+from kavka.schemas.incompatibility import Incompatibility
 from kavka.schemas.limits import Budget, LimitExceeded
 
 SchemaType = Literal["AVRO", "JSON", "PROTOBUF"]
@@ -98,21 +99,33 @@ class Schema(ABC):
         return schema
 
     def reasons_cannot_read(self, writer: "Schema") -> list[str]:
+        """Return the texts of :meth:`incompatibilities`."""
+        return [each.text for each in self.incompatibilities(writer)]
+
+    def incompatibilities(self, writer: "Schema") -> list[Incompatibility]:
         """Return the reasons why this schema cannot read all data written with schema ``writer``.
 
         The list is empty if this schema can read all such data.
         """
         if not isinstance(writer, type(self)):
-            return [f"the reader's schema type is {self.type}, but the writer's is {writer.type}"]
-        reasons: dict[str, None] = {}
+            return [
+                Incompatibility(
+                    f"the reader's schema type is {self.type}, but the writer's is {writer.type}"
+                )
+            ]
+        reasons: dict[str, Incompatibility] = {}
         try:
             for reason in self._compare(writer, Budget(limits.MAX_COMPARISON_STEPS)):
-                reasons[shorten(reason, 600)] = None
+                text = shorten(reason.text, 600)
+                reasons.setdefault(text, reason._replace(text=text))
                 if len(reasons) == limits.MAX_REASONS:
                     break
         except (LimitExceeded, RecursionError) as error:
-            return [*reasons, f"the schemas are too complex to compare: {describe_limit(error)}"]
-        return list(reasons)
+            return [
+                *reasons.values(),
+                Incompatibility(f"the schemas are too complex to compare: {describe_limit(error)}"),
+            ]
+        return list(reasons.values())
 
     def decode(
         self,
@@ -174,7 +187,7 @@ class Schema(ABC):
             raise _too_complex(error) from None
 
     @abstractmethod
-    def _compare(self, writer: Self, budget: Budget) -> Iterable[str]: ...
+    def _compare(self, writer: Self, budget: Budget) -> Iterable[Incompatibility]: ...
 
     @abstractmethod
     def _decode(

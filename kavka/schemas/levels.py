@@ -37,10 +37,10 @@ def check_compatibility(level: Level, new: Schema, versions: Mapping[int, Schema
         reasons: list[str] = []
         if direction != "FORWARD":
             prefix = f"The new schema (reader) cannot read data of version {number} (writer)"
-            reasons += (f"{prefix}: {reason}" for reason in new.reasons_cannot_read(old))
+            reasons += (f"{prefix}: {reason}" for reason in new.incompatibilities(old))
         if direction != "BACKWARD":
             prefix = f"Version {number} (reader) cannot read data of the new schema (writer)"
-            reasons += (f"{prefix}: {reason}" for reason in old.reasons_cannot_read(new))
+            reasons += (f"{prefix}: {reason}" for reason in old.incompatibilities(new))
         if reasons:
             return reasons
     return []

@@ -11,6 +11,7 @@ from kavka.schemas.avro.model import Type
 from kavka.schemas.avro.parser import Parser
 from kavka.schemas.avro.printer import print_schema
 from kavka.schemas.base import Schema, Vocabulary, all_references
+from kavka.schemas.incompatibility import Incompatibility
 from kavka.schemas.limits import Budget
 
 _STRING_OR_COMMENT: Final = re.compile(
@@ -41,7 +42,7 @@ class AvroSchema(Schema):
     def _vocabulary(self) -> Vocabulary:
         return decoder.vocabulary(self._root)
 
-    def _compare(self, writer: Self, budget: Budget) -> Iterable[str]:
+    def _compare(self, writer: Self, budget: Budget) -> Iterable[Incompatibility]:
         return compatibility.compare(self._root, writer._root, budget)
 
     def _decode(self, payload: bytes, indexes: Sequence[int], native: bool, budget: Budget) -> Any:

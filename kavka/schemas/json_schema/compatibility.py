@@ -16,6 +16,8 @@ from typing import Any, Final
 
 from kavka.runtime.exact_json import Number
 from kavka.schemas.errors import shorten, show
+from kavka.schemas.incompatibility import Incompatibility
+from kavka.schemas.json_schema import error_types
 from kavka.schemas.json_schema.equivalence import Equivalence
 from kavka.schemas.json_schema.keywords import TYPES, Keywords
 from kavka.schemas.json_schema.patterns import Patterns
@@ -68,10 +70,10 @@ class Comparison:
         self._names: dict[int, str] = {}
         self._branches: dict[int, dict[str, list[int]]] = {}  # the indexes for each _likeness
         self._last_choice: dict[int, int] = {}
-        self._failed: dict[tuple[int, int], list[str]] = {}
+        self._failed: dict[tuple[int, int], list[Incompatibility]] = {}
         self._assumed: dict[tuple[int, int], None] = {}
 
-    def compare(self, reader: Any, writer: Any, place: str = "#") -> list[str]:
+    def compare(self, reader: Any, writer: Any, place: str = "#") -> list[Incompatibility]:
         """Return the reasons why ``reader`` may reject a value that ``writer`` accepts."""
         self._budget.spend()
         reader, writer = self._resolve(reader), self._resolve(writer)
@@ -127,13 +129,15 @@ class Comparison:
             self._names.setdefault(id(resolved), str(alias.get("$ref")))
         return resolved
 
-    def _reasons(self, reader: Keywords, writer: Keywords, place: str) -> Iterator[str]:
+    def _reasons(self, reader: Keywords, writer: Keywords, place: str) -> Iterator[Incompatibility]:
         choices = _choices(reader)
         self._budget.spend(
             3 + _size(writer) + (0 if choices and len(reader) == 1 else _size(reader))
         )
         if reader is _NOTHING:
-            yield f"{place}: the reader allows no value here, but the writer does"
+            yield Incompatibility(
+                f"{place}: the reader allows no value here, but the writer does", "TYPE_CHANGED"
+            )
         elif parts := self._parts(reader):
             for part in parts:
                 yield from self.compare(part, writer, place)
@@ -143,11 +147,15 @@ class Comparison:
             if all(attempts) and (not choices or self._choose(choices, writer, place)):
                 yield from min(attempts, key=len)
         elif branches := _choices(writer) or (choices and self._by_type(writer)):
+            error_type = "SUM_TYPE_NARROWED" if 0 < len(choices) < len(branches) else None
             for branch in branches:
-                yield from self.compare(reader, branch, place)
+                yield from error_types.renamed(self.compare(reader, branch, place), error_type)
             may_overlap = "anyOf" in writer and "oneOf" in reader and self._overlap(choices)
             if may_overlap and self._choose(choices, writer, place):
-                yield f"{place}: the writer's anyOf may match the reader's oneOf more than once"
+                yield Incompatibility(
+                    f"{place}: the writer's anyOf may match the reader's oneOf more than once",
+                    "COMBINED_TYPE_CHANGED",
+                )
         elif choices:
             yield from self._choose(choices, writer, place)
         else:
@@ -190,16 +198,22 @@ class Comparison:
         self._budget.spend(len(resolved.get("enum", ())) // 10)
         return _types(resolved)
 
-    def _choose(self, branches: list[Any], writer: Keywords, place: str) -> list[str]:
+    def _choose(self, branches: list[Any], writer: Keywords, place: str) -> list[Incompatibility]:
         """Return the reasons why none of the reader's ``branches`` accepts the writer's data."""
-        closest: list[str] = []
+        closest: list[Incompatibility] = []
         for index in self._likeliest_first(branches, writer):
             if not (reasons := self.compare(branches[index], writer, place)):
                 self._last_choice[id(branches)] = index
                 return []
             if not closest and self._types(branches[index]) & self._types(writer):
                 closest = reasons
-        return [f"{place}: no alternative of the reader accepts the writer's data", *closest]
+        return [
+            Incompatibility(
+                f"{place}: no alternative of the reader accepts the writer's data",
+                "COMBINED_TYPE_SUBSCHEMAS_CHANGED",
+            ),
+            *closest,
+        ]
 
     def _likeliest_first(self, branches: list[Any], writer: Keywords) -> Iterator[int]:
         """Yield all indexes of ``branches``, some of them twice.
@@ -229,18 +243,25 @@ class Comparison:
         ]
         return repr(constants or [name for name, _ in properties])
 
-    def _keywords(self, reader: Keywords, writer: Keywords, place: str) -> Iterator[str]:
+    def _keywords(
+        self, reader: Keywords, writer: Keywords, place: str
+    ) -> Iterator[Incompatibility]:
         types = _types(writer)
         if "connect.type" in reader and "connect.type" in writer and not types & _types(reader):
             return  # Kafka Connect reads a decimal both as a number and as a base64 string
         allowed = _types({"type": reader["type"]} if "type" in reader else {})
         if missing := types - allowed:
             names = ", ".join(sorted(missing - {"integer"} if "number" in missing else missing))
-            yield f"{place}: the writer allows the type {names}, but the reader does not"
+            yield Incompatibility(
+                f"{place}: the writer allows the type {names}, but the reader does not",
+                error_types.of_types(reader, writer),
+            )
         types &= allowed
         yield from self._enum(reader, writer, place)
         if "$ref" in reader and reader["$ref"] != writer.get("$ref"):
-            yield f"{place}: the reader's $ref {show(reader['$ref'])} has no target"
+            yield Incompatibility(
+                f"{place}: the reader's $ref {show(reader['$ref'])} has no target"
+            )
         yield from self._conditions(reader, writer, place)
         if "integer" in types:
             yield from _numbers(reader, writer, place)
@@ -250,11 +271,17 @@ class Comparison:
             yield from self._arrays(reader, writer, place)
         if "object" in types:
             yield from self._properties(reader, writer, place)
+            yield from self._unlisted_properties(reader, writer, place)
             yield from self._objects(reader, writer, place)
 
-    def _conditions(self, reader: Keywords, writer: Keywords, place: str) -> Iterator[str]:
+    def _conditions(
+        self, reader: Keywords, writer: Keywords, place: str
+    ) -> Iterator[Incompatibility]:
         if "not" in reader and self.compare(writer.get("not", False), reader["not"], place):
-            yield f"{place}: the reader's 'not' excludes more than the writer's"
+            yield Incompatibility(
+                f"{place}: the reader's 'not' excludes more than the writer's",
+                "NOT_TYPE_EXTENDED" if "not" in writer else "TYPE_CHANGED",
+            )
         if "if" in reader:
             is_same = "if" in writer and self._equivalent(reader["if"], writer["if"], place)
             for keyword in ("then", "else"):
@@ -264,17 +291,25 @@ class Comparison:
     def _equivalent(self, first: Any, second: Any, place: str) -> bool:
         return not self.compare(first, second, place) and not self.compare(second, first, place)
 
-    def _enum(self, reader: Keywords, writer: Keywords, place: str) -> Iterator[str]:
+    def _enum(self, reader: Keywords, writer: Keywords, place: str) -> Iterator[Incompatibility]:
         if (allowed := _values(reader)) is None:
             return
         if (written := _values(writer)) is None:
-            yield f"{place}: the reader allows only {show(allowed)}, but the writer allows more"
+            yield Incompatibility(
+                f"{place}: the reader allows only {show(allowed)}, but the writer allows more",
+                "TYPE_CHANGED",
+            )
             return
         keys = {equality_key(value, self._budget) for value in allowed}
-        if missing := [value for value in written if equality_key(value, self._budget) not in keys]:
-            yield f"{place}: the writer allows the values {show(missing)}, but the reader does not"
+        written_keys = [equality_key(value, self._budget) for value in written]
+        pairs = zip(written, written_keys, strict=True)
+        if missing := [value for value, key in pairs if key not in keys]:
+            yield Incompatibility(
+                f"{place}: the writer allows the values {show(missing)}, but the reader does not",
+                "ENUM_ARRAY_NARROWED" if keys.issubset(written_keys) else "ENUM_ARRAY_CHANGED",
+            )
 
-    def _arrays(self, reader: Keywords, writer: Keywords, place: str) -> Iterator[str]:
+    def _arrays(self, reader: Keywords, writer: Keywords, place: str) -> Iterator[Incompatibility]:
         yield from _counts(reader, writer, "Items", place)
         if reader.get("uniqueItems") and not writer.get("uniqueItems"):
             yield _stricter(reader, writer, "uniqueItems", place)
@@ -288,14 +323,22 @@ class Comparison:
                 yield from self.compare(writer["contains"], reader["contains"], inner)
         (read, read_rest), (written, written_rest) = _items(reader), _items(writer)
         for index in range(max(len(read), len(written))):
-            yield from self.compare(
-                read[index] if index < len(read) else read_rest,
-                written[index] if index < len(written) else written_rest,
-                pointer(place, "items", index),
+            is_added = index >= len(written)
+            is_removed = index >= len(read)
+            rule = read_rest if is_removed else read[index]
+            source = written_rest if is_added else written[index]
+            reasons = self.compare(rule, source, pointer(place, "items", index))
+            error_type = error_types.of_member(
+                "ITEM", rule, source, is_added=is_added, is_removed=is_removed
             )
-        yield from self.compare(read_rest, written_rest, pointer(place, "items"))
+            yield from error_types.renamed(reasons, error_type)
+        reasons = self.compare(read_rest, written_rest, pointer(place, "items"))
+        error_type = error_types.of_rest("ITEMS", read_rest, written_rest) if read else None
+        yield from error_types.renamed(reasons, error_type)
 
-    def _properties(self, reader: Keywords, writer: Keywords, place: str) -> Iterator[str]:
+    def _properties(
+        self, reader: Keywords, writer: Keywords, place: str
+    ) -> Iterator[Incompatibility]:
         read, written = reader.get("properties", {}), writer.get("properties", {})
         for name in {**read, **written}:
             inner = pointer(place, "properties", name)
@@ -304,15 +347,30 @@ class Comparison:
                 attempts = [self.compare(rule, source, inner) for source in sources]
                 if not all(attempts):
                     continue
+                error_type = error_types.of_member(
+                    "PROPERTY",
+                    rule,
+                    sources[0],
+                    is_added=name not in written,
+                    is_removed=name not in read,
+                )
                 if name not in written and not self._resolve(sources[0]):
-                    yield (
+                    yield Incompatibility(
                         f"{inner}: the reader adds this property, but the writer allows any value "
-                        "for it because its additionalProperties is not false"
+                        "for it because its additionalProperties is not false",
+                        error_types.of_addition_to_open(reader, name),
                     )
                 elif name not in read and rule is False:
-                    yield f"{inner}: the writer has this property, but the reader does not allow it"
+                    yield Incompatibility(
+                        f"{inner}: the writer has this property, but the reader does not allow it",
+                        error_type,
+                    )
                 else:
-                    yield from attempts[0]
+                    yield from error_types.renamed(attempts[0], error_type)
+
+    def _unlisted_properties(
+        self, reader: Keywords, writer: Keywords, place: str
+    ) -> Iterator[Incompatibility]:
         read, written = reader.get("patternProperties", {}), writer.get("patternProperties", {})
         for pattern in {**read, **written}:
             rule, inner = (
@@ -325,9 +383,9 @@ class Comparison:
                 for other, source in written.items():
                     if _may_overlap(pattern, other):
                         yield from self.compare(rule, source, inner)
-        yield from self.compare(
-            _rest(reader), _rest(writer), pointer(place, "additionalProperties")
-        )
+        rests = _rest(reader), _rest(writer)
+        reasons = self.compare(*rests, pointer(place, "additionalProperties"))
+        yield from error_types.renamed(reasons, error_types.of_rest("PROPERTIES", *rests))
 
     def _rules_for(self, schema: Keywords, name: str, unsupported_match: bool) -> list[Any]:
         """Return the subschemas of ``schema`` that apply to the property ``name``.
@@ -342,16 +400,17 @@ class Comparison:
                 rules.append(rule)
         return rules or [_rest(schema)]
 
-    def _objects(self, reader: Keywords, writer: Keywords, place: str) -> Iterator[str]:
+    def _objects(self, reader: Keywords, writer: Keywords, place: str) -> Iterator[Incompatibility]:
         yield from _counts(reader, writer, "Properties", place)
         required = set(writer.get("required", ()))
         for name in reader.get("required", ()):
             if name not in required and not self._has_default(
                 reader.get("properties", {}).get(name)
             ):
-                yield (
+                yield Incompatibility(
                     f"{place}: the reader requires the property {show(name)} and has no default "
-                    "for it, but the writer may omit it"
+                    "for it, but the writer may omit it",
+                    error_types.of_required(reader, writer, name),
                 )
         names = reader.get("propertyNames", True), writer.get("propertyNames", True)
         yield from self.compare(*names, pointer(place, "propertyNames"))
@@ -361,11 +420,15 @@ class Comparison:
                 written = _dependencies(writer, name)
                 if not isinstance(rule, list):
                     source = next((each for each in written if not isinstance(each, list)), True)
-                    yield from self.compare(rule, source, inner)
+                    error_type = "DEPENDENCY_SCHEMA_ADDED" if source is True else None
+                    yield from error_types.renamed(self.compare(rule, source, inner), error_type)
                     continue
                 lists = [each for each in written if isinstance(each, list)]
                 if missing := sorted(set(rule).difference(*lists) - required):
-                    yield f"{inner}: the reader requires {show(missing)}, but the writer does not"
+                    yield Incompatibility(
+                        f"{inner}: the reader requires {show(missing)}, but the writer does not",
+                        error_types.of_dependency(rule, lists),
+                    )
 
     def _has_default(self, schema: Any) -> bool:
         seen = set()
@@ -429,30 +492,31 @@ def _dependencies(schema: Keywords, name: str) -> list[Any]:
     return [schema[keyword][name] for keyword in keywords if name in schema.get(keyword, ())]
 
 
-def _stricter(reader: Keywords, writer: Keywords, keyword: str, place: str) -> str:
+def _stricter(reader: Keywords, writer: Keywords, keyword: str, place: str) -> Incompatibility:
     written = show(writer[keyword]) if keyword in writer else "none"
-    return (
+    return Incompatibility(
         f"{place}: the reader has {keyword} {show(reader.get(keyword))}, "
-        f"but the writer has {written}"
+        f"but the writer has {written}",
+        error_types.of_keyword(reader, writer, keyword),
     )
 
 
 def _counts(
     reader: Keywords, writer: Keywords, what: str, place: str, least: int = 0
-) -> Iterator[str]:
+) -> Iterator[Incompatibility]:
     if reader.get(f"min{what}", least) > writer.get(f"min{what}", least):
         yield _stricter(reader, writer, f"min{what}", place)
     if reader.get(f"max{what}", math.inf) < writer.get(f"max{what}", math.inf):
         yield _stricter(reader, writer, f"max{what}", place)
 
 
-def _strings(reader: Keywords, writer: Keywords, place: str) -> Iterator[str]:
+def _strings(reader: Keywords, writer: Keywords, place: str) -> Iterator[Incompatibility]:
     yield from _counts(reader, writer, "Length", place)
     if "pattern" in reader and reader["pattern"] != writer.get("pattern"):
         yield _stricter(reader, writer, "pattern", place)
 
 
-def _numbers(reader: Keywords, writer: Keywords, place: str) -> Iterator[str]:
+def _numbers(reader: Keywords, writer: Keywords, place: str) -> Iterator[Incompatibility]:
     for keywords in (("maximum", "exclusiveMaximum"), ("minimum", "exclusiveMinimum")):
         limit, inclusive = _bound(reader, *keywords)
         if (limit, inclusive) < _bound(writer, *keywords):

@@ -21,6 +21,7 @@ from kavka.runtime.exact_json import as_written, float_if_exact
 from kavka.schemas import json_text
 from kavka.schemas.base import Schema, Vocabulary
 from kavka.schemas.errors import InvalidRecord, InvalidSchema, shorten, show
+from kavka.schemas.incompatibility import Incompatibility
 from kavka.schemas.json_schema import keywords
 from kavka.schemas.json_schema.compatibility import Comparison
 from kavka.schemas.json_schema.keywords import Keywords, Steps, subschemas
@@ -223,13 +224,13 @@ class JsonSchema(Schema):
             if isinstance(pattern, str) and not is_balanced(pattern):
                 raise InvalidSchema(f"invalid regular expression {show(pattern)}", _place(path))
 
-    def _compare(self, writer: Self, budget: Budget) -> Iterable[str]:
+    def _compare(self, writer: Self, budget: Budget) -> Iterable[Incompatibility]:
         ignores_siblings = self._draft.ignores_siblings and writer._draft.ignores_siblings
         comparison = Comparison(self._targets | writer._targets, budget, ignores_siblings)
         try:
             return comparison.compare(self._document, writer._document)
         except _MALFORMED as error:
-            return [f"one of the schemas is malformed: {error}"]
+            return [Incompatibility(f"one of the schemas is malformed: {error}")]
 
     @cached_property
     def is_bounded_by_steps(self) -> bool:

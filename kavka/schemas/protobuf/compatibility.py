@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from kavka.schemas.errors import show
+from kavka.schemas.incompatibility import Incompatibility
 from kavka.schemas.limits import Budget
 from kavka.schemas.protobuf.compiler import CompiledFile
 from kavka.schemas.protobuf.descriptors import (
@@ -75,11 +76,16 @@ class _Side:
         return is_proto2 or field.proto3_optional or field.label == Field.LABEL_REPEATED
 
 
-def compare(reader: CompiledFile, writer: CompiledFile, budget: Budget) -> Iterator[str]:
+def compare(
+    reader: CompiledFile, writer: CompiledFile, budget: Budget
+) -> Iterator[Incompatibility]:
     """Yield the reasons why the schema ``reader`` cannot read data written with ``writer``."""
     package, other = reader.descriptor.package, writer.descriptor.package
     if package != other:
-        yield f"the reader's package is {show(package)}, but the writer's is {show(other)}"
+        yield Incompatibility(
+            f"the reader's package is {show(package)}, but the writer's is {show(other)}",
+            "PACKAGE_CHANGED",
+        )
         return
     read, written = _Side(reader, budget), _Side(writer, budget)
     comparison = _Comparison(read, written, budget)
@@ -92,7 +98,9 @@ def compare(reader: CompiledFile, writer: CompiledFile, budget: Budget) -> Itera
     while pending:
         name, written_name = pending.popleft()
         if name not in read.messages or written_name not in written.messages:
-            yield f"{name}: the writer has this message, but the reader does not"
+            yield Incompatibility(
+                f"{name}: the writer has this message, but the reader does not", "MESSAGE_REMOVED"
+            )
             continue
         pairs: list[tuple[str, str]] = []
         yield from comparison.messages(name, written_name, pairs)
@@ -108,7 +116,9 @@ class _Comparison:
         self._written = written
         self._budget = budget
 
-    def messages(self, name: str, written_name: str, inner: list[tuple[str, str]]) -> Iterator[str]:
+    def messages(
+        self, name: str, written_name: str, inner: list[tuple[str, str]]
+    ) -> Iterator[Incompatibility]:
         """Compare two messages, and add the pairs of messages within them to ``inner``."""
         read, written = self._read, self._written
         message, written_message = read.messages[name], written.messages[written_name]
@@ -125,17 +135,19 @@ class _Comparison:
             if (source := sources.get(field.number)) is None:
                 continue
             if not self._can_read_type(field, source):
-                yield (
+                yield Incompatibility(
                     f"{_place(name, field)}: the reader expects {read.describe(field)}, "
-                    f"but the writer writes {written.describe(source)}"
+                    f"but the writer writes {written.describe(source)}",
+                    _mismatch_type(read.kind(field), written.kind(source)),
                 )
                 continue
             if type_name_of(field) in read.messages and type_name_of(source) in written.messages:
                 inner.append((type_name_of(field), type_name_of(source)))
             if not self._can_read_label(name, field, written_name, source):
-                yield (
+                yield Incompatibility(
                     f"{_place(name, field)}: the reader's field is {LABEL_NAMES[field.label]}, "
-                    f"but the writer's is {LABEL_NAMES[source.label]}"
+                    f"but the writer's is {LABEL_NAMES[source.label]}",
+                    "FIELD_NUMERIC_LABEL_CHANGED" if read.is_number(field) else None,
                 )
 
     def _can_read_type(self, field: Field, source: Field) -> bool:
@@ -162,6 +174,13 @@ class _Comparison:
         return not (reader_has_label and writer_has_label)
 
 
+def _mismatch_type(kind: str, written_kind: str) -> str:
+    if kind == written_kind:
+        return "FIELD_NAMED_TYPE_CHANGED"
+    are_scalar = {kind, written_kind}.isdisjoint(("message", "group", "map"))
+    return "FIELD_SCALAR_KIND_CHANGED" if are_scalar else "FIELD_KIND_CHANGED"
+
+
 def _by_number(message: Message) -> dict[int, Field]:
     """Return a message's fields. Of several with one number, Confluent compares only the last."""
     return {field.number: field for field in sorted(message.field, key=in_real_oneof)}
@@ -171,15 +190,20 @@ def _place(message_name: str, field: Field) -> str:
     return f"{message_name}.{field.name} (field {field.number})"
 
 
-def _required_fields(name: str, reader: Message, writer: Message) -> Iterator[str]:
-    for role, message, other in (("reader", reader, writer), ("writer", writer, reader)):
+def _required_fields(name: str, reader: Message, writer: Message) -> Iterator[Incompatibility]:
+    for role, message, other, error_type in (
+        ("reader", reader, writer, "REQUIRED_FIELD_ADDED"),
+        ("writer", writer, reader, "REQUIRED_FIELD_REMOVED"),
+    ):
         numbers = {field.number for field in other.field}
         for field in message.field:
             if field.label == Field.LABEL_REQUIRED and field.number not in numbers:
-                yield f"{_place(name, field)}: only the {role} has this required field"
+                yield Incompatibility(
+                    f"{_place(name, field)}: only the {role} has this required field", error_type
+                )
 
 
-def _oneofs(name: str, reader: Message, writer: Message) -> Iterator[str]:
+def _oneofs(name: str, reader: Message, writer: Message) -> Iterator[Incompatibility]:
     read = {field.number for field in reader.field}
     oneofs = _oneof_members(reader)
     names = {each.name for each in reader.oneof_decl}
@@ -192,13 +216,20 @@ def _oneofs(name: str, reader: Message, writer: Message) -> Iterator[str]:
         for field in fields:
             slots[field.number] = oneof
             if remains and field.number not in read:
-                yield f"{_place(name, field)}: the reader lacks this field of the oneof {oneof}"
+                yield Incompatibility(
+                    f"{_place(name, field)}: the reader lacks this field of the oneof {oneof}",
+                    "ONEOF_FIELD_REMOVED",
+                )
     for oneof, fields in oneofs.items():
         written = [field for field in fields if field.number in slots]
         if len({slots[field.number] for field in written}) > 1:
-            yield (
+            moved_in = sum(slots[field.number] == field.number for field in written)
+            yield Incompatibility(
                 f"{name}.{oneof}: the reader's oneof has the fields "
-                f"{show([field.name for field in written])}, but the writer can set them together"
+                f"{show([field.name for field in written])}, but the writer can set them together",
+                "MULTIPLE_FIELDS_MOVED_TO_ONEOF"
+                if moved_in > 1
+                else "FIELD_MOVED_TO_EXISTING_ONEOF",
             )
 
 

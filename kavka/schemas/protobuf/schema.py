@@ -10,6 +10,7 @@ from google.protobuf.message import DecodeError
 
 from kavka.schemas.base import Schema, Vocabulary, all_references
 from kavka.schemas.errors import InvalidRecord, InvalidSchema, shorten, show
+from kavka.schemas.incompatibility import Incompatibility
 from kavka.schemas.limits import Budget
 from kavka.schemas.protobuf import compatibility, values
 from kavka.schemas.protobuf.compiler import (
@@ -126,7 +127,7 @@ class ProtobufSchema(Schema):
             found = children[index]
         return self._names[found]
 
-    def _compare(self, writer: Self, budget: Budget) -> Iterable[str]:
+    def _compare(self, writer: Self, budget: Budget) -> Iterable[Incompatibility]:
         return compatibility.compare(self._compiled, writer._compiled, budget)
 
     def _decode(self, payload: bytes, indexes: Sequence[int], native: bool, budget: Budget) -> Any:
