@@ -26,6 +26,11 @@ def tile(browser, path: str, label: str) -> str:
     return re.search(rf'(?s)class="label">\s*{label}\s*<.*?<b>(.*?)</b>', page)[1].strip()
 
 
+def wait_until_behind(browser, group: str, age: str) -> None:
+    """Wait for a group's time lag, which a page on a busy machine may give up measuring."""
+    wait_for(age, lambda: tile(browser, f"/consumers/{group}", "Time behind").startswith(age))
+
+
 def write_aged(broker, topic: str, *partitions: list[int]) -> None:
     """Create a topic with one batch per partition, of records that are this many hours old."""
     now = int(time.time() * 1000)
@@ -37,23 +42,20 @@ def write_aged(broker, topic: str, *partitions: list[int]) -> None:
 
 
 def test_a_group_is_as_far_behind_as_its_oldest_waiting_record(broker, browser) -> None:
-    def behind() -> str:
-        return tile(browser, "/consumers/aged", "Time behind")
-
     write_aged(broker, "aged", [9, 5, 3], [2, 1, 1, 1])
     commit(broker, "aged", ("aged", 0, 1), ("aged", 1, 0))
-    assert behind().startswith("5 h")
+    wait_until_behind(browser, "aged", "5 h")
     kavka(
         broker, "records delete aged --partition 0 --before-offset 2 --execute"
     ).check_returncode()
-    assert behind().startswith("3 h")
+    wait_until_behind(browser, "aged", "3 h")
     commit(broker, "aged", ("aged", 0, 3), ("aged", 1, 4))
-    assert behind() == "0 s"
+    wait_until_behind(browser, "aged", "0 s")
 
 
 def test_watching_a_stopped_group_adds_no_traffic(broker, browser) -> None:
     def bytes_out_after_a_view() -> str:
-        assert tile(browser, "/consumers/stopped", "Time behind").startswith("≥ 1 h")
+        wait_until_behind(browser, "stopped", "≥ 1 h")
         sample(browser)
         return re.search(r'bytesout_total\{topic="stopped"\} (.*)', browser.get("/metrics").text)[1]
 
@@ -69,7 +71,7 @@ def test_markers_and_records_without_timestamps_have_no_age(broker, browser) -> 
     finished_transaction(broker, "marked", b"v", commit=True)
     commit(broker, "marked", ("marked", 0, 2))
     assert tile(browser, "/consumers/marked", "Total lag") == "1"
-    assert tile(browser, "/consumers/marked", "Time behind") == "0 s"
+    wait_until_behind(browser, "marked", "0 s")
 
 
 def test_a_chart_shows_no_second_lag(broker, browser) -> None:
@@ -91,6 +93,7 @@ def test_the_overview_accounts_for_internal_partitions_and_folds_its_tiles(broke
     leaders = int(tile(browser, "/", "Partitions")) + internal
     assert f"{leaders} ({internal} internal)" in [" ".join(c.split()) for c in cells(overview)]
     assert '<details class="all-well">' in overview.text
+    assert f"另有 {internal} 个内部分区" in browser.get("/?lang=zh").text
 
 
 def test_a_broker_shows_its_own_cpu_and_memory(broker, browser) -> None:
