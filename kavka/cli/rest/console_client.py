@@ -16,12 +16,14 @@ from urllib.parse import urlencode, urlsplit
 import click
 
 from kavka.cli.connection import (
+    COMMAND_CONFIG_ENV,
     has_cluster_variable,
     other_clusters,
     unknown_topic_error,
     warn_of_ignored,
 )
 from kavka.cli.output import ProgressLine, ignore_broken_pipe, sanitize
+from kavka.config.option import ConfigError
 from kavka.config.text_files import TextError, read_text
 
 if TYPE_CHECKING:
@@ -179,12 +181,15 @@ class ConsoleClient:
                 return ssl.create_default_context()
             # OpenSSL takes only ASCII, but comments around the certificates may be in any language.
             pem = read_text(self._ca_file).encode("ascii", "ignore").decode()
-            return ssl.create_default_context(cadata=pem or "\n")  # "" selects the system's CAs
+            context = ssl.create_default_context(cadata=pem or "\n")  # "" selects the system's CAs
         except (OSError, TextError):
             raise click.UsageError(
                 f"Cannot read a certificate from {self._ca_file}. Specify a PEM file, such as "
                 "ca.crt"
             ) from None
+        # Never with the system's CAs, which issue a certificate for some name to anyone.
+        context.check_hostname = _verifies_hostname()
+        return context
 
     @contextmanager
     def _translate_errors(self) -> Iterator[None]:
@@ -199,7 +204,11 @@ class ConsoleClient:
         except OSError as error:
             hint = "Start the broker, or specify another console with --console"
             if isinstance(error, ssl.SSLCertVerificationError):
-                hint = "Specify its CA with --ca-file, and use a host name from its certificate"
+                hint = (
+                    "Specify its CA with --ca-file, and use a host name from its certificate. If "
+                    "it has none, also set ssl.endpoint.identification.algorithm= in the file "
+                    f"that {COMMAND_CONFIG_ENV} names"
+                )
             elif isinstance(error, ssl.SSLError):
                 hint = "If it does not use TLS, use http://"
             elif isinstance(error, ConnectionResetError | InvalidResponse):
@@ -256,6 +265,20 @@ class ConsoleClient:
             field = sanitize(fault.field)
             return click.UsageError(message if field in message else f"{field}: {message}")
         return click.ClickException(message)
+
+
+def _verifies_hostname() -> bool:
+    """Return whether the client settings in $KAVKA_COMMAND_CONFIG leave the name check on."""
+    file = os.environ.get(COMMAND_CONFIG_ENV)
+    if not file:
+        return True
+    from kavka.client.settings import read_file, verifies_hostname
+
+    try:
+        return verifies_hostname(read_file(file))
+    except ConfigError as error:  # the console needs nothing else from the file
+        click.echo(sanitize(f"Warning: ignoring {COMMAND_CONFIG_ENV}: {error}"), err=True)
+        return True
 
 
 def _read(path: Path) -> str:
