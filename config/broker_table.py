@@ -568,6 +568,9 @@ _OWN_ROWS: Final[tuple[_Row, ...]] = (
      "listeners of a hosted Kafka service: ports 9091 to 9093 and 9011, and optionally the public "
      "ports 9094 and 9095. strict adds that service's restrictions on TLS, IPv6 and public "
      "bandwidth."),
+    ("sasl.required", BOOLEAN, False, None, HIGH, FIXED,
+     "Refuse listeners without SASL, at startup and at runtime. The managed and strict profiles "
+     "then leave port 9092 closed, and use SASL_SSL on their other ports."),
     ("instance.flavour", STRING, "none", INSTANCE_FLAVOURS, HIGH, CLUSTER,
      "Instance size, named after its bandwidth in MB/s. Limits partitions, client connections and "
      "bandwidth; none sets no limits."),

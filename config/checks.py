@@ -29,6 +29,7 @@ def check(config: BrokerValues) -> None:
     _check_identity(config)
     _check_log(config)
     _check_listeners(config)
+    _check_sasl_required(config)
     _check_connections(config)
     _check_replication(config)
     _check_groups(config)
@@ -144,6 +145,19 @@ def _check_listeners(config: BrokerValues) -> None:
         f"Brokers cannot authenticate to each other with {mechanism}: set "
         f"sasl.mechanism.inter.broker.protocol to one of {', '.join(INTER_BROKER_MECHANISMS)}",
     )
+
+
+def _check_sasl_required(config: BrokerValues) -> None:
+    if not config.get_bool(profiles.SASL_REQUIRED):
+        return
+    for endpoint in config.listeners:
+        _require(
+            endpoint.protocol.startswith("SASL_"),
+            "listeners",
+            f"{profiles.SASL_REQUIRED}=true allows only SASL_SSL and SASL_PLAINTEXT listeners, but "
+            f"{endpoint} uses {endpoint.protocol}",
+            "listener.security.protocol.map",
+        )
 
 
 def _check_connections(config: BrokerValues) -> None:

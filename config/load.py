@@ -31,7 +31,7 @@ class LoadedConfig(NamedTuple):
     source_warnings: tuple[str, ...]
     """Warnings about input that did not become part of ``config``, such as unknown names."""
     unused_warnings: tuple[str, ...]
-    """Warnings about settings that are part of ``config`` but have no effect."""
+    """Warnings about settings in ``config`` that have no effect, or leave a port open."""
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -128,7 +128,7 @@ def _build(
     return LoadedConfig(
         config,
         (*notices.unsupported(unsupported), *notices.wrong_case(checked)),
-        tuple(notices.unused(config, checked)),
+        (*notices.unused(config, checked), *notices.open_listeners(config)),
     )
 
 

@@ -14,6 +14,7 @@ from kavka.config.options import (
     option_of,
     synonyms_of,
 )
+from kavka.config.profiles import DEFAULT, SASL_REQUIRED, profile_of
 from kavka.config.spelling import suggestion
 
 # Ignoring a setting with one of these prefixes can weaken security or durability.
@@ -141,6 +142,21 @@ def replication_factor(config: BrokerConfig) -> list[str]:
         f"New topics need {replicas} brokers, because {name} defaults to {replicas} in Kavka and "
         f"to 1 in Kafka. For a single broker, set {name}=1"
     ]
+
+
+def open_listeners(config: BrokerConfig) -> list[str]:
+    """Warn if a managed profile requires SASL on some ports, and nothing on others.
+
+    The managed service has only one kind or the other, so its users do not expect that.
+    """
+    has_sasl = any(each.protocol.startswith("SASL_") for each in config.listeners)
+    if profile_of(config) is DEFAULT or config.is_set(SASL_REQUIRED) or not has_sasl:
+        return []
+    return _section(
+        f"WARNING: these listeners accept clients without authentication. Set {SASL_REQUIRED}=true "
+        "to require it on every port, or false to keep them",
+        [str(each) for each in config.listeners if each.protocol == "PLAINTEXT"],
+    )
 
 
 def _unprefixed(setting: Setting) -> str:

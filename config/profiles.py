@@ -7,7 +7,8 @@ The ``profile`` setting selects one of three profiles.
 ``managed`` has the listeners and ports of a hosted Kafka service, bound to ``host.name``. The
 SASL_SSL listeners exist only if ``ssl.keystore.location`` is set. The listeners for public access
 are predefined but closed. To open such a listener, even at runtime, add it to ``listeners``.
-Brokers that share a host must set ``listeners`` explicitly.
+Brokers that share a host must set ``listeners`` explicitly. With ``sasl.required``, port 9092 stays
+closed and the other listeners use SASL_SSL.
 
 ``strict`` is ``managed`` plus the restrictions of the hosted service, which Kavka itself does not
 need. The TLS restrictions (TLS 1.2, three cipher suites) are implemented in
@@ -41,6 +42,8 @@ PORTS: Final[Mapping[str, int]] = {
 """The default ports. Only ``listeners`` in a broker's own file can change them."""
 
 PUBLIC: Final = (PUBLIC_PLAIN, PUBLIC_SASL_SSL)
+
+SASL_REQUIRED: Final = "sasl.required"
 
 _KEY_STORE: Final = "ssl.keystore.location"
 
@@ -102,17 +105,22 @@ def defaults_of(static: Mapping[str, str], usual: Mapping[str, Value]) -> dict[s
     """
     if static.get("profile", "default").strip() not in ("managed", "strict"):
         return {}
-    has_tls = _has_key_store(static)
+    requires_sasl = static.get(SASL_REQUIRED, "").strip().lower() == "true"
+    has_tls = requires_sasl or _has_key_store(static)
     cross = "SASL_SSL" if has_tls else "PLAINTEXT"
     protocols = {
-        REPLICATION: "PLAINTEXT",
+        REPLICATION: "SASL_SSL" if requires_sasl else "PLAINTEXT",
         INTERNAL_PLAIN: "PLAINTEXT",
         INTERNAL_SASL_SSL: "SASL_SSL",
         PUBLIC_PLAIN: "PLAINTEXT",
         PUBLIC_SASL_SSL: "SASL_SSL",
         CROSS_VPC: cross,
     }
-    names = [REPLICATION, INTERNAL_PLAIN, *([INTERNAL_SASL_SSL] if has_tls else []), CROSS_VPC]
+    names = [REPLICATION, INTERNAL_PLAIN, INTERNAL_SASL_SSL, CROSS_VPC]
+    if requires_sasl:
+        names.remove(INTERNAL_PLAIN)
+    if not has_tls:
+        names.remove(INTERNAL_SASL_SSL)
     host = static.get("host.name", str(usual["host.name"])).strip()
     # On a standalone broker, only local tools use the replication listener.
     hosts = {} if static.get("zookeeper.connect") else {REPLICATION: "127.0.0.1"}

@@ -121,8 +121,10 @@ def generate(
 
     from kavka.security.tls import generate as generation
 
-    config = BrokerConfig() if config_path is None else load.load(config_path, {}, ())
     location = Path(directory)
+    # A profile's listeners depend on whether there is a key store, as there will be.
+    key_store = "ssl.keystore.location=server.keystore.jks"
+    config = BrokerConfig() if config_path is None else load.load(config_path, {}, [key_store])
     password, client_password = _passwords(
         None if password_file is None else Path(password_file), location if keep_ca else None
     )

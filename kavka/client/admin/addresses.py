@@ -24,6 +24,7 @@ from kavka.config.profiles import (
     PUBLIC,
     PUBLIC_PLAIN,
     PUBLIC_SASL_SSL,
+    SASL_REQUIRED,
     check_addresses,
     profile_of,
     with_listeners,
@@ -38,6 +39,7 @@ _MAP: Final = "listener.security.protocol.map"
 _READ: Final = (
     *LISTENER_SETTINGS,
     "profile",
+    SASL_REQUIRED,
     "host.name",
     "port",
     "advertised.host.name",

@@ -155,6 +155,7 @@ LATER_OR_OWN = {
     "sasl.oauthbearer.scope.claim.name",
     "sasl.oauthbearer.sub.claim.name",
     "sasl.plain.stored.users",
+    "sasl.required",
     "sasl.sessions.end.with.password",
     "ssl.keystore.certificate.chain",
     "ssl.keystore.key",
