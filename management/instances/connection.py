@@ -29,7 +29,6 @@ from kavka.wire_client import BrokerUnavailable
 
 AUTO_CREATE: Final = "auto.create.topics.enable"
 
-_LOOPBACK: Final = "127.0.0.1"
 _STATUS_TIMEOUT: Final = 5.0
 
 
@@ -38,7 +37,9 @@ async def connect_to_instance(
     folder: Path, instance: Instance, timeout: float = DEFAULT_TIMEOUT
 ) -> AsyncIterator[ClusterClient]:
     """Open a client that connects to the inter-broker listeners of the instance's brokers."""
-    servers = ",".join(f"{_LOOPBACK}:{node.brokers}" for node in instance.nodes)
+    servers = ",".join(
+        f"{instance.inter_broker_host(node)}:{node.brokers}" for node in instance.nodes
+    )
     own = parse_settings(security.client_settings(folder, instance), servers)
     async with open_cluster(own, timeout=timeout) as cluster:
         yield cluster

@@ -67,7 +67,8 @@ def _edited_listeners(generated: Settings, edited: Settings, original: Settings)
             successor = (same_port or added)[0]
             added.remove(successor)
         host = _host(after[successor])
-        if host.strip("[]") in ("", *ALL_INTERFACES):  # would need an advertised address
+        is_wildcard = host.strip("[]") in ("", *ALL_INTERFACES)  # would need an advertised address
+        if is_wildcard or host == _host(before[name]):
             host = _host(entry)
         entries.append(f"{successor}://{host}:{_port(entry)}")
     return ",".join(entries)

@@ -14,7 +14,7 @@ from kavka.config.broker import BrokerConfig
 from kavka.config.listeners import LISTENER_SETTINGS
 from kavka.config.option import ConfigError
 from kavka.config.profiles import CROSS_VPC, PUBLIC
-from kavka.management.instances import files, ports
+from kavka.management.instances import files, managed, ports
 from kavka.management.instances.connection import connect_to_instance
 from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.instance import Instance, Node
@@ -63,6 +63,10 @@ def plan_external_listeners(
         (tr("Cross-network access"), (CROSS_VPC,), cross),
     ):
         listener = next((name for name in names if name in existing), None)
+        if listener and not given and _has_default_addresses(instance, configs, listener):
+            if listener == CROSS_VPC:
+                continue  # it is in every broker's file
+            given = [f"{instance.host_of(node)}:{node.managed_port(listener)}" for node in new]
         _require_count(kind, 0 if listener is None else len(new), len(given))
         if listener is None:
             continue
@@ -73,19 +77,36 @@ def plan_external_listeners(
             )
         except ConfigError as error:
             raise InstanceError(error.message) from None
-        for broker, (port, changes) in opened.items():
-            if port in used or not ports.is_free(port, instance.host):
-                raise InstanceError(
-                    tr(
-                        "Broker %(broker)s cannot listen on port %(port)s because it is in use. "
-                        "Specify another port as HOST:PORT",
-                        broker=broker,
-                        port=port,
-                    )
-                )
+        for node in new:
+            port, changes = opened[node.id]
+            _require_free(instance, node, listener, port, used)
             used.add(port)
-            settings.setdefault(broker, {}).update(changes)
+            settings.setdefault(node.id, {}).update(changes)
     return settings
+
+
+def _has_default_addresses(instance: Instance, configs: Configs, listener: str) -> bool:
+    """Return whether a managed instance advertises a listener at its brokers' own addresses."""
+    return instance.is_managed and all(
+        managed.endpoint(instance, node, listener) in configs[node.id].advertised_listeners
+        for node in instance.nodes
+    )
+
+
+def _require_free(
+    instance: Instance, node: Node, listener: str, port: int, used: Collection[int]
+) -> None:
+    is_its_own = instance.is_managed and port == node.managed_port(listener)
+    is_reserved = port in used and not is_its_own
+    if is_reserved or not ports.is_free(port, instance.host_of(node)):
+        raise InstanceError(
+            tr(
+                "Broker %(broker)s cannot listen on port %(port)s because it is in use. "
+                "Specify another port as HOST:PORT",
+                broker=node.id,
+                port=port,
+            )
+        )
 
 
 def _config(

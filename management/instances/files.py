@@ -11,11 +11,11 @@ from msgspec.structs import replace
 from kavka.config.limits import INSTANCE_LOG_BYTES_MAX
 from kavka.config.properties import PropertiesError, decode, parse, render
 from kavka.config.variables import READY_FILE
-from kavka.management.instances import security, zookeeper
+from kavka.management.instances import managed, security, zookeeper
 from kavka.management.instances.edits import with_edits
 from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.home import os_user_name
-from kavka.management.instances.instance import BYTES, Instance, Node, Size
+from kavka.management.instances.instance import BYTES, LOOPBACK, Instance, Node, Size
 from kavka.management.instances.process_supervisor import Program
 from kavka.runtime.atomic_file import PRIVATE, write_file
 from kavka.runtime.texts import tr
@@ -24,7 +24,6 @@ ZOOKEEPER: Final = "zookeeper"
 INSTANCE_ENV: Final = "KAVKA_INSTANCE"
 """The environment variable that tells a broker's web console where its instance's directory is."""
 
-_LOOPBACK: Final = "127.0.0.1"
 _READY: Final = b"kavka is ready"
 _READY_BYTES_MAX: Final = 4096
 
@@ -48,7 +47,7 @@ def member_settings(
     brokers: int,
     zookeeper_connect: str | None,
     *,
-    host: str = _LOOPBACK,
+    host: str = LOOPBACK,
     listener: str = "PLAINTEXT",
     between: str = "PLAINTEXT",
 ) -> dict[str, str]:
@@ -61,7 +60,7 @@ def member_settings(
     least = str(min(2, brokers))
     return {
         "broker.id": str(node.id),
-        "listeners": f"{listener}://{host}:{node.clients},REPLICATION://{_LOOPBACK}:{node.brokers}",
+        "listeners": f"{listener}://{host}:{node.clients},REPLICATION://{LOOPBACK}:{node.brokers}",
         "listener.security.protocol.map": f"{listener}:{listener},REPLICATION:{between}",
         "inter.broker.listener.name": "REPLICATION",
         "default.replication.factor": factor,
@@ -115,7 +114,7 @@ def _generated(folder: Path, instance: Instance, node: Node, brokers: int) -> di
     zone = instance.zone_of(node)
     return {
         **network_settings(instance, node, brokers),
-        "management.listener": f"{_LOOPBACK}:{node.console}",
+        "management.listener": f"{LOOPBACK}:{node.console}",
         "log.dirs": str(folder / node.name),
         **({} if zone is None else {"broker.rack": zone}),
         **({} if instance.user is None else security.broker_settings(folder, instance)),
@@ -127,8 +126,9 @@ def network_settings(instance: Instance, node: Node, brokers: int) -> dict[str, 
     """Return a broker's listener and cluster membership settings."""
     return {
         **_membership(instance, node, brokers),
+        **(managed.listener_settings(instance, node) if instance.is_managed else {}),
         "profile": instance.profile,
-        "host.name": instance.host,  # for listeners that are opened later
+        "host.name": instance.host_of(node),  # for listeners that are opened later
         # A node's brokers restart together, so they must not hold replicas of one partition.
         **({"broker.machine": node.name} if node.further else {}),
     }
@@ -139,7 +139,7 @@ def _membership(instance: Instance, node: Node, brokers: int) -> dict[str, str]:
     return member_settings(
         node,
         brokers,
-        zookeeper_connect=None if port is None else f"{_LOOPBACK}:{port}/kavka",
+        zookeeper_connect=None if port is None else f"{LOOPBACK}:{port}/kavka",
         host=instance.host,
         listener="PLAINTEXT" if instance.user is None else "SASL_SSL",
         between="PLAINTEXT" if instance.user is None else "SASL_PLAINTEXT",

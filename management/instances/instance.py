@@ -6,16 +6,20 @@ after a crash.
 """
 
 import re
+from ipaddress import IPv4Address
 from typing import Annotated, Any, Final, Literal
 
 import msgspec
 from msgspec.structs import replace
 
 from kavka.client.admin.sizing import Space, space_of
+from kavka.config.profiles import INTERNAL_SASL_SSL, PORTS
 from kavka.management.instances.states import Operation, State
 from kavka.runtime.json_input import decode_json
 from kavka.runtime.texts import StoredText, plain, restored, stored, tr
 
+LOOPBACK: Final = "127.0.0.1"
+BROKERS_MAX: Final = 50
 DESCRIPTION_LENGTH_MAX: Final = 1024
 TAGS_MAX: Final = 20
 HISTORY_MAX: Final = 20
@@ -58,6 +62,10 @@ class Node(msgspec.Struct, frozen=True, omit_defaults=True):
     def of_all_brokers(self, number: int) -> list[int]:
         """Return this broker's id or port ``number``, and those of its further brokers."""
         return [number + offset for offset in (0, *self.further)]
+
+    def managed_port(self, listener: str) -> int:
+        """Return the port of a listener of the managed profile, which follows the client port."""
+        return self.clients + PORTS[listener] - PORTS[INTERNAL_SASL_SSL]
 
     @property
     def name(self) -> str:
@@ -102,6 +110,7 @@ class PendingOperation(msgspec.Struct, frozen=True, kw_only=True):
     listeners: dict[int, dict[str, str]] = {}  # external listener settings of new brokers
     zookeeper: int | None = None  # ZooKeeper port, if a standalone broker becomes a cluster
     settings: dict[str, str] = {}  # broker settings to apply
+    public: bool = False  # whether a new instance gets public access
 
 
 class FinishedOperation(msgspec.Struct, frozen=True, kw_only=True):
@@ -153,7 +162,28 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def addresses(self) -> str:
         """Value of ``bootstrap.servers`` for clients."""
-        return ",".join(f"{self.host}:{node.clients}" for node in self.nodes)
+        return ",".join(f"{self.host_of(node)}:{node.clients}" for node in self.nodes)
+
+    @property
+    def is_managed(self) -> bool:
+        """Whether the brokers have the managed service's listeners."""
+        return self.profile == "managed"
+
+    def host_of(self, node: Node) -> str:
+        """Return the host at which clients reach a broker, which need not have been added yet.
+
+        Brokers with the first one's ports have the addresses after its own. These are not stored,
+        because earlier releases drop unknown fields when they rewrite the file.
+        """
+        first = self.nodes[0]
+        has_own_host = node.id != first.id and node.clients == first.clients
+        if self.is_managed and has_own_host:
+            return str(IPv4Address(self.host) + node.id - first.id)
+        return self.host
+
+    def inter_broker_host(self, node: Node) -> str:
+        """Return the host of a broker's inter-broker listener, which has no TLS."""
+        return loopback_of(self.host_of(node)) if self.is_managed else LOOPBACK
 
     def zone_of(self, node: Node) -> str | None:
         """Return the availability zone of a broker, or None if the instance has no zones.
@@ -167,6 +197,11 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True):
         """URL of each broker's console."""
         scheme = "http" if self.user is None else "https"
         return [f"{scheme}://127.0.0.1:{node.console}" for node in self.nodes]
+
+
+def loopback_of(host: str) -> str:
+    """Return ``host`` if it is a loopback address, and otherwise 127.0.0.1."""
+    return host if re.fullmatch(r"127(\.\d+){3}", host) else LOOPBACK
 
 
 def with_changes(instance: Instance, **changes: Any) -> Instance:

@@ -16,7 +16,7 @@ from msgspec.structs import asdict, replace
 
 from kavka.client.admin.capacity import POLICY
 from kavka.config.flavours import FLAVOURS
-from kavka.management.instances import further_brokers, ports
+from kavka.management.instances import further_brokers, managed, ports
 from kavka.management.instances.connection import AUTO_CREATE
 from kavka.management.instances.errors import ImmutableSetting, InstanceError, InvalidInstanceState
 from kavka.management.instances.external_listeners import (
@@ -25,8 +25,10 @@ from kavka.management.instances.external_listeners import (
 )
 from kavka.management.instances.home import Folder, Home
 from kavka.management.instances.instance import (
+    BROKERS_MAX,
     Instance,
     Name,
+    Node,
     PendingOperation,
     StorageSpec,
     Tags,
@@ -63,15 +65,19 @@ class InstanceSpec(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     ``storage`` is the total for all brokers, in ``unit``; the default is the flavour's minimum.
     With ``login``, clients use SASL_SSL. ``host`` is the advertised address and must be a loopback
     address unless ``login`` is set. Brokers are assigned to ``zones`` round-robin.
+
+    The ``managed`` profile has a hosted service's ports, and needs ``login``. With it, ``public``
+    opens the public listener too.
     """
 
     name: Name
     flavour: FlavourName = "100"
-    brokers: Annotated[int, msgspec.Meta(ge=1, le=50)] | None = None
+    brokers: Annotated[int, msgspec.Meta(ge=1, le=BROKERS_MAX)] | None = None
     storage: Annotated[int, msgspec.Meta(ge=0)] | None = None
     unit: Unit = "GB"
     storage_spec: StorageSpec = "high"
-    profile: Literal["default", "strict"] = "default"
+    profile: Literal["default", "managed", "strict"] = "default"
+    public: bool = False
     login: Login | None = None
     host: Host = "127.0.0.1"
     zones: Zones = []
@@ -96,26 +102,7 @@ def create(
     ``port`` is the first broker's client port. ``settings`` apply to all brokers.
     """
     spec = msgspec.convert(msgspec.to_builtins(spec), InstanceSpec)
-    if spec.host == "0.0.0.0":
-        raise InstanceError(tr("Specify the address that clients connect to, not 0.0.0.0"))
-    if spec.login is not None:
-        check_login(spec.login)
-    elif not is_loopback(spec.host):
-        raise InstanceError(
-            tr(
-                "%(host)s is reachable from other hosts, so a username and password are required",
-                host=spec.host,
-            )
-        )
-    if len(set(spec.zones)) < len(spec.zones):
-        raise InstanceError(tr("Zone names must be unique"))
-    if spec.profile == "strict" and len(spec.zones) == 2:
-        raise InstanceError(
-            tr(
-                "Use one zone, or three or more. With two zones, the loss of one of them can take "
-                "the majority of the ZooKeeper servers with it"
-            )
-        )
+    _check_spec(spec)
     storage = storage_of(spec.flavour, spec.storage, spec.unit, spec.profile)
     flavour = FLAVOURS.get(spec.flavour)
     count = spec.brokers or (flavour.brokers if flavour else 1)
@@ -163,8 +150,12 @@ def create(
             tags=spec.tags,
             maintain_begin=spec.maintain_begin,
             maintain_end=spec.maintain_end,
-            work=PendingOperation(operation=Operation.CREATE, person=user, began_ms=now_ms()),
+            work=PendingOperation(
+                operation=Operation.CREATE, person=user, began_ms=now_ms(), public=spec.public
+            ),
         )
+        if instance.is_managed:
+            instance = managed.place(instance, others)
         folder = home.folder(instance.id)
         folder.write(instance)
         if spec.login is not None:
@@ -172,6 +163,34 @@ def create(
     wake(folder)
     home.note(user, instance.id, Operation.CREATE)
     return folder
+
+
+def _check_spec(spec: InstanceSpec) -> None:
+    """Raise InstanceError if the options of a new instance do not go together."""
+    if spec.profile == "managed" and spec.login is None:
+        raise InstanceError(tr("The managed profile requires a user (--user) and a password"))
+    if spec.public and spec.profile != "managed":
+        raise InstanceError(tr("Public access at creation requires the managed profile"))
+    if spec.host == "0.0.0.0":
+        raise InstanceError(tr("Specify the address that clients connect to, not 0.0.0.0"))
+    if spec.login is not None:
+        check_login(spec.login)
+    elif not is_loopback(spec.host):
+        raise InstanceError(
+            tr(
+                "%(host)s is reachable from other hosts, so a username and password are required",
+                host=spec.host,
+            )
+        )
+    if len(set(spec.zones)) < len(spec.zones):
+        raise InstanceError(tr("Zone names must be unique"))
+    if spec.profile == "strict" and len(spec.zones) == 2:
+        raise InstanceError(
+            tr(
+                "Use one zone, or three or more. With two zones, the loss of one of them can take "
+                "the majority of the ZooKeeper servers with it"
+            )
+        )
 
 
 def _require_below_limit(count: int) -> None:
@@ -303,16 +322,17 @@ def extend(
             raise InvalidInstanceState(
                 tr("%(name)s was scaled by another request in the meantime", name=current.name)
             )
-        taken = ports.taken_by(folder.home.all())
-        nodes = ports.more_nodes(new, taken, current.nodes[-1])
-        taken |= ports.of(nodes)
+        everyone = folder.home.all()
+        nodes = _more_nodes(current, new, everyone)
+        grown = replace(current, nodes=[*current.nodes, *nodes])
+        taken = ports.taken_by([*everyone, grown])
         zookeeper = ports.first_zookeeper(taken, current) if becomes_cluster else None
         if zookeeper is not None:
             taken.add(zookeeper)
         return replace(
             work,
             before=current.size,
-            size=replace(size, nodes=[*current.nodes, *nodes]),
+            size=replace(size, nodes=grown.nodes),
             listeners=plan_external_listeners(
                 current, configs, nodes, taken, public=public, cross=cross, folder=folder.path
             ),
@@ -320,6 +340,12 @@ def extend(
         )
 
     return submit(folder, Operation.EXTEND, user, sized, dry_run=dry_run)
+
+
+def _more_nodes(instance: Instance, ids: range, everyone: list[Instance]) -> list[Node]:
+    if instance.is_managed:
+        return managed.more_nodes(instance, ids, everyone)
+    return ports.more_nodes(ids, ports.taken_by(everyone), instance.nodes[-1])
 
 
 def require_zookeeper() -> None:

@@ -4,10 +4,13 @@ import errno
 import itertools
 import socket
 from collections.abc import Iterable, Iterator
-from typing import Final
+from typing import Final, TypeAlias
 
-from kavka.management.instances.instance import Instance, Node
+from kavka.config.profiles import CROSS_VPC, PUBLIC_SASL_SSL
+from kavka.management.instances.instance import LOOPBACK, Instance, Node
 from kavka.runtime import platform
+
+Address: TypeAlias = tuple[str, int]
 
 CLIENTS: Final = 9092
 CONSOLE: Final = 9999
@@ -15,7 +18,6 @@ ZOOKEEPER: Final = 2181
 BROKERS: Final = 100  # offset from a broker's client port to its inter-broker port
 _CONSOLES: Final = 200  # offset to its console port, if the user chose the first port
 _ZOOKEEPERS: Final = 300  # offset to the ZooKeeper port, if the user chose the first port
-_LOOPBACK: Final = "127.0.0.1"
 
 
 def of(brokers: Iterable[Node]) -> set[int]:
@@ -27,27 +29,39 @@ def of(brokers: Iterable[Node]) -> set[int]:
     return found
 
 
-def taken_by(instances: Iterable[Instance]) -> set[int]:
-    """Return the ports that are reserved by instances, whether or not they are running.
+def listener_addresses(instance: Instance, node: Node) -> list[Address]:
+    """Return the addresses of a node's listeners, including one that is kept for public access."""
+    for_clients = [node.clients]
+    if instance.is_managed:
+        for_clients += [node.managed_port(CROSS_VPC), node.managed_port(PUBLIC_SASL_SSL)]
+    own = [(instance.host_of(node), port) for port in for_clients]
+    own.append((instance.inter_broker_host(node), node.brokers))
+    return [(host, each) for host, port in own for each in node.of_all_brokers(port)]
 
-    Ports for brokers that a pending scaling operation will add are included.
-    """
-    found: set[int] = set()
-    for each in instances:
-        brokers, servers = list(each.nodes), [each.zookeeper]
-        for work in (each.work, each.failed):
-            if work is not None and work.size is not None:
-                brokers += work.size.nodes
-                servers.append(work.zookeeper)
-        found |= of(brokers)
-        found.update(port for port in servers if port is not None)
+
+def reserved_by(instance: Instance) -> list[Address]:
+    """Return all addresses of an instance, including those that a pending scaling will add."""
+    brokers = list(instance.nodes)
+    servers = [instance.zookeeper]
+    for work in (instance.work, instance.failed):
+        if work is not None and work.size is not None:
+            brokers += work.size.nodes
+            servers.append(work.zookeeper)
+    found = [address for node in brokers for address in listener_addresses(instance, node)]
+    found += [(LOOPBACK, node.console) for node in brokers]
+    found += [(LOOPBACK, port) for port in servers if port is not None]
     return found
+
+
+def taken_by(instances: Iterable[Instance]) -> set[int]:
+    """Return the ports that are reserved by instances, whether or not they are running."""
+    return {port for each in instances for _, port in reserved_by(each)}
 
 
 def free(start: int, taken: set[int]) -> Iterator[int]:
     """Yield the ports from ``start`` on that are neither ``taken`` nor in use."""
     return (
-        port for port in itertools.count(start) if port not in taken and is_free(port, _LOOPBACK)
+        port for port in itertools.count(start) if port not in taken and is_free(port, LOOPBACK)
     )
 
 
@@ -78,7 +92,7 @@ def more_nodes(ids: Iterable[int], taken: set[int], last: Node) -> list[Node]:
         while True:
             port = next(candidates)
             derived = [port + offset for offset in further]
-            if taken.isdisjoint(derived) and all(is_free(each, _LOOPBACK) for each in derived):
+            if taken.isdisjoint(derived) and all(is_free(each, LOOPBACK) for each in derived):
                 taken.update([port, *derived])
                 return port
 
@@ -104,6 +118,16 @@ def first_zookeeper(taken: set[int], instance: Instance) -> int:
     """Allocate a free ZooKeeper port for a standalone broker that becomes a cluster."""
     preferred = zookeeper(taken, instance.nodes[0].clients if instance.ports_given else None)
     return next(free(preferred, taken))
+
+
+def is_local(host: str) -> bool:
+    """Return whether this machine has an address. On macOS, loopback is only 127.0.0.1."""
+    with socket.socket() as probe:
+        try:
+            probe.bind((host, 0))
+        except OSError:
+            return False
+    return True
 
 
 def is_free(port: int, host: str) -> bool:

@@ -12,20 +12,21 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from kavka.client.admin.addresses import PublicAccess, plan_public_access, read_configs
 from kavka.client.admin.configs import Change, ConfigResource, Operation, alter_configs
 from kavka.client.admin.topics import list_topics
-from kavka.management.instances import files, ports, security
+from kavka.config.profiles import PUBLIC_SASL_SSL
+from kavka.management.instances import files, managed, ports, security
 from kavka.management.instances.connection import connect_to_instance, unregistered_brokers
 from kavka.management.instances.errors import InstanceError, StartFailed
 from kavka.management.instances.home import Folder
-from kavka.management.instances.instance import Instance, Node
+from kavka.management.instances.instance import LOOPBACK, Instance, Node
 from kavka.management.instances.process_supervisor import ProcessSupervisor, Program
 from kavka.management.instances.restart_safety import hosted_partitions, restart_blocker
 from kavka.management.instances.states import State
 from kavka.management.instances.zookeeper import ZooKeeperMissing
 from kavka.runtime.texts import join, tr
 
-_LOOPBACK: Final = "127.0.0.1"
 _POLL_SECONDS: Final = 0.5
 _WATCH_SECONDS: Final = 10.0
 _WATCHED: Final = (State.RUNNING, State.ERROR)
@@ -108,22 +109,18 @@ class InstanceRuntime:
 
     def busy_port(self, instance: Instance) -> int | None:
         """Return one of the instance's ports that is in use, or None if all are free."""
-        required = []
-        for node in instance.nodes:
-            required += [(port, instance.host) for port in node.of_all_brokers(node.clients)]
-        for node in instance.nodes:
-            local = *node.of_all_brokers(node.brokers), node.console
-            required += [(port, _LOOPBACK) for port in local]
-        required += [] if instance.zookeeper is None else [(instance.zookeeper, _LOOPBACK)]
-        return next((port for port, host in required if not ports.is_free(port, host)), None)
+        required = ports.reserved_by(instance)
+        return next((port for host, port in required if not ports.is_free(port, host)), None)
 
     def _with_other_ports(self, current: Instance) -> Instance:
-        taken = ports.taken_by(each for each in self.folder.home.all() if each.id != current.id)
+        others = [each for each in self.folder.home.all() if each.id != current.id]
+        taken = ports.taken_by(others)
         nodes = ports.nodes(
             [node.id for node in current.nodes], taken, further=current.nodes[0].further
         )
         zookeeper = None if current.zookeeper is None else ports.zookeeper(taken | ports.of(nodes))
-        return replace(current, nodes=nodes, zookeeper=zookeeper)
+        moved = replace(current, nodes=nodes, zookeeper=zookeeper)
+        return managed.place(moved, others) if moved.is_managed else moved
 
     async def write(self, instance: Instance) -> None:
         """Write each broker's properties file and the systemd unit file."""
@@ -145,6 +142,22 @@ class InstanceRuntime:
         await self._start_zookeeper(instance)
         await self._start_brokers(self._processes.start, instance)
         self._store_cluster_id(instance.nodes[0])
+
+    async def open_public_access(self, instance: Instance) -> None:
+        """Open a managed instance's public listeners, as dynamic settings that users can undo."""
+        addresses = {}
+        for node in instance.nodes:
+            public = managed.endpoint(instance, node, PUBLIC_SASL_SSL)
+            for offset in (0, *node.further):
+                addresses[node.id + offset] = f"{public.host}:{public.port + offset}"
+        async with connect_to_instance(self.folder.path, instance) as cluster:
+            configs = await read_configs(cluster, list(addresses))
+        plan = plan_public_access(configs, PublicAccess(enabled=True, addresses=addresses))
+        changes = {
+            str(broker): [Change(name, value, Operation.SET) for name, value in settings.items()]
+            for broker, settings in plan.items()
+        }
+        await self._alter(instance, changes)
 
     async def start_again(self, instance: Instance) -> None:
         """Start all processes of an existing instance.
@@ -177,7 +190,7 @@ class InstanceRuntime:
             try:
                 await self._processes.start(self._programs(instance)[0])
             except StartFailed:
-                if ports.is_free(instance.zookeeper, _LOOPBACK):
+                if ports.is_free(instance.zookeeper, LOOPBACK):
                     raise
                 # ZooKeeper exits without reporting the conflict
                 raise _taken(instance.zookeeper) from None

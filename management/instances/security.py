@@ -14,7 +14,9 @@ from typing import Annotated, Final
 
 import msgspec
 
+from kavka.config.profiles import CROSS_VPC, INTERNAL_SASL_SSL, PUBLIC_SASL_SSL
 from kavka.config.properties import decode, parse, render
+from kavka.management.instances import managed
 from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.instance import Instance, Node
 from kavka.runtime.atomic_file import PRIVATE, write_file
@@ -75,7 +77,7 @@ def broker_settings(folder: Path, instance: Instance) -> dict[str, str]:
     """Return the brokers' TLS, SASL and authorizer settings."""
     line = _read(folder / _INTERNAL_CLIENT_FILE)["sasl.jaas.config"].rstrip(";")
     own = line.partition("password=")[2]
-    return {
+    settings = {
         "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer",
         "super.users": f"User:{_INTERNAL_USER};User:{instance.user}",
         "sasl.mechanism.inter.broker.protocol": "PLAIN",
@@ -83,6 +85,12 @@ def broker_settings(folder: Path, instance: Instance) -> dict[str, str]:
         "listener.name.replication.allowed.principals": f"User:{_INTERNAL_USER}",
         **_read(folder / CERTIFICATES / "server.tls.properties"),
     }
+    if instance.is_managed:  # otherwise any local user could add a login through ZooKeeper's port
+        # ZooKeeper shows a hash of this password in its ACLs, which is safe for a random one.
+        password = own.strip('"')
+        settings["zookeeper.digest"] = f"{_INTERNAL_USER}:{password}"
+        settings["zookeeper.set.acl"] = "true"
+    return settings
 
 
 def _read(path: Path) -> dict[str, str]:
@@ -95,11 +103,41 @@ async def make_certificates(folder: Path, instance: Instance) -> None:
     draft = folder / "listeners.properties"
     listener = f"SASL_SSL://{instance.host}:{instance.nodes[0].clients}"
     write_file(draft, f"listeners={listener}\n".encode())
+    hosts = managed.possible_hosts(instance) if instance.is_managed else [instance.host]
     await _kavka(
-        "certs", "generate", "--dir", str(folder / CERTIFICATES), "--host", instance.host,
+        "certs", "generate", "--dir", str(folder / CERTIFICATES), *(f"--host={e}" for e in hosts),
         "--config", str(draft), "--user", instance.user, "--overwrite",
     )  # fmt: skip
     draft.unlink()
+    if instance.is_managed:
+        _write_client_files(folder, instance)
+
+
+def java_client_file(folder: Path, instance: Instance) -> Path:
+    """Return the path of the initial user's settings for Java clients and the commands."""
+    return folder / CERTIFICATES / "clients" / f"java-{instance.nodes[0].clients}.properties"
+
+
+def _write_client_files(folder: Path, instance: Instance) -> None:
+    """Write client settings that work unedited: with all brokers, and the user's password."""
+    from kavka.security.tls import client_files
+    from kavka.security.tls.generate import PUBLIC_TRUST_PASSWORD  # slow to import
+
+    assert instance.user is not None
+    certificates = folder / CERTIFICATES
+    password = (folder / _PASSWORD).read_text(encoding="utf-8").removesuffix("\n")
+    login = client_files.Login(user=instance.user, password=password)
+    trust = client_files.Trust(
+        store=str(certificates / "client.truststore.jks"),
+        password=PUBLIC_TRUST_PASSWORD,
+        certificate=str(certificates / "ca.crt"),
+    )
+    for listener in (INTERNAL_SASL_SSL, PUBLIC_SASL_SSL, CROSS_VPC):
+        first, *others = (managed.endpoint(instance, node, listener) for node in instance.nodes)
+        target = client_files.Target(first, login, trust, tuple(others))
+        for name, content_for in client_files.FORMS:
+            path = certificates / "clients" / name.format(first.port)
+            write_file(path, content_for(target).encode(), PRIVATE)
 
 
 async def add_user(folder: Path, instance: Instance) -> None:

@@ -37,18 +37,7 @@ def steps_of(runtime: InstanceRuntime, instance: Instance, work: PendingOperatio
     """
     match work.operation:
         case Operation.CREATE:
-            secured = instance.user is not None
-            return [
-                Step(tr("check ports"), runtime.check_ports),
-                *(
-                    [Step(tr("generate certificates"), runtime.make_certificates)]
-                    if secured
-                    else []
-                ),
-                Step(tr("write settings"), runtime.write),
-                *([Step(tr("add the user"), runtime.add_user)] if secured else []),
-                Step(tr("start"), runtime.start),
-            ]
+            return _creation_steps(runtime, instance, work)
         case Operation.RESTART:
             return [Step(tr("stop"), runtime.stop), Step(tr("start"), runtime.start_again)]
         case Operation.ROLL:
@@ -99,6 +88,22 @@ def steps_of(runtime: InstanceRuntime, instance: Instance, work: PendingOperatio
         case Operation.DELETE:
             return [Step(tr("stop"), runtime.stop), Step(tr("delete"), runtime.clear)]
     raise ValueError(f"{work.operation} has no steps")
+
+
+def _creation_steps(
+    runtime: InstanceRuntime, instance: Instance, work: PendingOperation
+) -> list[Step]:
+    secured = instance.user is not None
+    steps = [Step(tr("check ports"), runtime.check_ports)]
+    if secured:
+        steps.append(Step(tr("generate certificates"), runtime.make_certificates))
+    steps.append(Step(tr("write settings"), runtime.write))
+    if secured:
+        steps.append(Step(tr("add the user"), runtime.add_user))
+    steps.append(Step(tr("start"), runtime.start))
+    if work.public:
+        steps.append(Step(tr("open public access"), runtime.open_public_access))
+    return steps
 
 
 def _sizes(work: PendingOperation) -> tuple[Size, Size]:

@@ -37,6 +37,12 @@ PASSWORD_INTO_SETTINGS = (
     f"sed 's/[*][*]*\"/{PASSWORD}\"/' certs/clients/java-9093.properties > admin.properties"
 )
 
+# Kafka's console tools on the PATH. Their jars must have been downloaded: python -m tests.java.
+KAFKA_TOOLS = """
+python -m tests.manual.kafka_tools kafka-bin
+echo 'PATH=$HOME/kafka-bin:$PATH' >> .exported
+"""
+
 # A broker with TLS and SASL, and an admin's client settings.
 SECURED = f"""
 cat > server.properties <<END
@@ -139,6 +145,7 @@ EXPECTED = {
         },
     ),
     "README.md": Expected("touch .venv/bin/kavka"),  # keeps broker/run from reinstalling offline
+    "README.md#a-managed-cluster": Expected(f"{KAFKA_TOOLS}echo {PASSWORD} >> .typed"),
     "docs/tutorial.md": Expected(
         TUTORIAL,
         by_hand={"kavka groups describe billing": LAG_IN_THE_CONSOLE},

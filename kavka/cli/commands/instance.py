@@ -71,11 +71,13 @@ def instance() -> None:
 )
 @click.option(
     "--profile",
-    type=click.Choice(("default", "strict")),
+    type=click.Choice(("default", "managed", "strict")),
     default="default",
     show_default=True,
-    help="Settings profile. The strict profile adds the restrictions of a hosted Kafka service.",
+    help="Settings profile. managed has the ports of a hosted Kafka service, with SASL_SSL on "
+    "9093, and requires --user. strict has that service's restrictions.",
 )
+@click.option("--public", is_flag=True, help="With --profile managed, also open port 9095.")
 @click.option("--port", type=click.IntRange(1, 65_000), help="Port of the first broker.")
 @click.option(
     "--user",
@@ -126,6 +128,7 @@ def create(
     unit: Any,
     storage_spec: Any,
     profile: Any,
+    public: bool,
     port: int | None,
     user: str | None,
     password_file: str | None,
@@ -141,7 +144,7 @@ def create(
 ) -> int:
     """Create an instance and start it."""
     from kavka.management.instances import operations
-    from kavka.management.instances.security import Login
+    from kavka.management.instances.security import Login, java_client_file
 
     begin, end = parse_window(maintenance) or ("02:00", "06:00")
     spec = operations.InstanceSpec(
@@ -152,6 +155,7 @@ def create(
         unit=unit,
         storage_spec=storage_spec,
         profile=profile,
+        public=public,
         login=None if user is None else Login(user, _password(user, password_file)),
         host=host,
         zones=list(zones),
@@ -167,7 +171,11 @@ def create(
     if no_wait:
         return 0
     follow(folder, folder.read())
-    click.echo(f"{name} is ready: {folder.read().addresses}")
+    created = folder.read()
+    click.echo(f"{name} is ready: {created.addresses}")
+    if created.is_managed:
+        click.echo(f"Console: {created.consoles[0]}")
+        click.echo(f"Client settings, with the password: {java_client_file(folder.path, created)}")
     return 0
 
 
