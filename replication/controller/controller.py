@@ -69,6 +69,8 @@ logger = get_logger("kavka.controller")
 
 T = TypeVar("T")
 
+_EVENTS_AT_ONCE: Final = 20
+
 RETRY_S: Final = 1.0  # delay before a new controller election after a store failure
 
 
@@ -198,6 +200,8 @@ class Controller:
                 # A bug in one event must not stop the controller.
                 logger.exception("Controller event failed")
             self._event_done.fire()
+            if (self._events.qsize() + 1) % _EVENTS_AT_ONCE == 0:
+                await asyncio.sleep(0)  # get() does not yield while events are waiting
 
     def _enqueue(self, event: Event) -> None:
         self._events.put_nowait(event)
