@@ -9,14 +9,15 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, Protocol
 
 from bench.measure import until
+from tests import java
 from tests.support.broker_process import free_port
+from tests.support.kafka_node import KafkaNode
 
 DELETE_DELAY: Final = {"log.segment.delete.delay.ms": "200"}  # see erase()
 READY: Final = re.compile(r"PLAINTEXT://(\S+?:\d+)")
@@ -145,53 +146,26 @@ def _environment() -> dict[str, str]:
 
 def java_command(*arguments: str) -> list[str]:
     """Return the command line of a JVM with Kafka's classes and Kafka's JVM options."""
-    from tests import java
-
-    logging = java.HERE / "log4j2.properties"
-    return [
-        "java", *KAFKA_JVM, f"-Dlog4j2.configurationFile=file:{logging}",
-        "-cp", java.class_path(KAFKA_RELEASE), *arguments,
-    ]  # fmt: skip
+    return java.command(KAFKA_RELEASE, *arguments, flags=KAFKA_JVM)
 
 
-class Kafka:
+class Kafka(KafkaNode):
     """One Apache Kafka KRaft node from Maven, with its default JVM flags."""
 
     name = "kafka"
+    jvm_flags = KAFKA_JVM
 
     def __init__(self, settings: Mapping[str, str] | None = None) -> None:
-        from tests import java
-
-        self._java = java
-        self.pid = 0
-        self.directory = _new_directory("kafka-bench-")
-        port, controller = free_port(), free_port()
-        self.bootstrap = f"127.0.0.1:{port}"
-        self._config = self.directory / "server.properties"
-        self.settings = {
-            "process.roles": "broker,controller",
-            "node.id": "1",
-            "controller.quorum.voters": f"1@127.0.0.1:{controller}",
-            "listeners": f"PLAINTEXT://{self.bootstrap},CONTROLLER://127.0.0.1:{controller}",
-            "advertised.listeners": f"PLAINTEXT://{self.bootstrap}",
-            "controller.listener.names": "CONTROLLER",
-            "log.dirs": str(self.directory / "data"),
+        all_settings = {
             "log.initial.task.delay.ms": "1000",  # otherwise no topic is erased in the first 30 s
-            "offsets.topic.replication.factor": "1",
-            "transaction.state.log.replication.factor": "1",
-            "transaction.state.log.min.isr": "1",
-            "group.initial.rebalance.delay.ms": "0",
             **DELETE_DELAY,
             **(settings or {}),
         }
-        self._process: subprocess.Popen[bytes] | None = None
-        self._formatted = False
+        super().__init__(_new_directory("kafka-bench-"), all_settings, KAFKA_RELEASE)
 
     @staticmethod
     def available() -> bool:
         """Return whether a JVM and Kafka's jars are available."""
-        from tests import java
-
         try:
             return shutil.which("java") is not None and bool(java.class_path(KAFKA_RELEASE))
         except BaseException as error:  # pytest's skip exception does not derive from Exception
@@ -199,43 +173,9 @@ class Kafka:
                 raise
             return False
 
-    def prepare(self) -> None:
-        if not self._formatted:
-            lines = (f"{key}={value}\n" for key, value in self.settings.items())
-            self._config.write_text("".join(lines))
-            self._java.run_tool(
-                KAFKA_RELEASE, "kafka.tools.StorageTool", "format",
-                "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", str(self._config),
-                alone=True,  # the tool exits the JVM
-            )  # fmt: skip
-            self._formatted = True
-
     def start(self, timeout: float = START_SECONDS) -> None:
-        self.prepare()
-        command = java_command("kafka.Kafka", str(self._config))
-        with (self.directory / "log").open("ab") as log:
-            self._process = subprocess.Popen(command, stdout=log, stderr=subprocess.STDOUT)
-        self.pid = self._process.pid
-        until(self._responds, timeout)
-
-    def _responds(self) -> bool:
-        from bench.wire import Client
-
-        time.sleep(0.02)  # until() polls rapidly, and a starting JVM needs the CPU
-        with contextlib.suppress(OSError), Client(self.bootstrap, timeout=5) as client:
-            return bool(client.metadata([]).brokers)
-        return False
-
-    def stop(self) -> None:
-        process, self._process = self._process, None
-        if process is not None:
-            process.send_signal(signal.SIGTERM)
-            process.wait(120)
-
-    def kill(self) -> None:
-        if self._process is not None:
-            self._process.kill()
-        self.stop()
+        self.launch()
+        until(self.is_responding, timeout, interval=0.02)  # a starting JVM needs the CPU
 
     def remove(self) -> None:
         self.kill()  # the last nodes of a cluster could not shut down without a quorum

@@ -175,6 +175,6 @@ def _kafka_nodes(size: int) -> list[Broker]:
                 "offsets.topic.replication.factor": str(size),
             }
         )
-        node.bootstrap = f"127.0.0.1:{port}"
+        node.port = port
         nodes.append(node)
     return nodes

@@ -78,10 +78,13 @@ def warm_memory(megabytes: int) -> None:
         pass  # 0x8000: MAP_POPULATE
 
 
-def until(condition: Callable[[], object], timeout: float = 60.0) -> None:
-    """Poll until ``condition()`` is true, or raise TimeoutError."""
+def until(condition: Callable[[], object], timeout: float = 60.0, interval: float = 0.0005) -> None:
+    """Poll until ``condition()`` is true, or raise TimeoutError.
+
+    The default interval is short compared with the startup times that this measures.
+    """
     deadline = time.monotonic() + timeout
     while not condition():
         if time.monotonic() > deadline:
             raise TimeoutError
-        time.sleep(0.0005)  # short compared with the startup times that this measures
+        time.sleep(interval)

@@ -20,6 +20,7 @@ from kavka.protocol.messages.k03_metadata import (
 from tests import java
 from tests.drills.network import Host
 from tests.support.broker_process import wait_for
+from tests.support.kafka_process import format_storage, server_command
 from tests.support.wire import WireClient
 
 KAVKA = str(Path(sys.executable).with_name("kavka"))
@@ -193,14 +194,13 @@ class KafkaBroker(Broker):
         }
 
     def launch(self) -> None:
-        settings = self._write_settings()
+        release = java.RELEASES[0]
+        config = Path(self._write_settings())
         if not self.log_dirs[0].exists():
-            arguments = ("format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", settings)
-            tool = java.command(java.RELEASES[0], "kafka.tools.StorageTool", *arguments)
-            subprocess.run(self.host.command(*tool), check=True, capture_output=True)
-        command = java.command(java.RELEASES[0], "kafka.Kafka", settings)
-        command[command.index("-Xmx256m")] = "-Xmx1g"  # the default of kafka-server-start.sh
-        self.run(self.host.command(*command))
+            # A shared JVM would stay in the drill's network, where later tests cannot use it.
+            format_storage(release, config, alone=True)
+        flags = (*java.JVM_FLAGS, "-Xmx1g")  # the heap of kafka-server-start.sh
+        self.run(self.host.command(*server_command(release, config, flags)))
 
     def controller_id(self) -> int:
         # With KRaft, a Metadata response names a random broker as the controller.

@@ -127,20 +127,31 @@ def own_command(program: str, *arguments: str, release: str = RELEASES[0]) -> li
     return _command(release, classes, program, *arguments)
 
 
-def command(release: str, main_class: str, *arguments: str, ahead: str = "") -> list[str]:
-    """Return the command line for a tool. ``ahead`` is prepended to the release's class path."""
+def command(
+    release: str, main_class: str, *arguments: str, ahead: str = "", flags: Sequence[str] = ()
+) -> list[str]:
+    """Return the command line for a tool.
+
+    ``ahead`` is prepended to the release's class path. ``flags`` replace the JVM's options for a
+    quick start.
+    """
     classes = f"{ahead}:{class_path(release)}" if ahead else class_path(release)
-    return _command(release, classes, main_class, *arguments)
+    return _command(release, classes, main_class, *arguments, flags=flags)
 
 
-def _command(release: str, classes: str, main_class: str, *arguments: str) -> list[str]:
+def _quick_start_flags(release: str) -> Sequence[str]:
+    archive = _archive(release)
+    return (*JVM_FLAGS, f"-XX:SharedArchiveFile={archive}") if archive.exists() else JVM_FLAGS
+
+
+def _command(
+    release: str, classes: str, main_class: str, *arguments: str, flags: Sequence[str] = ()
+) -> list[str]:
     config = HERE / ("log4j2.properties" if release.startswith("4") else "log4j.properties")
     logging = "log4j2.configurationFile" if release.startswith("4") else "log4j.configuration"
-    archive = _archive(release)
     return [
         "java",
-        *JVM_FLAGS,
-        *([f"-XX:SharedArchiveFile={archive}"] if archive.exists() else []),
+        *(flags or _quick_start_flags(release)),
         f"-D{logging}=file:{config}",
         "-cp", classes, main_class, *arguments,
     ]  # fmt: skip

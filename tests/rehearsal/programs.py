@@ -7,10 +7,9 @@ import sys
 from pathlib import Path
 from typing import IO
 
-from tests import java
 from tests.support import cli, releases
 from tests.support.fork_server import Forked, fork_broker, run_command
-from tests.support.kafka_process import installed_zookeeper
+from tests.support.kafka_process import server_command
 
 PREVIOUS_RELEASE = releases.COMMITS["0.7.0"]
 COMMAND_TIMEOUT = 400  # seconds
@@ -75,10 +74,7 @@ class Kafka:
     """Apache Kafka 2.3, which can be a member of a Kavka cluster."""
 
     def serve(self, config: Path, log: IO[str]) -> subprocess.Popen[bytes]:
-        with_log = installed_zookeeper().replace("slf4j-nop", "slf4j-simple")
-        jvm, *rest = java.command("2.3", "kafka.Kafka", str(config), ahead=with_log)
-        line = [jvm, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", *rest]
-        return subprocess.Popen(line, stdout=log, stderr=log)
+        return subprocess.Popen(server_command("2.3", config), stdout=log, stderr=log)
 
 
 def finish(process: subprocess.Popen[str]) -> subprocess.CompletedProcess[str]:
