@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from bench.background import Background
-from bench.brokers import Broker, erase, jvms_of
+from bench.brokers import Broker, erase
 from bench.measure import cpu_seconds
 from bench.run import Run, all_running
 from bench.wire import (
@@ -25,32 +25,31 @@ from kavka.protocol.messages.k01_fetch import FetchResponse
 BATCH: Final = 64 << 10
 MEGABYTES: Final = 256
 READERS: Final = 10
+OLD_SECONDS: Final = 125  # Kavka verifies all records of this age
 HOT: Final = "hot: CPU ms per MB"
 
 
 def run(run: Run) -> None:
     with all_running(run.full) as brokers:
+        backlogs = {broker: _fill(run.options.scale, broker)[0] for broker in brokers}
+        old_at = time.monotonic() + OLD_SECONDS
         measure = partial(_measure, run.options.scale)
         run.warm_up_each("all rows", lambda broker: measure(broker)[HOT], brokers)
         for broker in brokers * run.rounds:
             for label, value in measure(broker).items():
                 run.results.add(label, broker.name, value)
-        for broker in brokers:
-            if not jvms_of([broker]):  # a restart would undo the warm-up
-                _measure_old_backlog(run, broker)
+        time.sleep(max(old_at - time.monotonic(), 0))  # the backlogs must age
+        for broker in brokers * run.rounds:
+            cost = _cost_of_cached(broker, backlogs[broker])
+            run.results.add("hot, older than two minutes: CPU ms per MB", broker.name, cost)
 
 
-def _measure_old_backlog(run: Run, broker: Broker) -> None:
-    """Read cached records from before a restart, which Kavka verifies like all older ones."""
-    topic, _, _ = _fill(run.options.scale, broker)
-    broker.stop()
-    broker.start()
+def _cost_of_cached(broker: Broker, topic: str) -> float:
+    """Return the CPU ms per MB of reading a topic for the second time."""
     read_all(broker.bootstrap, topic)
-    for _ in range(run.rounds):
-        cpu = cpu_seconds(broker.pid)
-        megabytes = read_all(broker.bootstrap, topic)
-        cost = (cpu_seconds(broker.pid) - cpu) * 1000 / megabytes
-        run.results.add("hot, older than two minutes: CPU ms per MB", broker.name, cost)
+    cpu = cpu_seconds(broker.pid)
+    megabytes = read_all(broker.bootstrap, topic)
+    return (cpu_seconds(broker.pid) - cpu) * 1000 / megabytes
 
 
 def _fill(scale: float, broker: Broker) -> tuple[str, bytes, int]:

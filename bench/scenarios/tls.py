@@ -3,10 +3,13 @@
 import ssl
 import tempfile
 import time
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from bench.brokers import Kavka
+from bench.handshakes import connect_often
 from bench.measure import cpu_seconds, warm_memory
 from bench.run import Run
 from bench.table import OURS
@@ -24,6 +27,11 @@ CONNECTIONS: Final = 200
 CIPHER: Final = "AES-256-GCM alone: CPU ms per MB"
 TLS_RECORD: Final = 16 * KB
 VERSIONS: Final = {"TLS 1.2": ssl.TLSVersion.TLSv1_2, "TLS 1.3": ssl.TLSVersion.TLSv1_3}
+LOGINS: Final = (
+    ("connection, X25519", "X25519", False),
+    ("connection, P-384", "P-384", False),
+    ("connection with SASL, X25519", "X25519", True),
+)
 
 
 class _Secured:
@@ -54,15 +62,23 @@ class _Secured:
 
     def connect(self, version: str = "", *, user: bool = False) -> Client:
         """Connect with TLS ``version`` (plaintext if empty), and with SASL PLAIN if ``user``."""
+        return self.connector(version, user=user)()
+
+    def connector(self, version: str, *, user: bool) -> Callable[[], Client]:
+        """Return :meth:`connect` as a function that another process can call."""
         protocol = f"{'SASL_' * user}{'SSL' if version else 'PLAINTEXT'}"
-        client = Client(f"127.0.0.1:{self._ports[protocol]}")
-        if version:
-            context = ssl.create_default_context(cafile=self._authority)
-            context.minimum_version = context.maximum_version = VERSIONS[version]
-            client.socket = context.wrap_socket(client.socket, server_hostname="localhost")
-        if user:
-            secured.log_in(client, USER)
-        return client
+        return partial(_connect, self._ports[protocol], self._authority, version, user)
+
+
+def _connect(port: int, authority: str, version: str, user: bool) -> Client:
+    client = Client(f"127.0.0.1:{port}")
+    if version:
+        context = ssl.create_default_context(cafile=authority)
+        context.minimum_version = context.maximum_version = VERSIONS[version]
+        client.socket = context.wrap_socket(client.socket, server_hostname="localhost")
+    if user:
+        secured.log_in(client, USER)
+    return client
 
 
 def run(run: Run) -> None:
@@ -105,11 +121,9 @@ def _round(run: Run, server: _Secured, warm_up: bool) -> None:
             pump(client, fetch, count)
             cpu = cpu_seconds(pid) - cpu
         add("consume 1 MB: CPU ms per MB", cpu * 1e3 / count, column)
-        for what, user in (("connection", False), ("connection with SASL", True)):
+        for what, group, user in LOGINS:
             cpu = cpu_seconds(pid)
-            for _ in range(CONNECTIONS):
-                with server.connect(version, user=user) as client:
-                    client.metadata([])
+            connect_often(server.connector(version, user=user), CONNECTIONS, group)
             cpu = cpu_seconds(pid) - cpu
             add(f"{what}: CPU ms each", cpu * 1e3 / CONNECTIONS, column)
     add(CIPHER, cipher_ms())
