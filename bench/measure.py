@@ -26,6 +26,12 @@ def cpu_seconds(pid: int) -> float:
     return time.clock_gettime((~pid << 3) | _SCHEDULER_CLOCK)
 
 
+def sleep_count(pid: int) -> int:
+    """Return how often a process's main thread has given up its core to wait."""
+    status = Path(f"/proc/{pid}/status").read_text()
+    return int(status.partition("\nvoluntary_ctxt_switches:")[2].split()[0])
+
+
 @contextlib.contextmanager
 def pinned_apart(pids: Iterable[int]) -> Iterator[None]:
     """Pin the given processes to one core and this process to another, if there are two.

@@ -6,7 +6,8 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from bench.brokers import Broker, BrokerFactory, Kafka, Mesh, jvms_of
+from bench.brokers import Broker, BrokerFactory, Kafka, jvms_of
+from bench.in_memory import Kfake, Tansu
 from bench.table import ResultTable
 from bench.warmup import warm_up
 
@@ -30,7 +31,7 @@ class Run:
     @property
     def full(self) -> list[BrokerFactory]:
         """The contenders that support every request that the load generator sends."""
-        return [make for make in self.contenders if make is not Mesh]
+        return [make for make in self.contenders if make not in (Tansu, Kfake)]
 
     def alternating(self) -> Iterator[BrokerFactory]:
         """Yield each contender ``rounds`` times in turn, so that machine noise affects all."""

@@ -37,13 +37,15 @@ class ResultTable:
     def table(self) -> str:
         """Return a Markdown table of medians, and the ratios of Kavka's medians to the others.
 
-        Cells with several runs also show (minimum–maximum).
+        Cells with several runs also show (minimum–maximum). A table whose columns are not brokers
+        has no ratios.
         """
-        others = list(dict.fromkeys(broker for runs in self._runs.values() for broker in runs))
-        others = [broker for broker in others if broker != OURS]
-        rows = [["measurement", OURS, *others, *map(ratio_column, others)]]
+        columns = list(dict.fromkeys(broker for runs in self._runs.values() for broker in runs))
+        columns.sort(key=lambda column: column != OURS)
+        others = columns[1:] if OURS in columns else []
+        rows = [["measurement", *columns, *map(ratio_column, others)]]
         for label, runs in self._runs.items():
-            row = [label, *(_cell(runs.get(broker, ())) for broker in (OURS, *others))]
+            row = [label, *(_cell(runs.get(broker, ())) for broker in columns)]
             for broker in others:
                 both = OURS in runs and broker in runs and statistics.median(runs[broker])
                 ratio = self.median(label) / self.median(label, broker) if both else 0

@@ -72,8 +72,11 @@ Topic = str | bytes  # a name or an id
 class Client(WireClient):
     """One connection to a broker given as ``host:port``."""
 
-    def __init__(self, bootstrap: str, *, timeout: float = 120.0) -> None:
-        super().__init__(int(bootstrap.rpartition(":")[2]), timeout=timeout, client_id="bench")
+    def __init__(
+        self, bootstrap: str, *, timeout: float = 120.0, source: str | None = None
+    ) -> None:
+        port = int(bootstrap.rpartition(":")[2])
+        super().__init__(port, timeout=timeout, client_id="bench", source=source)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     def _exactly(self, size: int) -> bytes:

@@ -6,11 +6,12 @@ Every round starts new processes, because memory layout can favour one process.
 """
 
 import statistics
+import subprocess
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, TypeVar
 
-from bench.brokers import Broker, BrokerFactory, erase
+from bench.brokers import Broker, BrokerFactory, Kavka, environment, erase
 from bench.measure import cpu_seconds, pinned_apart, warm_memory
 from bench.run import Run, all_running
 from bench.scenarios import consume, produce, startup
@@ -28,6 +29,13 @@ REQUEST_KINDS: Final = (
 )
 """Requests that take the normal path, or take the fast path with further checks or a delay."""
 
+_TIMED_IMPORT: Final = """
+import time
+began = time.process_time()
+from kavka.testing import Kavka
+print(time.process_time() - began)
+"""
+
 T = TypeVar("T")
 
 
@@ -35,27 +43,42 @@ def run(run: Run) -> None:
     if run.options.before is None:
         run.results.note("Skipped: this scenario needs --before.")
         return
-    makes = run.versions
+    rows = [ROWS[name] for name in run.options.rows or ROWS if name in ROWS]
+    for number in range(run.rounds):
+        print(f"  round {number + 1} of {run.rounds}", flush=True)
+        for compare in rows:
+            compare(run)
+
+
+def _compare_starts(run: Run) -> None:
+    run.results.add("start → first acknowledged message", "kavka", _ratio(_start, run.versions))
+
+
+def _compare_imports(run: Run) -> None:
+    run.results.add("import of the fixture: CPU", "kavka", _ratio(_cpu_of_import, run.versions))
+
+
+def _compare_requests(run: Run) -> None:
     cases: dict[str, Callable[[Broker], object]] = {
         "produce 16 KB, 5 in flight": partial(_produce, "written", 16 << 10, 200, 5),
         "produce 1 KB, 32 in flight": partial(_produce, "written", 1100, 2_000, 32),
         "fetch, hot": lambda broker: consume.read_all(broker.bootstrap, "read"),
     }
-    for number in range(run.rounds):
-        print(f"  round {number + 1} of {run.rounds}", flush=True)
-        run.results.add("start → first acknowledged message", "kavka", _ratio(_start, makes))
-        with all_running(makes) as brokers, pinned_apart(each.pid for each in brokers):
-            for broker in brokers:
-                with Client(broker.bootstrap) as client:
-                    client.create_topic("written")
-                    client.create_topic("read")
-                _produce("read", consume.BATCH, 500, 8, broker)
-            for label, case in cases.items():
-                run.results.add(f"{label}: CPU", "kavka", _ratio(partial(_cpu, case), brokers))
-            run.results.add("fetch, cold: CPU", "kavka", _ratio(_cpu_of_cold_fetch, brokers))
-            for kind in REQUEST_KINDS:
-                ratio = _ratio(partial(_cpu_per_request, kind), brokers)
-                run.results.add(f"produce, {kind.label}: CPU", "kavka", ratio)
+    with all_running(run.versions) as brokers, pinned_apart(each.pid for each in brokers):
+        for broker in brokers:
+            with Client(broker.bootstrap) as client:
+                client.create_topic("written")
+                client.create_topic("read")
+            _produce("read", consume.BATCH, 500, 8, broker)
+        for label, case in cases.items():
+            run.results.add(f"{label}: CPU", "kavka", _ratio(partial(_cpu, case), brokers))
+        run.results.add("fetch, cold: CPU", "kavka", _ratio(_cpu_of_cold_fetch, brokers))
+        for kind in REQUEST_KINDS:
+            ratio = _ratio(partial(_cpu_per_request, kind), brokers)
+            run.results.add(f"produce, {kind.label}: CPU", "kavka", ratio)
+
+
+ROWS: Final = {"start": _compare_starts, "import": _compare_imports, "requests": _compare_requests}
 
 
 def _ratio(measure: Callable[[T], float], both: Sequence[T]) -> float:
@@ -72,6 +95,11 @@ def _start(make: BrokerFactory) -> float:
         return startup.start(broker)[1]
     finally:
         broker.remove()
+
+
+def _cpu_of_import(make: type[Kavka]) -> float:
+    command = [make.python, "-c", _TIMED_IMPORT]
+    return float(subprocess.check_output(command, cwd="/", env=environment()))
 
 
 def _cpu(case: Callable[[Broker], object], broker: Broker) -> float:

@@ -2,7 +2,7 @@
 
 Every partition is written just before the first stop and before the kill, which is the worst case:
 each log must then be flushed or recovered. A start counts until the last group can be read.
-It runs once, whatever ``--rounds`` says.
+It runs once, whatever ``--rounds`` says. ``state-growth`` measures each kind of state by itself.
 """
 
 import contextlib

@@ -10,7 +10,7 @@ A pause consists of the loop's own CPU time and of waiting for the disk or for a
 machine, waiting for a core dominates. The code locations of the longest pauses are printed.
 
 The ``--before`` version runs without the monitor and the console, which it may lack, so it is
-compared by produce latency only.
+compared by produce latency only. ``state-growth`` measures the pauses of accumulated state.
 """
 
 import contextlib

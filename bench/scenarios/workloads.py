@@ -170,7 +170,7 @@ def measure(run: Run, row: Workload, targets: Sequence[Target], lead: Target) ->
         for number in range(run.rounds):
             first = number % len(names)  # each goes first equally often
             for name in names[first:] + names[:first]:
-                _record(run, row, name, turns[name](seconds))
+                record(run, row, name, turns[name](seconds))
 
 
 def _turn_on_new_topic(row: Workload, target: Target, seconds: float) -> Turn:
@@ -181,7 +181,7 @@ def _turn_on_new_topic(row: Workload, target: Target, seconds: float) -> Turn:
         return driver.turn(seconds)
 
 
-def _record(run: Run, row: Workload, name: str, turn: Turn) -> None:
+def record(run: Run, row: Workload, name: str, turn: Turn) -> None:
     outcome = turn.outcome
     rate = outcome.records / outcome.seconds
     values = {CPU: turn.cpu_per_record}

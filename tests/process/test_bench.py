@@ -1,5 +1,6 @@
 """The benchmarks' load generators, warm-up rule and chart."""
 
+import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,6 +13,7 @@ from bench.brokers import Kavka, running
 from bench.clients import Load
 from bench.clusters import Cluster
 from bench.results import ResultsFile
+from bench.scenarios import state_growth
 from bench.scenarios.workloads import CPU, ROWS, THROUGHPUT
 from bench.table import ResultTable
 from bench.warmup import WarmUp
@@ -90,6 +92,17 @@ def test_chart_shows_the_saved_medians_and_marks_where_kafka_wins(tmp_path: Path
     kinds = [(element.get("class"), element.text) for element in svg]
     assert [text for kind, text in kinds if kind == "ratio"] == ["0.75×", "0.50×"]
     assert [kind for kind, _ in kinds if kind in ("ahead", "behind")] == ["ahead", "behind"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("row", state_growth.ROWS)
+def test_each_kind_of_state_is_built_and_measured(row: str, tmp_path: Path) -> None:
+    results = tmp_path / "results.md"
+    options = ["--rows", row, "--scale", "0.01", "--peers", "", "--results", str(results)]
+    command = [sys.executable, "-m", "bench", "state-growth", *options]
+    subprocess.run(command, cwd=chart.HERE.parent, check=True)
+
+    assert f"| {state_growth.ROWS[row].label}, 10×" in results.read_text()
 
 
 def test_published_chart_matches_the_published_table() -> None:

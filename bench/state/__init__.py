@@ -1,0 +1,1 @@
+"""The kinds of state that clients can grow, and a broker that reports what they cost."""
