@@ -1,10 +1,10 @@
 """Data types for producer state: a producer's entry, its recent batches and append results."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import Enum
 from itertools import starmap
 from struct import Struct
-from typing import Final, NamedTuple, Protocol, TypeAlias
+from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
 from kavka.protocol.records.batch import MAX_SEQUENCE, NO_SEQUENCE, NO_TIMESTAMP, BatchHeader
 
@@ -260,11 +260,24 @@ class ProducerEntry:
         return f"ProducerEntry({fields})"
 
 
-def save_entries(rows: bytes, histories: Iterable[bytes]) -> bytes:
-    """Convert packed entries to the format of a savepoint."""
+def save_entries(entries: Iterable[ProducerEntry]) -> Iterator[bytes]:
+    """Copy the entries now, and return an iterator that encodes each one in any thread."""
+    fields: list[Any] = []  # flat, because a tuple for each entry would set off garbage collections
+    for each in entries:
+        fields += each.producer_id, each.epoch, each.last_timestamp
+        fields += each.coordinator_epoch, each.txn_first_offset, each._batches
+    rows = zip(*[iter(fields)] * 6, strict=True)
+    return (_SAVED.pack(*row[:-1], len(row[-1])) + row[-1] for row in rows)
+
+
+def save_packed(rows: bytes, histories: Iterable[bytes], newer: Mapping[int, bytes]) -> bytes:
+    """Encode packed entries like :func:`save_entries`. Those in ``newer`` replace them, by id."""
     parts = []
     for row, history in zip(ROW.iter_unpack(rows), histories, strict=True):
         producer_id, epoch, _, _, _, timestamp, coordinator, txn = row
+        if producer_id in newer:
+            parts.append(newer[producer_id])
+            continue
         batches = history[_MARKER_OFFSET.size :]
         parts.append(_SAVED.pack(producer_id, epoch, timestamp, coordinator, txn, len(batches)))
         parts.append(batches)

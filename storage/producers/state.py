@@ -38,7 +38,6 @@ from kavka.storage.producers.entry import (
     PackedEntry,
     ProducerEntry,
     load_entries,
-    save_entries,
 )
 from kavka.storage.producers.table import ProducerTable
 
@@ -515,8 +514,7 @@ class ProducerState:
     def save(self) -> Iterator[bytes]:
         """Return the present state for a savepoint, in parts that any thread may consume later."""
         ended = [*self._unreplicated]
-        packed = self._entries.packed()
-        entries = map(save_entries, packed.rows, packed.histories)
+        entries = self._entries.save()
         return chain([_COUNT.pack(len(ended))], starmap(_UNREPLICATED.pack, ended), entries)
 
     def restore_saved(self, end_offset: int, data: bytes) -> None:
@@ -563,7 +561,7 @@ class ProducerState:
 
     def rows(self) -> list[bytes]:
         """Return the present state of all producers, for a snapshot or ``read_rows``."""
-        return self._entries.packed().rows
+        return self._entries.rows()
 
     def highest_id(self) -> int:
         """Return the highest producer id, or -1."""

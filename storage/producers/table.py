@@ -5,22 +5,15 @@ are packed into pages, in the format of a snapshot. A snapshot then encodes only
 a view of the whole table takes one step per page, and expiry skips the pages that are too young.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain, islice, repeat
 from math import inf
-from typing import Final, NamedTuple
+from typing import Final
 
-from kavka.storage.producers.entry import ROW, PackedEntry, ProducerEntry
+from kavka.storage.producers.entry import ROW, PackedEntry, ProducerEntry, save_entries, save_packed
 
 ACTIVE_ENTRIES: Final = 1_024  # from this number on, a new producer displaces older ones
 PAGE_ENTRIES: Final = 128
-
-
-class PackedProducers(NamedTuple):
-    """The producers of a table at one moment, page by page. Any thread may read them."""
-
-    rows: list[bytes]
-    histories: list[tuple[bytes, ...]]
 
 
 class _Page:
@@ -38,6 +31,16 @@ class _Page:
         slot = self.ids.index(producer_id)
         start = slot * ROW.size
         return ProducerEntry.unpack(self.rows[start : start + ROW.size], self.histories[slot])
+
+    def rows_with(self, newer: Mapping[int, ProducerEntry]) -> bytes:
+        """Return the rows, with the entries in ``newer`` in place of their packed copies."""
+        rows = bytearray(self.rows)
+        size = ROW.size
+        for slot, entry in enumerate(map(newer.get, self.ids)):
+            if entry is not None:
+                start = slot * size
+                rows[start : start + size] = entry.pack_row()
+        return bytes(rows)
 
     def extend(self, entries: Sequence[PackedEntry]) -> None:
         ids, timestamps, _, rows, histories = zip(*entries, strict=True)
@@ -145,15 +148,29 @@ class ProducerTable:
             if entry.last_timestamp <= time_ms:
                 yield entry
 
-    def packed(self) -> PackedProducers:
-        """Return the present state of all producers."""
-        self._update_pages(self.active.values())
+    def rows(self) -> list[bytes]:
+        """Return the present rows of all producers, page by page."""
+        outdated = set(map(self._page_of.get, self.active))
+        rows = [
+            page.rows_with(self.active) if page in outdated else page.rows for page in self._pages
+        ]
+        rows.append(b"".join([entry.pack_row() for entry in self._unpaged.values()]))
+        return rows
+
+    def save(self) -> Iterator[bytes]:
+        """Copy the state now, and return an iterator that encodes a savepoint in any thread."""
+        active_ids = [*self.active]
+        unpaged_ids = [*self._unpaged]
+        saved_active = save_entries(self.active.values())
         rows = [page.rows for page in self._pages]
         histories = [page.histories for page in self._pages]
-        unpaged = self._unpaged.values()
-        rows.append(b"".join([entry.pack_row() for entry in unpaged]))
-        histories.append(tuple([entry.pack_history() for entry in unpaged]))
-        return PackedProducers(rows, histories)
+
+        def encode() -> Iterator[bytes]:
+            active = dict(zip(active_ids, saved_active, strict=True))
+            yield from map(save_packed, rows, histories, repeat(active))
+            yield b"".join([active[producer_id] for producer_id in unpaged_ids])
+
+        return encode()
 
     def _pack_oldest(self) -> None:
         oldest = [*islice(self.active.values(), PAGE_ENTRIES)]

@@ -97,6 +97,17 @@ def test_a_roll_and_a_savepoint_do_not_visit_idle_producers(crowded):
     assert decode_snapshot(stored) == [*crowded.producers.entries()]
 
 
+def test_a_savepoint_leaves_the_encoding_of_active_producers_to_its_thread(crowded):
+    active = MANY // 5
+    for producer_id in range(active):
+        crowded.producers.update(batch(0, 1, producer_id=producer_id, epoch=0), producer_id, 0)
+    with counted_calls() as calls:
+        saved = crowded.producers.save()
+    assert calls.total < active / 4
+    expected = [each.pack() for each in crowded.producers.entries()]
+    assert [*saved_entries(b"".join(saved))] == expected
+
+
 def test_a_truncation_loads_the_producers_in_short_steps(crowded):
     crowded.roll()
     put(crowded, (b"key", b"value"))
