@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 import click
 
 from kavka.cli.options import JSON, reject_options, select_action
-from kavka.cli.output import print_json, sanitize, shell_words
+from kavka.cli.output import print_json, sanitize
 from kavka.cli.records.record_options import KEY_DESERIALIZER, VALUE_DESERIALIZER
 from kavka.cli.rest.console_client import (
     OUTPUT,
@@ -129,11 +129,12 @@ def export(
         try:
             save_download(console.download(f"/exports/{segment(task.id)}/file"), file)
         except ConsoleUnavailable as error:
-            command = shell_words("kavka", "export", "--task", task.id, "--output", output)
-            again = f"To download the file again, run: {sanitize(command)}"
+            flags = ["--overwrite"] if overwrite else []
+            command = console.command_line("export", "--task", task.id, "--output", output, *flags)
+            again = f"To download the file again, run: {command}"
             raise ConsoleUnavailable(f"{error.message}. {again}") from None
     kept = keep or begun is not None
-    _report(task, output, kept, as_json)
+    _report(console, task, output, kept, as_json)
     if committed and form == "segments":
         click.echo(
             "Segments keep aborted records together with their markers. 'kavka import' skips them",
@@ -144,7 +145,9 @@ def export(
     return 0
 
 
-def _report(task: "TaskInfo", output: Path, kept: bool, as_json: bool) -> None:
+def _report(
+    console: ConsoleClient, task: "TaskInfo", output: Path, kept: bool, as_json: bool
+) -> None:
     from kavka.management.web.formats import size
 
     result = task.result or {}
@@ -152,8 +155,9 @@ def _report(task: "TaskInfo", output: Path, kept: bool, as_json: bool) -> None:
         print_json({"file": str(output), "task": task.id if kept else None, **result})
     else:
         records = f"{result['records']} records, " if "records" in result else ""
-        copy = f". To delete the broker's copy, run: kavka tasks delete {task.id}" if kept else ""
-        click.echo(sanitize(f"Wrote {records}{size(result['bytes'])} to {output}{copy}"))
+        command = console.command_line("tasks", "delete", task.id)
+        copy = f". To delete the broker's copy, run: {command}" if kept else ""
+        click.echo(sanitize(f"Wrote {records}{size(result['bytes'])} to {output}") + copy)
     if result["missing"]:
         click.echo(
             f"The export is missing {result['missing']} offsets, because their records were "

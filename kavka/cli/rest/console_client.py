@@ -22,7 +22,7 @@ from kavka.cli.connection import (
     unknown_topic_error,
     warn_of_ignored,
 )
-from kavka.cli.output import ProgressLine, ignore_broken_pipe, sanitize
+from kavka.cli.output import ProgressLine, ignore_broken_pipe, sanitize, shell_words
 from kavka.config.option import ConfigError
 from kavka.config.text_files import TextError, read_text
 
@@ -72,6 +72,11 @@ class ConsoleClient:
     def __init__(self, url: str | None, token_file: Path | None, ca_file: Path | None) -> None:
         self.is_explicit = url is not None
         """True if ``--console`` was given on the command line."""
+        self._options = {
+            "--console": None if url == _NO_URL else url,
+            "--token-file": token_file,
+            "--ca-file": ca_file,
+        }
         if url is None or url == _NO_URL:
             url = os.environ.get(CONSOLE_ENV) or _DEFAULT_URL
         self._url = url.rstrip("/")
@@ -79,6 +84,14 @@ class ConsoleClient:
         self._ca_file = ca_file or os.environ.get(CA_FILE_ENV) or None
         self._http: HttpClient | None = None
         self._checks_cluster = not self.is_explicit and has_cluster_variable()
+
+    def command_line(self, *arguments: object) -> str:
+        """Return a ``kavka`` command for the user to paste, which reaches the same console."""
+        words = ["kavka", *arguments]
+        for option, value in self._options.items():
+            if value is not None:
+                words += [option, value]
+        return sanitize(shell_words(*words))
 
     def get(self, path: str, kind: type[T], query: Query | None = None) -> T:
         """Send a GET request and decode the response as ``kind``."""
@@ -260,7 +273,8 @@ class ConsoleClient:
         if response.status == 404 and (
             command := _LIST_COMMANDS.get(path.split("/")[1].partition(":")[0])
         ):
-            return click.ClickException(f"{message}. For a list, run: kavka {command}")
+            listing = self.command_line(*command.split())
+            return click.ClickException(f"{message}. For a list, run: {listing}")
         if response.status == 400 and fault.field is not None:
             field = sanitize(fault.field)
             return click.UsageError(message if field in message else f"{field}: {message}")

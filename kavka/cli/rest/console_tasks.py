@@ -30,7 +30,8 @@ def wait_for_task(console: ConsoleClient, task: "TaskInfo") -> "TaskInfo":
     """
     progress = ProgressLine()
     polls = 0
-    hint = sanitize(f"The task is still running. To wait for it, run: kavka tasks wait {task.id}")
+    command = console.command_line("tasks", "wait", task.id)
+    hint = f"The task is still running. To wait for it, run: {command}"
     try:
         while task.state == "executing":
             progress.update(sanitize(f"Task {task.id}: {task_progress(task)}"))

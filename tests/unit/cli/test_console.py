@@ -1,6 +1,7 @@
 """The console client, against a fake server that sends unusual responses."""
 
 import json
+import shlex
 import sys
 import threading
 from collections.abc import Iterator
@@ -146,3 +147,32 @@ def test_brokers_missing_from_a_report_are_named(server: Server) -> None:
     done = run("capacity", "show")
     assert done.stdout.splitlines()[1].endswith(" 2020-09-13")
     assert done.returncode == 1 and "Skipped broker 2" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("command", "responses", "hint"),
+    [
+        ("tasks wait t1", [task("executing"), b"", b""], "tasks wait t1"),
+        ("tasks wait t1", [response({"error": {"code": "X", "message": "No"}}, 404)], "tasks list"),
+        (
+            "export --topic t --output out --overwrite",
+            [task("success"), response("a part", 200, "Content-Length: 100\r\n")],
+            "export --task t1 --output out --overwrite",
+        ),
+        (
+            "export --topic t --output out --keep",
+            [task("success", result={"bytes": 5, "missing": 0}), response("all")],
+            "tasks delete t1",
+        ),
+    ],
+)
+def test_a_suggested_command_reaches_the_same_console(
+    server, tmp_path, monkeypatch, command, responses, hint
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("my token").write_text(TOKEN)
+    Path("ca.crt").touch()
+    server.responses = list(responses)
+    options = f"--console {server.url} --token-file 'my token' --ca-file ca.crt"
+    done = run(*shlex.split(f"{command} {options}"))
+    assert f"run: kavka {hint} {options}\n" in done.stdout + done.stderr
