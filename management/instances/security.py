@@ -85,12 +85,22 @@ def broker_settings(folder: Path, instance: Instance) -> dict[str, str]:
         "listener.name.replication.allowed.principals": f"User:{_INTERNAL_USER}",
         **_read(folder / CERTIFICATES / "server.tls.properties"),
     }
-    if instance.is_managed:  # otherwise any local user could add a login through ZooKeeper's port
+    if _has_zookeeper_acls(instance):
         # ZooKeeper shows a hash of this password in its ACLs, which is safe for a random one.
         password = own.strip('"')
         settings["zookeeper.digest"] = f"{_INTERNAL_USER}:{password}"
         settings["zookeeper.set.acl"] = "true"
     return settings
+
+
+def _has_zookeeper_acls(instance: Instance) -> bool:
+    """Return whether only brokers may write to ZooKeeper. Otherwise local users can add a login.
+
+    Other profiles than ``managed`` must ask for ACLs, which lock out tools that use ZooKeeper and
+    the brokers that releases up to 0.7.0 add.
+    """
+    is_requested = instance.settings.get("zookeeper.set.acl", "").strip().lower() == "true"
+    return instance.is_managed or is_requested
 
 
 def _read(path: Path) -> dict[str, str]:

@@ -113,6 +113,24 @@ def test_a_new_broker_keeps_its_host_when_the_first_ones_listeners_were_edited(p
     assert listeners == "INTERNAL_SASL_SSL://127.0.0.2:9093,REPLICATION://127.0.0.2:9091"
 
 
+@pytest.mark.parametrize(
+    ("profile", "settings", "has_acls"),
+    [
+        ("managed", {}, True),
+        ("default", {"zookeeper.set.acl": "True"}, True),
+        ("default", {}, False),
+    ],
+)
+def test_brokers_get_a_zookeeper_login_for_acls(plan, tmp_path, profile, settings, has_acls):
+    instance = plan(profile=profile, settings=settings)
+    folder = tmp_path / instance.id
+    (folder / "certs").mkdir()
+    (folder / "certs" / "server.tls.properties").touch()
+    written = files.broker_settings(folder, instance, instance.nodes[0], instance.size)
+    assert ("zookeeper.set.acl" in written) == has_acls
+    assert ("zookeeper.digest" in written) == has_acls
+
+
 def assert_ports_need_credentials(folder, node, scratch):
     instance = folder.read()
     for listener in ("INTERNAL_SASL_SSL", "PUBLIC_SASL_SSL", "CROSS_VPC", "REPLICATION"):
