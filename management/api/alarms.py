@@ -5,6 +5,7 @@ from typing import Final
 
 import msgspec
 
+from kavka.client.admin.roles import cluster_operations, infer_role
 from kavka.management.alarms.channels import Channel
 from kavka.management.alarms.evaluation import Alarm
 from kavka.management.alarms.evaluation import State as AlarmState
@@ -22,6 +23,7 @@ from kavka.runtime.texts import tr
 
 _ID_MAX: Final = 100
 _CAUSES_WITH_NAMES: Final = ("dead_letters_waiting", "damaged_records")  # of topics and groups
+_CAUSE_WITH_SETTINGS: Final = "setting_not_applied"
 
 
 class AlarmInfo(msgspec.Struct):
@@ -103,19 +105,31 @@ async def alarms(call: Call) -> AlarmList:
 async def visible_snapshot(call: Call) -> AlarmSnapshot:
     """Return the alarms, without the causes that might name what the user may not describe."""
     snapshot = await call.app.alarms.snapshot()
-    has_names = any(each.figure in _CAUSES_WITH_NAMES for each in (*snapshot.open, *snapshot.past))
-    if not has_names or await sees_everything(call):
-        return snapshot
+    hidden = await _hidden_causes(call, {each.figure for each in snapshot.alarms})
 
-    def without_names(listed: Iterable[Alarm]) -> list[Alarm]:
+    def visible(listed: Iterable[Alarm]) -> list[Alarm]:
         return [
-            msgspec.structs.replace(each, cause="") if each.figure in _CAUSES_WITH_NAMES else each
+            msgspec.structs.replace(each, cause="") if each.figure in hidden else each
             for each in listed
         ]
 
     return msgspec.structs.replace(
-        snapshot, open=without_names(snapshot.open), past=without_names(snapshot.past)
+        snapshot, open=visible(snapshot.open), past=visible(snapshot.past)
     )
+
+
+async def _hidden_causes(call: Call, metrics: set[str]) -> set[str]:
+    """Return those of the alarms' metrics whose causes the user may not read."""
+    hidden: set[str] = set()
+    with_names = metrics.intersection(_CAUSES_WITH_NAMES)
+    if with_names and not await sees_everything(call):
+        hidden |= with_names
+    if _CAUSE_WITH_SETTINGS in metrics:
+        operations = await cluster_operations(call.cluster)
+        is_admin = infer_role(operations) == "admin"
+        if not is_admin and "DESCRIBE_CONFIGS" not in operations:
+            hidden.add(_CAUSE_WITH_SETTINGS)
+    return hidden
 
 
 def by_urgency(open_: Iterable[Alarm]) -> list[Alarm]:
