@@ -14,6 +14,7 @@ groups. Either check alone can delete offsets that are still in use.
 
 Expiration and topic deletion visit all groups, so they run in slices. Meanwhile,
 ``GroupPartition.deletions`` hides a deleted topic's offsets, and tells them from a new topic's.
+The next coordinator rebuilds it from the markers of ``deletion_markers.py``.
 """
 
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Sequence
@@ -25,7 +26,7 @@ from kavka.broker.coordination.journal import Journal, KeyValue
 from kavka.broker.coordination.state_log import commit_error
 from kavka.broker.coordination.timers import CallLater, TimerHandle
 from kavka.broker.coordination.work_queue import RECORD_COST, Job, WorkQueue
-from kavka.broker.groups import records
+from kavka.broker.groups import deletion_markers, records
 from kavka.broker.groups.classic.group import ClassicGroup
 from kavka.broker.groups.consumer import records as consumer_records
 from kavka.broker.groups.loading import AnyGroup, GroupPartition
@@ -221,15 +222,28 @@ class GroupCleanup:
             if not owned.loading:
                 self._queue_purge(owned)
         self._purges.run_slice()
+        self._mark_unfinished(gone)
+
+    def _mark_unfinished(self, gone: frozenset[TopicPartition]) -> None:
+        """Write deletion markers to each log that has not been purged of ``gone`` yet.
+
+        A failed write is not repeated, because a later marker would void a new topic's offsets.
+        """
+        batches = deletion_markers.batches(gone)
+        subject = deletion_markers.GROUP_ID
+        for owned in self._registry.partitions():
+            if not owned.deletions.keys().isdisjoint(gone):
+                for batch in batches:
+                    self._journal.write(owned.index, batch, _ignore_result, subject=subject)
 
     def on_loaded(self, owned: GroupPartition) -> None:
-        """Delete the offsets for topics that were deleted while ``owned`` was loading."""
+        """Delete the offsets of topics that were deleted before ``owned`` finished loading."""
         if owned.deletions:
             self._queue_purge(owned)
             self._purges.run_slice()
 
     def finish_purges(self) -> None:
-        """Remove deleted topics from all groups now, since the next coordinator would not."""
+        """Remove deleted topics from all groups now, since older releases ignore the markers."""
         self._purges.finish()
 
     def purge_group(self, owned: GroupPartition, group: AnyGroup) -> None:

@@ -14,6 +14,7 @@ from kavka.broker.groups.classic.group import ClassicGroup
 from kavka.broker.groups.consumer.group import ConsumerGroup
 from kavka.broker.groups.consumer.records import read_update
 from kavka.broker.groups.consumer.state import ConsumerGroupData
+from kavka.broker.groups.deletion_markers import MarkerReader
 from kavka.broker.groups.model import GroupImage
 from kavka.broker.groups.offsets.committed import GroupOffsets
 from kavka.protocol.records import consumer_groups
@@ -47,6 +48,7 @@ class GroupReplay(StateReplay):
         super().__init__()
         self._groups: dict[str, LoadedGroup] = {}
         self._share_groups: dict[str, ShareGroupData] = {}
+        self.deletion_markers = MarkerReader()
 
     @property
     def groups(self) -> dict[str, LoadedGroup]:
@@ -68,7 +70,9 @@ class GroupReplay(StateReplay):
         group = self._group(subject.group)
         if isinstance(subject, records.GroupKey):
             group.image = None if value is None else records.read_group(value)
-        elif value is None:
+            return
+        self.deletion_markers.read(subject, value, offset)
+        if value is None:
             group.offsets.remove(subject.partition)
         elif producer_id is None:
             group.offsets.put(subject.partition, records.read_offset(value), offset)
@@ -134,6 +138,11 @@ class GroupPartition(OwnedPartition):
         Each maps to this log's end offset at the deletion. Later commits are for a new topic.
         """
         self._in_transactions: dict[int, set[str]] = {}  # producer id → groups
+
+    def hidden_share_partitions(self) -> int:
+        """Count the partitions of the share groups that another group with the same id hides."""
+        hidden = self.share_groups.keys() & self.groups.keys()
+        return sum(self.share_groups[group_id].data.partitions.size for group_id in hidden)
 
     def stale_offsets(self, group: AnyGroup) -> set[TopicPartition]:
         """Return the partitions for which the group still has the offset of a deleted topic."""

@@ -186,7 +186,11 @@ class SharePartitions:
             return
         total = sum(owned.share_partitions for owned in self._registry.partitions())
         total += sum(operations.unlisted for operations in self._operations.values())
-        if total + len(new) + len(added) > limits.SHARE_GROUP_PARTITIONS_MAX:
+        total += len(new) + len(added)
+        if total > limits.SHARE_GROUP_PARTITIONS_MAX:
+            # Hidden groups cannot be listed or deleted, so they do not count. Finding them is slow.
+            total -= sum(owned.hidden_share_partitions() for owned in self._registry.partitions())
+        if total > limits.SHARE_GROUP_PARTITIONS_MAX:
             raise KafkaError(
                 ErrorCode.POLICY_VIOLATION,
                 "The share groups of this coordinator have reached the limit of "

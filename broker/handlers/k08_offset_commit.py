@@ -21,6 +21,7 @@ A commit of up to 1,000 partitions is atomic, even across a crash. Larger commit
 chunks of that size so that they do not block the event loop.
 """
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from kavka.broker.groups.offset_manager import CommitParams, PartitionErrors
@@ -43,6 +44,7 @@ from kavka.protocol.topics import TopicPartition
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.requests.request import Request
+    from kavka.replication.metadata import TopicMetadata
 
 _FIRST_WITH_EPOCHS = 9
 _FIRST_WITH_TOPIC_IDS = 10
@@ -70,6 +72,7 @@ def handle(
     expiry = NO_EXPIRY
     if body.retention_time_ms != _DEFAULT:
         expiry = min(now_ms + body.retention_time_ms, _NEVER)
+    known_topics = broker.metadata.topics  # a snapshot, because changes replace it
     offsets = []
     for partition, topic_id, requested in _partitions(body):
         if by_id and not partition.topic:
@@ -97,19 +100,44 @@ def handle(
             pending.complete(_response(body, results))
 
     for chunk in chunks:
+        valid = _without_deleted(broker, known_topics, chunk, results)
         broker.groups.offsets.commit(
             CommitParams(
                 body.group_id,
                 body.member_id,
                 body.group_instance_id,
                 body.generation_id_or_member_epoch,
-                chunk,
+                valid,
                 knows_epochs=request.version >= _FIRST_WITH_EPOCHS,
             ),
             committed,
         )
         yield
     return pending
+
+
+def _without_deleted(
+    broker: "Broker",
+    known_topics: "Mapping[str, TopicMetadata]",
+    offsets: list[tuple[TopicPartition, CommittedOffset]],
+    results: PartitionErrors,
+) -> list[tuple[TopicPartition, CommittedOffset]]:
+    """Return the offsets whose topics are still those in ``known_topics``, and fail the others.
+
+    A topic can be deleted between two time slices, and its successor would inherit the offset.
+    """
+    topics = broker.metadata.topics
+    if topics is known_topics:
+        return offsets
+    valid = []
+    for partition, value in offsets:
+        before = known_topics.get(partition.topic)
+        now = topics.get(partition.topic)
+        if before is not None and now is not None and before.topic_id == now.topic_id:
+            valid.append((partition, value))
+        else:
+            results[partition] = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    return valid
 
 
 def _partitions(

@@ -10,11 +10,17 @@ from kavka.broker.coordination.journal import TransactionalProducer
 from kavka.broker.groups.model import GroupState, LeavingMember
 from kavka.broker.groups.offset_manager import CommitParams
 from kavka.broker.groups.offsets.committed import CommittedOffset
-from kavka.broker.handlers import k16_list_groups, k69_consumer_group_describe
+from kavka.broker.handlers import k08_offset_commit, k16_list_groups, k69_consumer_group_describe
 from kavka.protocol.errors import ErrorCode
+from kavka.protocol.messages.k08_offset_commit import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+)
 from kavka.protocol.messages.k16_list_groups import ListGroupsRequest
 from kavka.protocol.messages.k69_consumer_group_describe import ConsumerGroupDescribeRequest
 from kavka.protocol.topics import TopicPartition
+from kavka.replication.metadata import TopicMetadata
 from tests.support.work import counted_calls, finish
 from tests.unit.broker.groups.consumer.harness import ConsumerHarness
 from tests.unit.broker.groups.harness import DAY, T0, T1, Harness
@@ -56,8 +62,9 @@ def test_tombstones_are_written_in_slices(cause, groups, partitions):
         deleted = [TopicPartition("t", index) for index in range(partitions)]
         start = partial(harness.groups.on_partitions_deleted, deleted)
     counts = records_per_slice(harness, start)
-    assert sum(counts) == groups * partitions
-    assert max(counts) <= 1_000
+    markers = 1 if cause == "deletion" else 0
+    assert sum(counts) == groups * partitions + markers
+    assert max(counts) <= 1_000 + markers
 
 
 def test_sessions_that_end_together_expire_in_slices():
@@ -74,6 +81,68 @@ def test_stopping_finishes_a_topic_deletion(tiny_slices):
     harness.groups.on_partitions_deleted([T0])
     harness.groups.stop()
     assert list(Harness(log=harness.log).groups.registry) == []
+
+
+def test_next_coordinator_finishes_a_deletion_and_keeps_the_new_topics_offsets(tiny_slices):
+    crashed = with_offsets(5, partitions=2)
+    crashed.commit(7, TopicPartition("u", 0), "g4")
+    crashed.groups.on_partitions_deleted([T0, T1])
+    crashed.commit(2, group="g3")
+    for _ in range(2):  # the marker outlives the purge
+        successor = Harness(log=crashed.log)
+        assert [successor.fetch(f"g{number}") for number in range(5)] == [-1, -1, -1, 2, -1]
+        successor.timers.advance(0)
+        kept = [value.offset for group in successor.groups.registry for _, value in group.offsets]
+        assert sorted(kept) == [2, 7]
+
+
+def test_interrupted_deletion_covers_an_open_transaction(tiny_slices):
+    harness = with_offsets(3)
+    commit = CommitParams(
+        "g", "", None, -1, [(T1, CommittedOffset(5))], TransactionalProducer(7, 0)
+    )
+    harness.groups.offsets.commit(commit, lambda _: None)
+    harness.groups.on_partitions_deleted([T0, T1])
+    harness.reload()
+    harness.groups.offsets.end_transaction(0, 7, True)
+    assert harness.fetch("g", T1) == -1
+
+
+def test_deletion_of_many_topics_survives_an_interrupted_load():
+    harness = with_offsets(1, partitions=2)
+    harness.in_thread = True
+    harness.reload()
+    longest_names = [TopicPartition(f"{number:0249}", 0) for number in range(1_100)]
+    harness.groups.on_partitions_deleted([*longest_names, T0])
+    successor = Harness(log=harness.log)
+    assert (successor.fetch("g0", T0), successor.fetch("g0", T1)) == (-1, 1)
+
+
+def test_client_cannot_write_a_deletion_marker():
+    harness = with_offsets(1)
+    harness.commit(1, T1, "__deleted_topics")
+    harness.delete_groups("__deleted_topics")
+    harness.reload()
+    assert harness.fetch("g0") == 1
+
+
+@pytest.mark.parametrize(("topic_id", "offset"), [(None, -1), (b"new", -1), (b"old", 5)])
+def test_commit_is_dropped_if_its_topic_is_deleted_between_slices(topic_id, offset):
+    harness = Harness()
+    metadata = SimpleNamespace(
+        topics={"t": TopicMetadata("t", b"old", {})}, has_partition=lambda *_: True
+    )
+    broker = SimpleNamespace(
+        groups=harness.groups, authorizer=None, metadata=metadata, clock=harness.clock
+    )
+    partitions = [OffsetCommitRequestPartition(partition_index=0, committed_offset=5)]
+    topics = [OffsetCommitRequestTopic(name="t", partitions=partitions)]
+    body = OffsetCommitRequest(group_id="g", topics=topics)
+    steps = k08_offset_commit.handle(broker, SimpleNamespace(version=8), body)
+    next(steps)
+    metadata.topics = {"t": TopicMetadata("t", topic_id, {})} if topic_id else {}
+    finish(steps)
+    assert harness.fetch() == offset
 
 
 def test_nothing_is_written_after_the_coordinator_has_moved(tiny_slices):

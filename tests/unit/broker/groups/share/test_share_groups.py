@@ -324,6 +324,20 @@ async def test_a_reset_of_one_partition_leaves_the_others_to_the_reset_policy():
 
 
 @in_loop
+async def test_hidden_share_group_does_not_count_towards_the_partition_limit(monkeypatch):
+    h = Shares()
+    h.beat("m", 0, group="hidden")
+    await settle()
+    registry = h.groups.registry
+    size = registry.find_share("hidden").data.partitions.size
+    monkeypatch.setattr(limits, "SHARE_GROUP_PARTITIONS_MAX", size)
+    registry.put(registry.new("hidden"))
+    h.beat("m", 0)
+    await settle()
+    assert registry.find_share("g").data.partitions.size == size > 0
+
+
+@in_loop
 async def test_running_total_of_share_partitions_matches_the_groups():
     rng = Random(1)
     h = Shares()
