@@ -98,10 +98,6 @@ class Schema(ABC):
         schema._is_assumed = assumed
         return schema
 
-    def reasons_cannot_read(self, writer: "Schema") -> list[str]:
-        """Return the texts of :meth:`incompatibilities`."""
-        return [each.text for each in self.incompatibilities(writer)]
-
     def incompatibilities(self, writer: "Schema") -> list[Incompatibility]:
         """Return the reasons why this schema cannot read all data written with schema ``writer``.
 

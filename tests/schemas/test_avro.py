@@ -43,7 +43,7 @@ def test_fastavro_reads_old_data_with_every_schema_that_is_called_compatible(cou
         schemas = Schemas(rng := random.Random(seed))
         old = schemas.root()
         new = schemas.changed(old)
-        if avro(new).reasons_cannot_read(avro(old)):
+        if avro(new).incompatibilities(avro(old)):
             continue
         compatible += 1
         writer, reader = fastavro.parse_schema(old), fastavro.parse_schema(new)
@@ -106,7 +106,8 @@ def test_references_stay_names_and_are_compared_in_depth():
 
     assert "zip" not in order("int").text
     assert order("int").decode(b"\x02\x04") == {"by": {"home": {"zip": 1}}, "to": {"zip": 2}}
-    assert order("int").reasons_cannot_read(order("long")) == [
+    reasons = order("int").incompatibilities(order("long"))
+    assert [each.text for each in reasons] == [
         "Order.to.zip: the reader expects int, but the writer can write long"
     ]
 
@@ -178,7 +179,8 @@ def test_registered_schema_may_have_invalid_names_and_defaults():
     ],
 )
 def test_compatibility_rules(reader, writer, reason):
-    assert avro(reader).reasons_cannot_read(avro(writer)) == ([reason] if reason else [])
+    reasons = avro(reader).incompatibilities(avro(writer))
+    assert [each.text for each in reasons] == ([reason] if reason else [])
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,7 @@ def verdict(case):
         return False if case["question"] == "accepted" else None
     if case["question"] == "compatible":
         reader, writer = schemas
-        return not reader.reasons_cannot_read(writer)
+        return not reader.incompatibilities(writer)
     texts = {each.normalized_text if case.get("normalize") else each.text for each in schemas}
     return len(texts) == 1
 
@@ -49,7 +49,7 @@ def test_accepted_schema_comes_back_and_is_compatible_with_itself():
         for stored in (schema.text, schema.normalized_text):
             again = parse_schema(case["type"], stored)
             assert again.normalized_text == schema.normalized_text, text
-            assert not again.reasons_cannot_read(schema), text
+            assert not again.incompatibilities(schema), text
         if case["type"] == "JSON":  # Infinity comes back as a string
             assert json.loads(schema.text) == json.loads(text, parse_constant=str)
 

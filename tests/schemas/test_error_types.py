@@ -15,7 +15,7 @@ WITH_A = {"properties": {"a": STRING}}
 
 def assert_named(name, schema_type, old_text, new_text):
     old, new = parse_schema(schema_type, old_text), parse_schema(schema_type, new_text)
-    ending = f"(writer): {new.reasons_cannot_read(old)[0]} ({name})"
+    ending = f"(writer): {new.incompatibilities(old)[0].text} ({name})"
     assert check_compatibility("BACKWARD", new, {1: old})[0].endswith(ending)
     assert check_compatibility("FORWARD", old, {1: new})[0].endswith(ending)
 

@@ -135,8 +135,8 @@ def doubling_json(leaf):
     [(doubling_avro, "int", "long"), (doubling_json, "integer", "number")],
 )
 def test_shared_types_are_compared_once(small_budgets, doubling, narrow, wide):
-    assert doubling(wide).reasons_cannot_read(doubling(narrow)) == []
-    reasons = doubling(narrow).reasons_cannot_read(doubling(wide))
+    assert doubling(wide).incompatibilities(doubling(narrow)) == []
+    reasons = doubling(narrow).incompatibilities(doubling(wide))
     assert reasons
     assert "too complex" not in str(reasons)
 

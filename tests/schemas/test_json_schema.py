@@ -75,8 +75,8 @@ def test_references_are_resolved_by_name_and_keep_their_draft(identity):
     assert accepts(order(5), [{"n": 4}])
     with pytest.raises(InvalidRecord, match=r"^\[0\].n: 5 is greater than or equal to the max"):
         order(5).encode([{"n": 5}])
-    assert not order(6).reasons_cannot_read(order(5))
-    assert order(5).reasons_cannot_read(order(6))
+    assert not order(6).incompatibilities(order(5))
+    assert order(5).incompatibilities(order(6))
 
 
 @pytest.mark.parametrize(
@@ -166,7 +166,7 @@ def test_stored_schema_with_mistakes_is_usable():
     assert accepts(old, {"a": ""})
     assert not accepts(old, {"a": 1})
     assert not accepts(old, {"b": 1})
-    assert new.reasons_cannot_read(old) == []
+    assert new.incompatibilities(old) == []
 
 
 @pytest.mark.parametrize("size", [100_000, pytest.param(1_000_000, marks=pytest.mark.long)])
@@ -175,7 +175,7 @@ def test_large_schema_is_accepted_and_can_evolve(size, monkeypatch):
     fields = {f"f{number}": {"type": ["string", "null"]} for number in range(size // 42)}
     old = parse({"$schema": DRAFT_2020, **closed(**fields)})
     new = parse({"$schema": DRAFT_2020, **closed(**fields, more=STRING)})
-    assert new.reasons_cannot_read(old) == []
+    assert new.incompatibilities(old) == []
 
 
 @pytest.mark.parametrize("by_reference", [False, True])
@@ -188,9 +188,9 @@ def test_union_of_many_event_types_can_evolve(by_reference):
         return parse({"$defs": types, "oneOf": [{"$ref": f"#/$defs/{name}"} for name in types]})
 
     old, new = events(range(130)), events(reversed(range(131)), note=STRING)
-    assert new.reasons_cannot_read(old) == []
-    (first, *_) = events(range(1, 130)).reasons_cannot_read(old)
-    assert first == "#: no alternative of the reader accepts the writer's data"
+    assert new.incompatibilities(old) == []
+    (first, *_) = events(range(1, 130)).incompatibilities(old)
+    assert first.text == "#: no alternative of the reader accepts the writer's data"
 
 
 @pytest.mark.parametrize(
@@ -203,7 +203,7 @@ def test_union_of_many_event_types_can_evolve(by_reference):
     ],
 )
 def test_new_description_is_compatible(source):
-    assert parse({**source, "description": "new"}).reasons_cannot_read(parse(source)) == []
+    assert parse({**source, "description": "new"}).incompatibilities(parse(source)) == []
 
 
 WIDENINGS = [
@@ -233,12 +233,13 @@ WIDENINGS = [
 
 @pytest.mark.parametrize(("narrow", "wide"), WIDENINGS)
 def test_only_the_wider_schema_reads_the_other(narrow, wide):
-    assert parse(wide).reasons_cannot_read(parse(narrow)) == []
-    assert parse(narrow).reasons_cannot_read(parse(wide))
+    assert parse(wide).incompatibilities(parse(narrow)) == []
+    assert parse(narrow).incompatibilities(parse(wide))
 
 
 def test_adding_a_property_to_an_open_object_explains_the_rule():
-    assert parse(opened(a=STRING)).reasons_cannot_read(parse(opened())) == [
+    reasons = parse(opened(a=STRING)).incompatibilities(parse(opened()))
+    assert [each.text for each in reasons] == [
         "#/properties/a: the reader adds this property, but the writer allows any value for it "
         "because its additionalProperties is not false"
     ]
@@ -246,9 +247,9 @@ def test_adding_a_property_to_an_open_object_explains_the_rule():
 
 def test_property_can_become_required_only_with_a_default():
     writer = parse(closed(a=STRING))
-    assert parse({**closed(a=STRING), "required": ["a"]}).reasons_cannot_read(writer)
+    assert parse({**closed(a=STRING), "required": ["a"]}).incompatibilities(writer)
     reader = parse({**closed(a={**STRING, "default": ""}), "required": ["a"]})
-    assert not reader.reasons_cannot_read(writer)
+    assert not reader.incompatibilities(writer)
 
 
 def random_keyword(rng, depth):
@@ -299,8 +300,8 @@ def test_compatible_reader_accepts_the_random_values_that_the_writer_accepts(cou
         if rng.random() < 0.7:
             new |= random_keyword(rng, 0)
         writer = parse(old)
-        assert not parse(old).reasons_cannot_read(writer), seed
-        if parse(new).reasons_cannot_read(writer):
+        assert not parse(old).incompatibilities(writer), seed
+        if parse(new).incompatibilities(writer):
             continue
         compatible += 1
         was_valid, is_valid = (jsonschema.Draft7Validator(each).is_valid for each in (old, new))

@@ -60,8 +60,8 @@ def test_validation_is_exact(keywords, valid, invalid):
 
 def test_compatibility_is_exact():
     low, high = (parse_schema("JSON", f'{{"minimum": 1.{"0" * 40}{n}}}') for n in (1, 2))
-    assert not low.reasons_cannot_read(high)
-    assert high.reasons_cannot_read(low)
+    assert not low.incompatibilities(high)
+    assert high.incompatibilities(low)
 
 
 @pytest.mark.parametrize(

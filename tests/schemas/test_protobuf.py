@@ -102,7 +102,7 @@ def test_import_of_an_existing_file_is_not_read(tmp_path, monkeypatch):
 def test_schema_without_a_descriptor_fails_only_where_one_is_needed(body, problem):
     schema = proto(body)
     assert "".join(body.split()) in "".join(schema.text.split())
-    assert schema.reasons_cannot_read(parse_schema("PROTOBUF", schema.normalized_text)) == []
+    assert schema.incompatibilities(parse_schema("PROTOBUF", schema.normalized_text)) == []
     importer = proto('import "a.proto"; message Importer {}', {"a.proto": schema})
     for each in (schema, importer):
         with pytest.raises(InvalidSchema, match=f"no valid Protobuf descriptor: .*{problem}"):
@@ -119,8 +119,8 @@ def test_schema_without_a_descriptor_fails_only_where_one_is_needed(body, proble
 def test_registered_schema_may_have_unknown_types():
     schema = proto("message M { acme.Money a = 1; }", strict=False)
     assert "  acme.Money a = 1;" in schema.text
-    assert schema.reasons_cannot_read(schema) == []
-    assert proto("message M { string a = 1; }").reasons_cannot_read(schema)
+    assert schema.incompatibilities(schema) == []
+    assert proto("message M { string a = 1; }").incompatibilities(schema)
 
 
 @pytest.mark.parametrize("strict", [True, False])
@@ -179,8 +179,8 @@ def test_imported_message_may_move_to_another_package():
         body = f'import "a.proto"; message Order {{ {package}.Address to = 1; }}'
         return proto(body, {"a.proto": address})
 
-    assert order("geo.v2", "int64").reasons_cannot_read(order("geo", "int32")) == []
-    assert order("geo.v2", "string").reasons_cannot_read(order("geo", "int32"))
+    assert order("geo.v2", "int64").incompatibilities(order("geo", "int32")) == []
+    assert order("geo.v2", "string").incompatibilities(order("geo", "int32"))
 
 
 def test_references_are_compared_in_depth():
@@ -190,7 +190,8 @@ def test_references_are_compared_in_depth():
         return proto('import "t.proto"; message Order { geo.Address to = 1; }', {"t.proto": types})
 
     assert order("int32").decode(b"\x0a\x02\x08\x07") == {"to": {"zip": 7}}
-    assert order("string").reasons_cannot_read(order("int32")) == [
+    reasons = order("string").incompatibilities(order("int32"))
+    assert [each.text for each in reasons] == [
         "geo.Address.zip (field 1): the reader expects string, but the writer writes int32"
     ]
 
@@ -222,21 +223,21 @@ def test_references_are_compared_in_depth():
     ],
 )
 def test_compatibility_rules(reader, writer, reason):
-    reasons = proto(f"message M {{ {reader} }}").reasons_cannot_read(
+    reasons = proto(f"message M {{ {reader} }}").incompatibilities(
         proto(f"message M {{ {writer} }}")
     )
     assert len(reasons) == (1 if reason else 0)
-    assert all(reason in each for each in reasons)
+    assert all(reason in each.text for each in reasons)
 
 
 def test_package_and_required_fields_cannot_change():
-    assert proto("package a;").reasons_cannot_read(proto("package b;"))
+    assert proto("package a;").incompatibilities(proto("package b;"))
     empty, required = (
         proto(f"message M {{ {fields} }}", syntax="proto2")
         for fields in ("", "required bool a = 1;")
     )
-    assert required.reasons_cannot_read(empty)
-    assert empty.reasons_cannot_read(required)
+    assert required.incompatibilities(empty)
+    assert empty.incompatibilities(required)
     with pytest.raises(InvalidRecord, match="required fields are missing: a"):
         required.decode(b"")
 

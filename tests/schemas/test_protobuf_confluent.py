@@ -40,7 +40,7 @@ def test_verdicts_agree_with_confluent():
         actual = {"seed": seed, "old": old is not None, "new": new is not None}
         if old and new:
             actual["same"] = old.identity == new.identity
-            actual["compatible"] = not new.reasons_cannot_read(old)
+            actual["compatible"] = not new.incompatibilities(old)
         # The manual explains the differences that Kavka keeps.
         differences = expected.pop("kavka", {})
         assert actual == expected | differences
@@ -56,6 +56,6 @@ def test_accepted_schema_is_compatible_with_itself_and_comes_back_whole():
             again = parse(source, text)
             assert names <= set(re.findall(r"acme\.\w+|\w+", text)), seed
             assert again.normalized_text == schema.normalized_text, seed
-            assert again.reasons_cannot_read(schema) == [], seed
-            assert schema.reasons_cannot_read(again) == [], seed
+            assert again.incompatibilities(schema) == [], seed
+            assert schema.incompatibilities(again) == [], seed
         assert parse(source, schema.text).text == schema.text, seed

@@ -25,7 +25,7 @@ def check_against_protoc(directory, text):
 
     normalized = parse_schema("PROTOBUF", as_base64(compile(schema.normalized_text)["a.proto"]))
     assert normalized.normalized_text == schema.normalized_text
-    assert not normalized.reasons_cannot_read(schema)
+    assert not normalized.incompatibilities(schema)
     for name in schema.message_names:
         if ".G" not in name and ".X" not in name:  # groups move with their fields
             assert normalized.message_indexes(name) == schema.message_indexes(name)
