@@ -1,6 +1,8 @@
-"""The process of one broker under ``supervisor.py``, which describes their protocol.
+"""The process of one broker under ``machine/supervisor.py``, which describes their protocol.
 
 Its only argument is the broker's id, which also tells the processes apart in ``ps``.
+
+This module must not move: after an upgrade, an earlier release's supervisor may start it by name.
 """
 
 import asyncio

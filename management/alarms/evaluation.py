@@ -1,7 +1,8 @@
 """The alarm state machine (ok → pending → raised → cleared), without I/O.
 
-An alarm is cleared only by a known value, or because its series no longer exists. While a value is
-unknown, the alarm keeps its state.
+An alarm is cleared only by a known value, or because its series no longer exists. While an outage
+leaves a value *unknown*, the alarm keeps its state. A value that is *missing* without an outage for
+``_MISSING_MAX`` periods shows that the series no longer exists.
 """
 
 from collections import Counter, deque

@@ -68,7 +68,8 @@ def continuation(
 ) -> Continuation:
     """Return the case that decides whether ``records`` can continue the log.
 
-    A replica ``was_absent`` if it has been behind for longer than ``delete.retention.ms``.
+    A replica ``was_absent`` if it has been behind for longer than ``delete.retention.ms``. Gaps
+    are then suspect up to ``complete_from``, which also covers the offsets with unknown bounds.
     """
     own = log.bounds.value
     if not log.size:

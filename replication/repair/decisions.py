@@ -1,5 +1,9 @@
 """The decisions of a rebuild, as cases of which the first that fits decides. No I/O.
 
+A *damaged* log, of a leader or a follower, is rebuilt only if it cannot be patched in place. An
+*outdated* log is a follower's that its leader's cannot continue, and its rebuild is a
+*replacement*. Any other log needs no repair.
+
 Whether a log must be replaced at all is decided by ``Continuation`` and ``missing_markers`` in
 ``fetching/deletions.py``, and by ``OutOfRange`` in ``fetching/reconciliation.py``.
 """
@@ -33,7 +37,7 @@ def rebuild_case(*, is_outdated: bool, was_compacted: bool, has_exact_copies: bo
 
 
 class AfterReplacement(Enum):
-    """The cases of whether a replica fetches after an attempt to replace its log."""
+    """The cases of whether a replica fetches after an attempt to replace its outdated log."""
 
     NOT_A_FOLLOWER = auto()  # no: it leads, has no leader or was deleted
     NEEDS_NEW_START = auto()  # yes: a peer lacked the offsets, and the leader knows where to begin

@@ -290,9 +290,8 @@ class ReplicaManager:
         ``timeout_ms``, NOT_LEADER_OR_FOLLOWER if leadership is lost, and
         NOT_ENOUGH_REPLICAS_AFTER_APPEND if the ISR shrank below the minimum.
         """
-        from kavka.replication.partitions.delayed_append import (
-            DelayedAppend,
-        )  # only coordinators need it
+        # Only coordinators need it.
+        from kavka.replication.partitions.delayed_append import DelayedAppend
 
         partition = self.partition(topic, index)
         operation = DelayedAppend(partition, end_offset, callback)

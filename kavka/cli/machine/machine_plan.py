@@ -47,6 +47,7 @@ def plan(config: BrokerConfig) -> dict[int, BrokerConfig]:
     """Return the configuration of each broker to run, by id. Raises ConfigError.
 
     Brokers that the machine no longer runs are unregistered, so that they get no new replicas.
+    ``config`` has ZooKeeper, because ``config/checks.py`` rejects several brokers without it.
     """
 
     async def ask() -> dict[int, BrokerConfig]:

@@ -1,6 +1,9 @@
 """The rules of a backup's history: what a restore gives, and what pruning forgets. No I/O.
 
 Each decision is a list of cases, of which the first that fits decides.
+
+A topic that is deleted and created again begins a new *generation*. That does not affect the choice
+of a snapshot, which lists one generation for each name.
 """
 
 from collections.abc import Collection, Mapping

@@ -72,7 +72,8 @@ def respond(control: "Control", reset: Callable[[], None], request: Request) -> 
 
 def _refuse_unused_input(request: Request) -> None:
     """Reject input that a changing route would ignore, such as ``dry_run``."""
-    for name, _ in parse_qsl(request.url.query, keep_blank_values=True):
+    if parameters := parse_qsl(request.url.query, keep_blank_values=True):
+        name, _ = parameters[0]
         raise HttpError(400, f"unknown parameter {name!r}")
     # These routes read a body, and check its fields themselves.
     match request.method, request.path:
