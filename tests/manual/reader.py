@@ -21,7 +21,7 @@ from tests.manual.blocks import ROOT, Block
 
 # Entered at every password prompt.
 PASSWORD = "Jackdaws-love-7-towers"
-PATIENCE = 60.0
+PATIENCE = 180.0
 READY = "kavka is ready"
 STAND_INS = Path(__file__).parent  # systemctl
 

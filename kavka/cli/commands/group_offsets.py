@@ -111,13 +111,12 @@ def _milliseconds(text: str) -> int:
 
 
 def _duration(text: str) -> int:
-    parse_duration = times.parse_duration if text[:1].isdecimal() else times.parse_iso_duration
     try:
-        milliseconds = parse_duration(text.strip())
+        milliseconds = times.parse_iso_duration(text.strip())
     except ValueError:
         raise click.UsageError(
-            f"--by-duration {text} must have the form PnDTnHnMnS, as in PT1H30M, or be a number "
-            f"with {times.DURATION_UNITS}"
+            f"--by-duration {text} must have the form PnDTnHnMnS, as in PT1H30M; "
+            "for an age such as 1h, use --to-datetime"
         ) from None
     if abs(milliseconds) > _DURATION_MS_MAX:
         raise click.UsageError(f"--by-duration {text} is out of range")
