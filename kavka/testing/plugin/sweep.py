@@ -7,7 +7,7 @@ their own. It remains one test to pytest, and fails if it has a new finding.
 import faulthandler
 import sys
 from collections import Counter
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -128,18 +128,31 @@ class _Sweep:
             summary.obstacle = _FAILS_ALONE
             return f"The test {_FAILS_ALONE}\n\n{undisturbed.report}"
 
-        selection = hooks.selection_of(item)
-        runs = selection.single_runs(undisturbed.occasions, self._depth)
-        if not selection.events:
-            widest = selection._replace(events=(ALL,))
-            all_runs = widest.single_runs(undisturbed.occasions, self._depth)
-            summary.has_optional_events = all_runs != runs
+        runs = self._choose_runs(item, undisturbed.occasions, summary)
         if not runs:
             summary.obstacle = _NO_OCCASION
         seconds = self._timeout or _HANG_SECONDS + _HANG_FACTOR * undisturbed.seconds
         job = job._replace(seconds=seconds, threads_must_survive=not undisturbed.has_thread_errors)
         jobs = [job._replace(run=each) for each in runs]
         return _failure_text(dict(self._new_findings(item, jobs, summary)))
+
+    def _choose_runs(
+        self, item: pytest.Item, occasions: Mapping[str, int], summary: _Summary
+    ) -> list[str]:
+        """Name a test's runs, and note in its summary whether optional events would add any."""
+        selection = hooks.selection_of(item)
+
+        def runs_with(*events: str) -> list[str]:
+            return selection._replace(events=events).single_runs(occasions, self._depth)
+
+        runs = runs_with(*selection.events)
+        # The marker of a regression test, such as "expel@2", must not hide the other events.
+        is_limited = any("@" not in each for each in selection.events)
+        if is_limited or self._config.option.kavka_chaos_events:
+            return runs
+        runs += [each for each in runs_with() if each not in runs]
+        summary.has_optional_events = any(each not in runs for each in runs_with(ALL))
+        return runs
 
     def _new_findings(
         self, item: pytest.Item, jobs: list[Job], summary: _Summary

@@ -9,8 +9,8 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final, NamedTuple
@@ -25,6 +25,13 @@ RESULT_FILE: Final = "result.json"
 EXIT_SECONDS: Final = 5.0  # for a run to clean up once it has its result
 _START_SECONDS: Final = 120.0  # for pytest to start and to import the test
 _OUTPUT_BYTES: Final = 20_000
+_GUARD_PROGRAM: Final = f"""
+import os, signal, sys, time
+sys.stdin.read()  # until the sweep has died
+os.killpg(int(sys.argv[1]), signal.SIGINT)
+time.sleep({EXIT_SECONDS})
+os.killpg(int(sys.argv[1]), signal.SIGKILL)
+"""
 
 
 class Job(NamedTuple):
@@ -92,11 +99,31 @@ class Launcher:
                 start_new_session=True,
             )
         try:
-            return process.wait(seconds)
+            with _guarded(process.pid):
+                return process.wait(seconds)
         except subprocess.TimeoutExpired:
             return None
         finally:
             _stop(process)
+
+
+@contextmanager
+def _guarded(group: int) -> Iterator[None]:
+    """End a run's process group if the sweep is killed, whose signal does not reach that group."""
+    if platform.WINDOWS:
+        yield
+        return
+    with subprocess.Popen(
+        [sys.executable, "-S", "-c", _GUARD_PROGRAM, str(group)],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        start_new_session=True,
+    ) as guard:
+        try:
+            yield
+        finally:
+            guard.kill()
 
 
 def _stop(process: "subprocess.Popen[bytes]") -> None:
@@ -105,7 +132,7 @@ def _stop(process: "subprocess.Popen[bytes]") -> None:
         process.kill()
     else:
         process.send_signal(signal.SIGINT)  # lets the fixtures clean up, if it is still running
-        with suppress(subprocess.TimeoutExpired):
+        with suppress(subprocess.TimeoutExpired, KeyboardInterrupt):  # a second Ctrl-C
             process.wait(EXIT_SECONDS)
         with suppress(ProcessLookupError, PermissionError):  # none is left
             os.killpg(process.pid, signal.SIGKILL)

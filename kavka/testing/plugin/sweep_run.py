@@ -9,8 +9,8 @@ import threading
 import traceback
 from collections import Counter
 from collections.abc import Generator
-from contextlib import suppress
 from pathlib import Path
+from types import FrameType
 from typing import Any, Final
 
 import pytest
@@ -68,7 +68,8 @@ class _Run:
         self._errors: list[BaseException] = []
         self._thread_errors: list[BaseException] = []
         self._report: list[str] = []
-        self._has_other_values = False
+        self._failed_places: set[str] = set()
+        self._is_surplus: dict[str, bool] = {}  # by the place of a failed comparison
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection(self, session: pytest.Session) -> None:
@@ -97,10 +98,12 @@ class _Run:
             self._write_result(real_monotonic() - start, needs_sweep=not self._errors)
 
     def pytest_assertrepr_compare(self, op: str, left: object, right: object) -> None:
-        """Note whether duplicates can explain the comparison that fails the test."""
-        if op in ("==", ">=") and not self._errors:
-            with suppress(Exception):  # the values are the user's, and may refuse a comparison
-                self._has_other_values = verdicts.differ_beyond_duplicates(left, right)
+        """Note whether duplicates can explain every failure of an ``assert`` statement."""
+        place = _place_of(sys._getframe())
+        is_surplus = op in ("==", "<=", "<") and verdicts.shows_surplus(left, right)
+        if place in self._failed_places:  # in an earlier subtest, and not only in a retry loop
+            is_surplus &= self._is_surplus.get(place, False)
+        self._is_surplus[place] = is_surplus
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_runtest_makereport(self, item: pytest.Item, call: Any) -> Generator[None, Any, None]:
@@ -109,7 +112,9 @@ class _Run:
         if report.when == "call" or (report.when == "setup" and report.failed):
             self._observe(item)
         if report.failed:
-            self._errors.append(verdicts.error_of(call, report))
+            error = verdicts.error_of(call, report)
+            self._errors.append(error)
+            self._failed_places.add(verdicts.place(traceback.walk_tb(error.__traceback__)))
             self._report.append(report.longreprtext)
             self._report += [f"--- {title} ---\n{text}" for title, text in report.sections]
 
@@ -129,8 +134,7 @@ class _Run:
         """Report where the test hangs, and interrupt it so that its fixtures can clean up."""
         main_thread = threading.main_thread().ident or 0
         frame = sys._current_frames()[main_thread]
-        place = verdicts.place(reversed(list(traceback.walk_stack(frame))))
-        text = f"Still running after {self._job.seconds:.0f} s{place}"
+        text = f"Still running after {self._job.seconds:.0f} s{_place_of(frame)}"
         self._errors.append(verdicts.OverdueError(text))
         self._report += [text, "".join(traceback.format_stack(frame, _FRAMES_SHOWN))]
         self._report += map(hooks.describe, hooks.brokers_of(item))
@@ -148,8 +152,9 @@ class _Run:
         for each in self._outcomes:
             occasions |= Counter(each.occasions)
         tracebacks = ["".join(traceback.format_exception(each)) for each in self._thread_errors]
+        surplus_places = [place for place, is_so in self._is_surplus.copy().items() if is_so]
         result = Result(
-            verdicts.judge(outcome, errors, self._has_other_values),
+            verdicts.judge(outcome, errors, surplus_places),
             "\n".join(tracebacks + self._report),
             needs_sweep,
             has_fired=bool(outcome.events) or not self._outcomes,  # a stopped broker cannot tell
@@ -161,6 +166,10 @@ class _Run:
             if not self._file.closed:
                 self._file.write(json.dumps(result))
                 self._file.close()
+
+
+def _place_of(frame: FrameType) -> str:
+    return verdicts.place(reversed(list(traceback.walk_stack(frame))))
 
 
 def _significance(outcome: ChaosOutcome) -> tuple[bool, ...]:

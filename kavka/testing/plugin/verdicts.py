@@ -4,7 +4,9 @@ import os
 import queue
 import re
 import sysconfig
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from numbers import Number
 from traceback import format_exception_only, walk_tb
 from types import FrameType
 from typing import Any, Final, NamedTuple
@@ -24,6 +26,12 @@ KINDS: Final = (LOST, CRASH, HANG, WRONG_RESULT, CLIENT_BUG, DUPLICATES)
 _LINE_LENGTH: Final = 120
 _LIBRARY_FOLDERS: Final = tuple(map(sysconfig.get_path, ("stdlib", "purelib", "scripts")))
 _FAILED_CHECKS: Final = (AssertionError, pytest.fail.Exception)
+_UNITTEST_COMPARISONS: Final = (
+    "TestCase.assertEqual",
+    "TestCase.assertCountEqual",
+    "TestCase.assertDictEqual",
+    "TestCase.assertSequenceEqual",
+)
 _EMPTY_RESULT_ERRORS: Final = (AttributeError, LookupError, StopIteration, TypeError, ValueError)
 _WRITE_ERRORS: Final = re.compile(
     r"INVALID_RECORD|InvalidRecord|failed to validate record|_MSG_TIMED_OUT|Message timed out"
@@ -46,12 +54,12 @@ class OverdueError(TimeoutError):
 
 
 def judge(
-    outcome: ChaosOutcome, errors: Sequence[BaseException], has_other_values: bool = False
+    outcome: ChaosOutcome, errors: Sequence[BaseException], surplus_places: Container[str] = ()
 ) -> Verdict | None:
     """Return what went wrong in a run, if anything. The first case that applies decides.
 
-    ``errors`` is empty if the test passed. ``has_other_values`` says that its failed comparison
-    shows more than duplicates.
+    ``errors`` is empty if the test passed. ``surplus_places`` has the :func:`place` of each
+    ``assert`` statement whose comparison :func:`shows_surplus`.
     """
     if problem := unnoticed_loss(outcome, errors):
         return Verdict(LOST, problem, _without_numbers(problem), "Check each write's result")
@@ -62,23 +70,29 @@ def judge(
         return None  # the right reaction to a write that has failed for good
 
     errors = [leaf for each in errors for leaf in _leaves(each)]
-    error = next(filter(_is_crash, errors), errors[0])
     seen = outcome.consequences
-    if _is_crash(error):
-        kind = CRASH
-    elif LOST in seen:
-        kind = LOST
-    elif CLIENT_BUG in seen:
-        kind = CLIENT_BUG
-    elif _is_timeout(error):
-        kind = HANG
-    elif DUPLICATES in seen and not has_other_values:
-        kind = DUPLICATES
-    else:
-        kind = WRONG_RESULT
+    # Subtests, threads and fixtures fail separately. A mild failure must not hide a serious one.
+    crashes = list(filter(_is_crash, errors))
+    judged = [(_kind(each, seen, surplus_places), each) for each in crashes or errors]
+    kind, error = min(judged, key=lambda each: KINDS.index(each[0]))
     cause = next((seen[each] for each in KINDS if each in seen), "")
     symptom = _first_line(error) + place(walk_tb(error.__traceback__))
     return Verdict(kind, symptom, signature(error), " ".join(cause.split()))
+
+
+def _kind(error: BaseException, seen: Container[str], surplus_places: Container[str]) -> str:
+    """Classify an error, given the kinds of consequences that the broker has seen."""
+    if _is_crash(error):
+        return CRASH
+    if LOST in seen:
+        return LOST
+    if CLIENT_BUG in seen:
+        return CLIENT_BUG
+    if _is_timeout(error):
+        return HANG
+    if DUPLICATES in seen and _is_surplus(error, surplus_places):
+        return DUPLICATES
+    return WRONG_RESULT
 
 
 def unnoticed_loss(outcome: ChaosOutcome, errors: Sequence[BaseException]) -> str:
@@ -99,13 +113,32 @@ def unnoticed_loss(outcome: ChaosOutcome, errors: Sequence[BaseException]) -> st
     return f"{outcome.lost}, but {outcome.ignored}"
 
 
-def differ_beyond_duplicates(actual: object, expected: object) -> bool:
-    """Return whether repeated records cannot be the only difference between two values."""
-    collections = (list, tuple, set, frozenset, dict)
-    if isinstance(actual, collections) and isinstance(expected, collections):
-        is_missing = any(each not in actual for each in expected)
-        return is_missing or any(each not in expected for each in actual)
-    return type(actual) is int and type(expected) is int and actual < expected
+def shows_surplus(actual: Any, expected: Any) -> bool:
+    """Return whether repeated records can be the only difference between two values."""
+    with suppress(Exception):  # the values are the user's, and may refuse a comparison
+        if isinstance(actual, Mapping):
+            changed = [key for key in expected if actual.get(key) != expected[key]]
+            has_same_keys = actual.keys() == expected.keys()
+            return has_same_keys and all(shows_surplus(actual[k], expected[k]) for k in changed)
+        if isinstance(actual, list | tuple):
+            lacks_none = all(each in actual for each in expected)
+            has_no_others = all(each in expected for each in actual)
+            return len(actual) > len(expected) and lacks_none and has_no_others
+        if isinstance(actual, Number) and not isinstance(expected, bool):
+            return bool(actual > expected)
+    return False
+
+
+def _is_surplus(error: BaseException, surplus_places: Container[str]) -> bool:
+    """Return whether a check has failed because it found more than it expected."""
+    if isinstance(error, ValueError):
+        return "too many values to unpack" in str(error)
+    frames = list(walk_tb(error.__traceback__))
+    for frame, _ in frames:
+        if frame.f_code.co_qualname in _UNITTEST_COMPARISONS:
+            _, actual, expected = map(frame.f_locals.get, frame.f_code.co_varnames[:3])
+            return shows_surplus(actual, expected)
+    return place(frames) in surplus_places
 
 
 def error_of(call: Any, report: Any) -> BaseException:
