@@ -25,6 +25,7 @@ KINDS: Final = (LOST, CRASH, HANG, WRONG_RESULT, CLIENT_BUG, DUPLICATES)
 
 _LINE_LENGTH: Final = 120
 _LIBRARY_FOLDERS: Final = tuple(map(sysconfig.get_path, ("stdlib", "purelib", "scripts")))
+_HARNESS_MODULES: Final = ("kavka.", "_pytest.", "pluggy.")  # may be installed in other folders
 _FAILED_CHECKS: Final = (AssertionError, pytest.fail.Exception)
 _UNITTEST_COMPARISONS: Final = (
     "TestCase.assertEqual",
@@ -159,8 +160,8 @@ def place(frames: Iterable[tuple[FrameType, int]]) -> str:
     found = ""
     for frame, line in frames:
         file = frame.f_code.co_filename
-        is_kavka = frame.f_globals.get("__name__", "").startswith("kavka.")
-        if not is_kavka and not file.startswith(("<", *_LIBRARY_FOLDERS)):
+        is_harness = frame.f_globals.get("__name__", "").startswith(_HARNESS_MODULES)
+        if not is_harness and not file.startswith(("<", *_LIBRARY_FOLDERS)):
             found = f" at {os.path.basename(file)}:{line}"
     return found
 
