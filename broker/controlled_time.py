@@ -16,6 +16,7 @@ import socket
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
+from contextvars import Context
 from datetime import timedelta
 from typing import Any, Final, TypeVar, TypeVarTuple
 from weakref import WeakSet
@@ -118,10 +119,23 @@ class ControlledLoop(asyncio.SelectorEventLoop):
         self._workers = ThreadPool("kavka-worker", _WORKERS_MAX)
         self.paused = False
         """True while a test blocks this loop. Other threads must not wait for a blocked loop."""
+        self.has_deferred_work = False
+        """Set by a timer without a delay, with which sliced work schedules its next slice."""
         super().__init__()
 
     def time(self) -> float:
         return self._time()
+
+    def call_later(
+        self,
+        delay: float,
+        callback: Callable[[*Ts], object],
+        *args: *Ts,
+        context: Context | None = None,
+    ) -> asyncio.TimerHandle:
+        if delay == 0:
+            self.has_deferred_work = True
+        return super().call_later(delay, callback, *args, context=context)
 
     def run_in_executor(
         self, executor: object, func: Callable[[*Ts], T], *args: *Ts
@@ -153,11 +167,15 @@ def _complete(future: "Future[Any]", function: Callable[..., Any], *arguments: A
             future.set_exception(error)
 
 
-def _set_after(loop: asyncio.AbstractEventLoop, iterations: int, done: threading.Event) -> None:
+def _set_after(loop: ControlledLoop, iterations: int, done: threading.Event) -> None:
     """Set the event ``done`` after ``loop`` has run ``iterations`` more iterations.
 
     Each iteration runs the timers that are due, so the event shows that those timers have fired.
+    The count starts again while their work continues in slices.
     """
+    if loop.has_deferred_work:
+        loop.has_deferred_work = False
+        iterations = _ITERATIONS
     if iterations:
         loop.call_soon(_set_after, loop, iterations - 1, done)
     else:

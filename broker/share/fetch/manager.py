@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from kavka.broker.coordination.work_queue import WorkQueue
 from kavka.broker.requests.request import Request
 from kavka.broker.security.authorization import Operation, Resource, require
 from kavka.broker.share.fetch.dead_letter_writer import DeadLetterWriter
@@ -49,6 +50,7 @@ class SharePartitionManager:
         self._groups: dict[str, dict[TopicIdPartition, SharePartition]] = {}
         self.sessions = ShareSessions(max_sessions, self._release)
         self.dead_letters = DeadLetterWriter(broker)
+        self._lock_expiry = WorkQueue(broker.loop.call_later)
 
     def __len__(self) -> int:
         """Return the number of share partitions in memory."""
@@ -167,7 +169,9 @@ class SharePartitionManager:
         return share if share is not None and share.check() is None else None
 
     def _create(self, key: SharePartitionKey, partition: Partition) -> SharePartition:
-        share = SharePartition(self._broker, key, partition, self.dead_letters, self._forget)
+        share = SharePartition(
+            self._broker, key, partition, self.dead_letters, self._lock_expiry, self._forget
+        )
         self._groups.setdefault(key.group_id, {})[key[1:]] = share
         return share
 

@@ -9,6 +9,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from kavka.broker.coordination.work_queue import Job, WorkQueue
 from kavka.broker.requests.deferred import run_in_background
 from kavka.broker.share.fetch.dead_letter_writer import DeadLetterWriter
 from kavka.broker.share.fetch.in_flight import Acknowledgement, Change, InFlightRecords
@@ -36,6 +37,7 @@ log = get_logger("kavka.share")
 
 Done = Callable[[KafkaError | None], None]
 
+_EXPIRY_COST: Final = 100  # of releasing one partition's records and storing that
 _TIMER_SECONDS_MIN: Final = 0.001  # timers may fire a fraction of this too early
 _RETRY_SECONDS: Final = 0.05  # for dead letters
 _RETRY_SECONDS_MAX: Final = 2.0
@@ -93,6 +95,7 @@ class SharePartition:
         key: SharePartitionKey,
         partition: Partition,
         dead_letters: DeadLetterWriter,
+        lock_expiry: WorkQueue,
         on_close: "Callable[[SharePartition], None]",
     ) -> None:
         self.key = key
@@ -104,6 +107,7 @@ class SharePartition:
         self._broker = broker
         self._dead_letters = dead_letters
         self._is_writing_letters = False
+        self._lock_expiry = lock_expiry
         self._on_close = on_close
         self._led_since = partition.led_since
         self._leader_epoch = partition.leader_epoch  # sent with writes; see check()
@@ -332,17 +336,22 @@ class SharePartition:
                 return
             self._timer.cancel()
         delay = max(deadline - self._broker.clock.monotonic(), _TIMER_SECONDS_MIN)
-        self._timer = self._broker.loop.call_later(delay, self._expire_locks)
+        self._timer = self._broker.loop.call_later(delay, self._on_timer)
         self._timer_deadline = deadline
 
-    def _expire_locks(self) -> None:
+    def _on_timer(self) -> None:
+        # A consumer that dies lets the locks of all its partitions expire at the same moment.
         self._timer = None
+        self._lock_expiry.add(self._expire_locks())
+
+    def _expire_locks(self) -> Job:
         if self.check() is None:
             now = self._broker.clock.monotonic()
             if change := self.records.release_expired(now, *self._failure_rules()):
                 self._write(change, None)
             self.expire_locks_at(self.records.next_deadline())
             self._close_if_unused()
+        yield _EXPIRY_COST
 
     def _failure_rules(self) -> tuple[int, int]:
         """Return the group's delivery limit, and the state that a failed record gets."""

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from kavka.broker.share.fetch.in_flight import ACCEPT, GAP, REJECT, RELEASE, RENEW
+from kavka.broker.coordination.work_queue import SLICE_COST, WorkQueue
+from kavka.broker.share.fetch.in_flight import ACCEPT, GAP, REJECT, RELEASE, RENEW, InFlightRecords
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages import k21_delete_records as k21
 from kavka.protocol.messages.k78_share_fetch import ForgottenTopic
@@ -306,3 +307,40 @@ def test_a_throttled_fetch_locks_nothing_and_traffic_is_counted(broker, clock, q
     response = queue.member(client_id="greedy").share_fetch()
     assert acquired(response) == [] and response.throttle_time_ms > 0
     assert queue.member().acquire() == [(1, 1, 1)]
+
+
+def test_the_locks_of_many_partitions_expire_in_several_iterations(
+    broker, clock, new_queue, monkeypatch
+):
+    queue = new_queue(partitions=40)
+    for index in range(queue.partitions):
+        queue.produce(1, partition=index)
+    member = queue.member()
+    locked = 0
+    while locked < queue.partitions:
+        locked += sum(bool(each.acquired_records) for each in partitions_of(member.share_fetch()))
+    calls = []
+    release_expired = InFlightRecords.release_expired
+
+    def noted(*arguments):
+        calls.append("expiry")
+        broker.parts.loop.call_soon(calls.append, "other work")
+        return release_expired(*arguments)
+
+    monkeypatch.setattr(InFlightRecords, "release_expired", noted)
+    clock.advance(60)
+    wait_for("all locks to expire", lambda: calls.count("other work") >= queue.partitions)
+    assert calls.index("other work") < queue.partitions
+
+
+def test_advancing_the_clock_waits_for_all_slices(broker, clock):
+    finished = []
+
+    def job():
+        yield from [SLICE_COST] * 2_000
+        finished.append(True)
+
+    loop = broker.parts.loop
+    loop.call_soon_threadsafe(loop.call_at, loop.time() + 30, WorkQueue(loop.call_later).add, job())
+    clock.advance(30)
+    assert finished
