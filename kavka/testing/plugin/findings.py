@@ -71,7 +71,8 @@ def merge(findings: Sequence[Finding]) -> list[list[Finding]]:
 
     groups: dict[tuple[str, str, str], list[Finding]] = {}
     for each in sorted(findings, key=rank):
-        groups.setdefault((each.status, each.kind, each.signature), []).append(each)
+        signature = each.signature or f"{each.test} {each.run}"
+        groups.setdefault((each.status, each.kind, signature), []).append(each)
     return list(groups.values())
 
 
@@ -92,18 +93,31 @@ def table(findings: Sequence[Finding]) -> Iterator[str]:
         for each in group:
             yield row(each.test, each.run, kind)
         yield f"  Result: {first.symptom}"
-        if first.cause and first.status != ACCEPTED:
-            yield f"  Broker: {first.cause}"
+        if first.status != ACCEPTED:
+            yield from _broker_lines(group)
         yield f"  Repeat: {first.command}"
         if first.status == NEW:
             yield f"  Accept: {_accepting_line(group)}"
         yield ""
 
 
+def _broker_lines(group: Sequence[Finding]) -> Iterator[str]:
+    """Yield each thing that the broker saw, with its rows unless it applies to all."""
+    is_one_test = len({each.test for each in group}) == 1
+    rows: dict[str, list[str]] = {}
+    for each in group:
+        name = each.run if is_one_test else f"{each.test} {each.run}"
+        rows.setdefault(each.cause, []).append(name)
+    for cause, names in rows.items():
+        if cause:
+            scope = f"[{', '.join(names)}] " if len(rows) > 1 else ""
+            yield f"  Broker: {scope}{cause}"
+
+
 def _accepting_line(group: Sequence[Finding]) -> str:
     first = group[0]
     kind = first.kind
-    if kind == CRASH and (exception := re.match(r"\S*?(\w+)(:| at |$)", first.symptom)):
+    if kind == CRASH and (exception := re.match(r"\S*?(\w+)(:|,| at |$)", first.symptom)):
         kind += f":{exception[1]}"
     events = ",".join(dict.fromkeys(str(parse_event(each.run)[0]) for each in group))
     is_one_test = all(each.test == first.test for each in group)

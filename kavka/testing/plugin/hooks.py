@@ -299,19 +299,24 @@ def command(item: pytest.Item, *options: str, events: Sequence[str] = ()) -> str
     return shlex.join(["pytest", address(item), *options, *selection.options("--kavka-chaos")])
 
 
+def _is_named_run(item: pytest.Item) -> bool:
+    """Return whether a test runs under a name like ``expel@2``, so that its seed has no effect."""
+    selection = selection_of(item)
+    return len(selection.events) == 1 and any(selection.named_events().values())
+
+
 def _next_steps(item: pytest.Item, seed: int, fired: Sequence[str]) -> str:
     """Return the commands that repeat a failed run, and that try its events one at a time."""
     from kavka.testing.chaos.plan import ChaosPlan, Event
 
-    selection = selection_of(item)
-    if len(selection.events) == 1 and any(selection.named_events().values()):
-        return ""  # the run has a name, and its seed has no effect
+    if _is_named_run(item):
+        return ""
     options = [f"--kavka-chaos-seed={seed}"]
     if _has_runs(item):
         options.append("--kavka-chaos-runs=1")
     text = f"\nRepeat this plan with {options[0]}\n  {command(item, *options)}"
     if fired:
-        plan = ChaosPlan(seed, selection)
+        plan = ChaosPlan(seed, selection_of(item))
         runs = [plan.single_run(each) for each in Event if str(each) in fired]
         sweep = command(item, "--kavka-chaos-sweep", events=runs)
         text += f"\nTo find the cause, try its events one at a time:\n  {sweep}"
@@ -355,6 +360,15 @@ def describe(broker: "BrokerFixture") -> str:
         return f"The broker's state is unavailable: {error!r}"
 
 
+def describe_run(item: pytest.Item, broker: "BrokerFixture") -> str:
+    """Return a broker's report, in which the name of a run replaces its seed."""
+    text = describe(broker)
+    if not _is_named_run(item):
+        return text
+    (name,) = selection_of(item).events
+    return text.replace(f"Seed {_chaos_seeds(item).get(broker)}\n", f"Run {name}\n")
+
+
 def outcome_of(broker: "BrokerFixture") -> "ChaosOutcome":
     """Return the outcome of a broker's chaos, or an empty one if the broker is out of reach."""
     from kavka.testing.faults.fault_rules import ChaosOutcome
@@ -378,7 +392,7 @@ def _report_chaos(item: pytest.Item, call: Any, report: Any, broker: "BrokerFixt
     report.kavka_omissions = describe_omissions(seed, selection_of(item))
     if report.failed:
         _keep_seed(item, seed)
-        text = describe(broker) + _next_steps(item, seed, outcome.events)
+        text = describe_run(item, broker) + _next_steps(item, seed, outcome.events)
         report.sections.append(("Kavka", text))
     elif report.passed and seed == _earlier_seed(item):
         _keep_seed(item, None)
@@ -402,7 +416,8 @@ def _judge(item: pytest.Item, call: Any, report: Any, outcome: "ChaosOutcome") -
         report.outcome = "skipped"
         report.wasxfail = f"{failed_write}, and the application stopped"
     elif report.failed:
-        report.kavka_problem = verdicts.signature(errors[0])
+        describe_error = verdicts.summary if _is_named_run(item) else verdicts.signature
+        report.kavka_problem = describe_error(errors[0])
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -133,7 +133,7 @@ class _Sweep:
             summary.obstacle = _NO_OCCASION
         seconds = self._timeout or _HANG_SECONDS + _HANG_FACTOR * undisturbed.seconds
         job = job._replace(seconds=seconds, threads_must_survive=not undisturbed.has_thread_errors)
-        jobs = [job._replace(run=each) for each in runs]
+        jobs = [job._replace(run=each, usual_errors=undisturbed.logged_errors) for each in runs]
         return _failure_text(dict(self._new_findings(item, jobs, summary)))
 
     def _choose_runs(
@@ -261,6 +261,8 @@ class _Reporter:
             yield f"Not swept: {len(unswept) - len(shown)} more, which -v lists"
         if idle := self._idle_events():
             yield f"Never fired, as the tests ended first: {', '.join(idle)}"
+            yield "  Write more input after the first result, and wait for its result too."
+            yield "  For a rebalance, also lower the consumer's heartbeat.interval.ms."
         if any(each.has_optional_events for each in self._summaries):
             yield "To try restarts, refused writes and more, add --kavka-chaos-events=all"
 

@@ -42,6 +42,7 @@ class Job(NamedTuple):
     seconds: float  # the time limit
     worker: Mapping[str, Any] | None  # the identity of the pytest-xdist worker that asks for it
     threads_must_survive: bool = False  # even if the test passes
+    usual_errors: Sequence[str] = ()  # those that the undisturbed run has logged
 
 
 class Result(NamedTuple):
@@ -54,6 +55,7 @@ class Result(NamedTuple):
     occasions: Mapping[str, int] = {}
     seconds: float = 0.0
     has_thread_errors: bool = False
+    logged_errors: Sequence[str] = ()
 
 
 class Launcher:
@@ -82,7 +84,7 @@ class Launcher:
             output = (folder / "output").read_bytes()[-_OUTPUT_BYTES:].decode(errors="replace")
         if status is None:
             symptom = "The process stopped responding"
-            return Result(Verdict(HANG, symptom, symptom), output)
+            return Result(Verdict(HANG, symptom, ""), output)
         symptom = f"The process ended with status {status} before the test did"
         return Result(Verdict(CRASH, symptom, symptom), output)
 

@@ -2,6 +2,7 @@
 
 import faulthandler
 import json
+import logging
 import os
 import signal
 import sys
@@ -67,6 +68,7 @@ class _Run:
         self._outcomes: list[ChaosOutcome] = []
         self._errors: list[BaseException] = []
         self._thread_errors: list[BaseException] = []
+        self._log = verdicts.ErrorLog(job.usual_errors)
         self._report: list[str] = []
         self._failed_places: set[str] = set()
         self._is_surplus: dict[str, bool] = {}  # by the place of a failed comparison
@@ -92,7 +94,9 @@ class _Run:
         watchdog.daemon = True
         watchdog.start()
         start = real_monotonic()
+        logging.root.addHandler(self._log)
         was_interrupted = (yield).excinfo is not None
+        logging.root.removeHandler(self._log)
         watchdog.cancel()
         if not was_interrupted:
             self._write_result(real_monotonic() - start, needs_sweep=not self._errors)
@@ -112,6 +116,7 @@ class _Run:
         if report.when == "call" or (report.when == "setup" and report.failed):
             self._observe(item)
         if report.failed:
+            logging.root.removeHandler(self._log)  # later errors cannot be the cause
             error = verdicts.error_of(call, report)
             self._errors.append(error)
             self._failed_places.add(verdicts.place(traceback.walk_tb(error.__traceback__)))
@@ -137,7 +142,7 @@ class _Run:
         text = f"Still running after {self._job.seconds:.0f} s{_place_of(frame)}"
         self._errors.append(verdicts.OverdueError(text))
         self._report += [text, "".join(traceback.format_stack(frame, _FRAMES_SHOWN))]
-        self._report += map(hooks.describe, hooks.brokers_of(item))
+        self._report += [hooks.describe_run(item, each) for each in hooks.brokers_of(item)]
         self._observe(item)
         self._write_result(self._job.seconds, needs_sweep=True)
         _exit_soon()
@@ -154,13 +159,14 @@ class _Run:
         tracebacks = ["".join(traceback.format_exception(each)) for each in self._thread_errors]
         surplus_places = [place for place, is_so in self._is_surplus.copy().items() if is_so]
         result = Result(
-            verdicts.judge(outcome, errors, surplus_places),
+            verdicts.judge(outcome, errors, surplus_places, self._log.lines),
             "\n".join(tracebacks + self._report),
             needs_sweep,
             has_fired=bool(outcome.events) or not self._outcomes,  # a stopped broker cannot tell
             occasions=occasions,
             seconds=seconds,
             has_thread_errors=bool(self._thread_errors),
+            logged_errors=self._log.lines,
         )
         with self._lock:
             if not self._file.closed:

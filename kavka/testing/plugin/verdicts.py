@@ -1,12 +1,13 @@
 """The rules that say what went wrong in a run under chaos."""
 
-import os
+import logging
 import queue
 import re
 import sysconfig
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from numbers import Number
+from pathlib import PurePath
 from traceback import format_exception_only, walk_tb
 from types import FrameType
 from typing import Any, Final, NamedTuple
@@ -23,7 +24,7 @@ WRONG_RESULT: Final = "wrong-result"
 KINDS: Final = (LOST, CRASH, HANG, WRONG_RESULT, CLIENT_BUG, DUPLICATES)
 """The kinds of findings, most serious first."""
 
-_LINE_LENGTH: Final = 120
+_LINE_LENGTH: Final = 240
 _LIBRARY_FOLDERS: Final = tuple(map(sysconfig.get_path, ("stdlib", "purelib", "scripts")))
 _HARNESS_MODULES: Final = ("kavka.", "_pytest.", "pluggy.")  # may be installed in other folders
 _FAILED_CHECKS: Final = (AssertionError, pytest.fail.Exception)
@@ -34,6 +35,9 @@ _UNITTEST_COMPARISONS: Final = (
     "TestCase.assertSequenceEqual",
 )
 _EMPTY_RESULT_ERRORS: Final = (AttributeError, LookupError, StopIteration, TypeError, ValueError)
+_LOGGED_MAX: Final = 100
+_BROKER_ERROR: Final = re.compile(r'(?<=code=)[A-Z]\w+|(?<=Broker: )[^"]+')
+"""librdkafka's name and text for an error code, which differ between events that fail one call."""
 _WRITE_ERRORS: Final = re.compile(
     r"INVALID_RECORD|InvalidRecord|failed to validate record|_MSG_TIMED_OUT|Message timed out"
     r"|KafkaTimeoutError|NotLeader|NOT_LEADER|kafka\.errors\.UnknownError"
@@ -46,7 +50,7 @@ class Verdict(NamedTuple):
 
     kind: str
     symptom: str  # what the application did
-    signature: str  # equal for equal failures
+    signature: str  # equal for equal failures, and empty if nothing shows the cause
     cause: str = ""  # what the broker saw
 
 
@@ -54,13 +58,38 @@ class OverdueError(TimeoutError):
     """A run has reached the sweep's time limit."""
 
 
+class ErrorLog(logging.Handler):
+    """The first distinct errors that an application logs, apart from the ``usual`` ones."""
+
+    def __init__(self, usual: Iterable[str] = ()) -> None:
+        super().__init__(logging.ERROR)
+        self.lines: list[str] = []
+        self._known = set(map(_without_numbers, usual))
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Keep the first line of a message and of its exception."""
+        if record.name.partition(".")[0] == "kavka" or len(self.lines) >= _LOGGED_MAX:
+            return
+        with suppress(Exception):  # pytest's own handler reports a malformed message
+            line = record.getMessage().partition("\n")[0]
+            if record.exc_info and (error := record.exc_info[1]) is not None:
+                line += f" ({_whole_first_line(error)})"
+            if (pattern := _without_numbers(line)) not in self._known:
+                self._known.add(pattern)
+                self.lines.append(line)
+
+
 def judge(
-    outcome: ChaosOutcome, errors: Sequence[BaseException], surplus_places: Container[str] = ()
+    outcome: ChaosOutcome,
+    errors: Sequence[BaseException],
+    surplus_places: Container[str] = (),
+    logged: Sequence[str] = (),
 ) -> Verdict | None:
     """Return what went wrong in a run, if anything. The first case that applies decides.
 
     ``errors`` is empty if the test passed. ``surplus_places`` has the :func:`place` of each
-    ``assert`` statement whose comparison :func:`shows_surplus`.
+    ``assert`` statement whose comparison :func:`shows_surplus`. ``logged`` has the errors that
+    were logged in this run, but not in the undisturbed one.
     """
     if problem := unnoticed_loss(outcome, errors):
         return Verdict(LOST, problem, _without_numbers(problem), "Check each write's result")
@@ -76,9 +105,27 @@ def judge(
     crashes = list(filter(_is_crash, errors))
     judged = [(_kind(each, seen, surplus_places), each) for each in crashes or errors]
     kind, error = min(judged, key=lambda each: KINDS.index(each[0]))
-    cause = next((seen[each] for each in KINDS if each in seen), "")
-    symptom = _first_line(error) + place(walk_tb(error.__traceback__))
-    return Verdict(kind, symptom, signature(error), " ".join(cause.split()))
+    # Many events cause duplicates, which seldom explain a crash or a hang.
+    relevant = (LOST, CLIENT_BUG) if kind in (CRASH, HANG) else KINDS
+    cause = next((seen[each] for each in relevant if each in seen), "")
+    return _describe(kind, error, " ".join(cause.split()), logged)
+
+
+def _describe(kind: str, error: BaseException, cause: str, logged: Sequence[str]) -> Verdict:
+    """Build a verdict, with the exception or the logged errors that have led to a failure."""
+    symptom = summary(error)
+    evidence = []
+    if kind == CRASH and (origin := _chain(error)[-1]) is not error:
+        symptom += f", after {_first_line(origin)}"
+        evidence = [signature(origin)]
+    elif kind not in (CRASH, DUPLICATES) and logged:
+        symptom += f", after logging: {_shortened(logged[0])}"
+        evidence = sorted(set(map(_without_details, logged)))
+    if _is_timeout(error):  # the same wait times out whatever has stopped the application
+        if not evidence and not cause:
+            return Verdict(kind, symptom, "")
+        evidence.append(_without_numbers(cause))
+    return Verdict(kind, symptom, "\n".join([signature(error), *evidence]), cause)
 
 
 def _kind(error: BaseException, seen: Container[str], surplus_places: Container[str]) -> str:
@@ -152,7 +199,12 @@ def signature(error: BaseException) -> str:
     """Describe an exception without the details that differ from run to run."""
     if isinstance(error, AssertionError) or not error.args:
         return type(error).__name__ + place(walk_tb(error.__traceback__))
-    return _without_numbers(_first_line(error).partition(". ")[0])
+    return _without_details(_whole_first_line(error).partition(". ")[0])
+
+
+def summary(error: BaseException) -> str:
+    """Describe an exception and its place in one line."""
+    return _first_line(error) + place(walk_tb(error.__traceback__))
 
 
 def place(frames: Iterable[tuple[FrameType, int]]) -> str:
@@ -162,7 +214,9 @@ def place(frames: Iterable[tuple[FrameType, int]]) -> str:
         file = frame.f_code.co_filename
         is_harness = frame.f_globals.get("__name__", "").startswith(_HARNESS_MODULES)
         if not is_harness and not file.startswith(("<", *_LIBRARY_FOLDERS)):
-            found = f" at {os.path.basename(file)}:{line}"
+            path = PurePath(file)
+            name = f"{path.parent.name}/{path.name}" if path.name.startswith("__") else path.name
+            found = f" at {name}:{line}"
     return found
 
 
@@ -176,13 +230,18 @@ def _is_crash(error: BaseException) -> bool:
     return not (isinstance(error, _FAILED_CHECKS) or is_count or _is_timeout(error))
 
 
-def _names_failed_write(error: BaseException) -> bool:
-    """Return whether an exception, or one that has led to it, is a producer's."""
+def _chain(error: BaseException) -> list[BaseException]:
+    """Return an exception and those that have led to it, latest first."""
     chain = [error]
     while (earlier := chain[-1].__cause__ or chain[-1].__context__) and earlier not in chain:
         chain.append(earlier)
+    return chain
+
+
+def _names_failed_write(error: BaseException) -> bool:
+    """Return whether an exception, or one that has led to it, is a producer's."""
     # The fixture's own timeouts quote the errors that the broker has returned.
-    raised = [each for each in chain if type(each) is not TimeoutError]
+    raised = [each for each in _chain(error) if type(each) is not TimeoutError]
     return any(_WRITE_ERRORS.search("".join(format_exception_only(each))) for each in raised)
 
 
@@ -195,10 +254,23 @@ def _leaves(error: BaseException) -> Iterator[BaseException]:
 
 
 def _first_line(error: BaseException) -> str:
+    return _shortened(_whole_first_line(error))
+
+
+def _whole_first_line(error: BaseException) -> str:
     if isinstance(error, OverdueError):
         return str(error)
-    line = format_exception_only(error)[0].partition("\n")[0]
-    return line if len(line) <= _LINE_LENGTH else f"{line[:_LINE_LENGTH]}..."
+    return format_exception_only(error)[0].partition("\n")[0]
+
+
+def _shortened(line: str) -> str:
+    """Cut the middle out of a long line, because a message often ends with its cause."""
+    half = _LINE_LENGTH // 2
+    return line if len(line) <= _LINE_LENGTH else f"{line[:half]}...{line[-half:]}"
+
+
+def _without_details(text: str) -> str:
+    return _without_numbers(_BROKER_ERROR.sub("...", text))
 
 
 def _without_numbers(text: str) -> str:
