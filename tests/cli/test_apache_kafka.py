@@ -10,7 +10,7 @@ from tests.support.broker_process import wait_for
 from tests.support.cli import kavka
 from tests.support.kafka_node import RELEASE, KafkaNode
 
-pytestmark = pytest.mark.java
+pytestmark = [pytest.mark.java, pytest.mark.long]
 
 
 @pytest.fixture(scope="module")

@@ -33,7 +33,7 @@ from tests.support.takeover_content import (
     transactional,
 )
 
-pytestmark = pytest.mark.java
+pytestmark = [pytest.mark.java, pytest.mark.long]
 
 OURS = "made-here-"  # prefix of the topics that Kavka writes
 OFFSETS_TOPIC, STATE_TOPIC = "__consumer_offsets-0", "__transaction_state-0"

@@ -46,6 +46,7 @@ def store_epoch(connection, name, producer_id, epoch):
     assert response.responses[0].partition_responses[0].error_code == 0
 
 
+@pytest.mark.long
 def test_the_java_producer_continues_with_a_new_producer_id(tmp_path):
     with (
         running_broker(tmp_path / "data", SETTINGS) as broker,

@@ -358,8 +358,9 @@ def test_the_request_percentage_quota_throttles_requests(
         assert client.call(ApiVersionsRequest(), ApiVersionsResponse, 2).throttle_time_ms == 0
 
 
+@pytest.mark.long
 @pytest.mark.java
-@pytest.mark.parametrize("release", ["4.3", pytest.param("2.3", marks=pytest.mark.long)])
+@pytest.mark.parametrize("release", ["4.3", "2.3"])
 def test_java_clients_are_throttled_to_their_quotas(
     limited: BrokerProcess, topic: str, client_id: str, release: str
 ) -> None:

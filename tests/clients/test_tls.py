@@ -173,8 +173,9 @@ def test_java_presents_its_certificate(secure: TlsBroker, topic: str, tmp_path: 
     )  # fmt: skip
 
 
+@pytest.mark.long
 @pytest.mark.java
-@pytest.mark.parametrize("release", ["4.3", pytest.param("2.3", marks=pytest.mark.long)])
+@pytest.mark.parametrize("release", ["4.3", "2.3"])
 def test_kafka_configs_replaces_certificates(tmp_path: Path, release: str) -> None:
     """The new store has a different password, which the broker stores encrypted."""
     base = tmp_path / "base"
@@ -265,6 +266,7 @@ def test_keytool_lists_every_store(secure: TlsBroker) -> None:
         ("PKCS12", ("-J-Dkeystore.pkcs12.legacy",)),
     ],
 )
+@pytest.mark.long
 def test_stores_written_by_keytool_can_be_read(
     secure: TlsBroker, tmp_path: Path, kind: str, flags: tuple[str, ...]
 ) -> None:

@@ -81,6 +81,7 @@ def test_public_access_has_an_address_for_each_broker(cluster: Cluster) -> None:
     assert probes[0]["detail"] == "this address reaches broker 2 instead of broker 1"
 
 
+@pytest.mark.long
 def test_certificate_rotation_under_load_loses_nothing_and_needs_no_client_change(
     cluster: Cluster, tmp_path: Path
 ) -> None:

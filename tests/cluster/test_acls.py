@@ -129,6 +129,7 @@ def wait_until_described(members: Sequence[Member], topic: str, *, described: bo
         )
 
 
+@pytest.mark.long
 @pytest.mark.java
 def test_brokers_obey_what_old_tools_write_and_old_tools_read_what_brokers_write(
     zookeeper: ZooKeeper, tmp_path: Path

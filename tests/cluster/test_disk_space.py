@@ -82,6 +82,7 @@ def test_commands_refuse_what_does_not_fit_and_move_the_rest_in_waves(cluster, s
     wait_for("the deletion that was forced", lambda: DELETION in cluster.logs())
 
 
+@pytest.mark.long
 def test_the_console_refuses_cancels_and_moves_in_waves(cluster):
     browser = Browser(cluster[1].console)
     page = submit(browser, "/reassignments", do="plan", topics="t", replicas="2").text

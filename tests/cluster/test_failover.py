@@ -111,6 +111,7 @@ def test_leaders_serve_during_a_zookeeper_outage_and_the_cluster_recovers(
         verify_records(writer)
 
 
+@pytest.mark.long
 def test_brokers_keep_their_sessions_while_any_one_zookeeper_server_is_down(tmp_path: Path) -> None:
     with (
         running_ensemble(tmp_path / "zookeeper") as ensemble,

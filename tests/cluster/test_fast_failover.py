@@ -91,6 +91,7 @@ def test_a_transaction_with_offsets_commits_after_its_coordinators_are_killed(
     victim.start()
 
 
+@pytest.mark.long
 def test_killed_brokers_restart_without_waiting_for_their_own_sessions(cluster: Cluster) -> None:
     cluster.stop()
     cluster[3].launch()

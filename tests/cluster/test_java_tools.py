@@ -41,6 +41,7 @@ def plan(path: Path, topic: str, assignment: dict[int, list[int]]) -> str:
     return str(path)
 
 
+@pytest.mark.long
 def test_topics_log_dirs_and_groups_are_described(cluster: Cluster) -> None:
     run_tool(
         NEW, TOPICS, *server(cluster), "--create", "--topic", "t", "--partitions", "3",

@@ -22,6 +22,7 @@ def sums(browsers: list[Browser], name: str, labels: str) -> float:
     return sum(float(n) for each in browsers for n in pattern.findall(each.get("/metrics").text))
 
 
+@pytest.mark.long
 def test_metrics_sum_over_brokers_and_pages_survive_a_dead_controller(
     zookeeper: ZooKeeper, tmp_path: Path
 ) -> None:

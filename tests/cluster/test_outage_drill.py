@@ -98,6 +98,7 @@ def test_a_healthy_cluster_is_shown_as_healthy(drill: Drill) -> None:
     assert status == 0 and "checks passed" in output
 
 
+@pytest.mark.long
 def test_a_frozen_controller_counts_as_down_while_it_is_registered(drill: Drill) -> None:
     frozen = drill.controller()
     frozen.pause()

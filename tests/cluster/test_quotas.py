@@ -65,6 +65,7 @@ def alter(member: Member, entity: Entity, **values: float | None) -> None:
     assert [each.error_code for each in response.entries] == [0], response
 
 
+@pytest.mark.long
 @pytest.mark.java
 def test_old_tools_and_brokers_read_each_others_quotas(cluster: Cluster) -> None:
     release = "1.1"

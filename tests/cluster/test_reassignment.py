@@ -124,6 +124,7 @@ def is_settled(member: Member, index: int, path: str) -> bool:
     return list(found) == [path] and not found[path].is_future_key
 
 
+@pytest.mark.long
 def test_replicas_move_to_other_brokers_and_directories_while_they_are_written(
     cluster: Cluster, tmp_path: Path
 ) -> None:

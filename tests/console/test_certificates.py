@@ -222,6 +222,7 @@ keytool -keystore server.keystore.jks -alias localhost -import -file server.cert
 """
 
 
+@pytest.mark.long
 @needs_programs("keytool", "openssl")
 def test_stores_created_with_keytool_and_openssl_are_accepted(
     secured: TlsBroker, https_browser: Browser, tmp_path: Path

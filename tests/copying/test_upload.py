@@ -64,6 +64,7 @@ def restored(remote: Path, scratch: Path) -> set[tuple[object, ...]]:
     return restorable(scratch, Choice())
 
 
+@pytest.mark.long
 def test_an_upload_can_be_killed_at_any_point(
     new: BrokerProcess, topic: str, tmp_path: Path
 ) -> None:

@@ -45,6 +45,7 @@ def test_broker_with_another_limit_is_reported(ports, tmp_path):
         ("java", False),
     ],
 )
+@pytest.mark.long
 def test_dead_letters_are_the_same(ports, worker, copy):
     of_kafka, of_kavka = (dead_letters.run(port, worker, copy) for port in ports)
     assert len(of_kafka) == dead_letters.FAILING

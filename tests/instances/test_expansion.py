@@ -19,6 +19,7 @@ from tests.support.console_pages import submit
 from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 
 
+@pytest.mark.long
 @pytest.mark.cluster
 @needs_zookeeper
 def test_one_broker_becomes_two(browser: Browser, instance: Folder) -> None:

@@ -21,6 +21,7 @@ def served(port: int) -> str:
     return ssl.get_server_certificate(("127.0.0.1", port))
 
 
+@pytest.mark.long
 @pytest.mark.cluster
 @needs_zookeeper
 def test_new_listeners_and_brokers_inherit_dynamic_settings(tmp_path: Path) -> None:

@@ -23,6 +23,7 @@ def tasks_of(browser: Browser, name: str) -> list[tuple[str, str]]:
     return [(each["parameters"]["operation"], each["state"]) for each in own]
 
 
+@pytest.mark.long
 def test_an_instance_is_scaled_restarted_in_a_batch_and_deleted_as_tasks(
     browser: Browser, instance: Folder
 ) -> None:

@@ -3,6 +3,8 @@
 from datetime import UTC, datetime, timedelta
 from html import unescape
 
+import pytest
+
 from kavka.management.instances import operations
 from kavka.management.instances.home import Folder
 from tests.instances.conftest import finish
@@ -11,6 +13,7 @@ from tests.support.browser import Browser
 from tests.support.console_pages import MARKUP, submit
 
 
+@pytest.mark.long
 def test_an_instance_is_created_edited_and_deleted(browser: Browser, instance: Folder) -> None:
     page = "/instances/made-here"
     fields = {"name": "made-here", "flavour": "100", "brokers": "1", "unit": "MB", "zones": "a, b"}

@@ -118,6 +118,7 @@ def test_storage_rejects_a_partition_that_differs_only_in_case_on_macos(tmp_path
         assert served() == [path.name for path in tmp_path.glob("?ay-0")]
 
 
+@pytest.mark.long
 def test_an_instance_is_created_and_deleted_on_macos(tmp_path):
     def instance(*words):
         return python("macos", "-m", "kavka", "instance", *words, "--home", tmp_path)

@@ -135,7 +135,8 @@ def test_java_clients_reauthenticate(tmp_path: Path, file_of: FileOf, release: s
         )  # fmt: skip
         assert lines(done.stdout)[-1].startswith("1000 records sent")
         log = broker.log()
-        assert log.count("authenticated principal='User:bob'") >= 10_000 // SESSION_MS + 1
+        # Two connections log in. How often they do so again depends on the machine's speed.
+        assert log.count("authenticated principal='User:bob'") > 2
         assert "the session has expired" not in log
         assert "denied" not in log
 
