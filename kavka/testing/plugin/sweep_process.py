@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple
 import pytest
 
 from kavka.runtime import platform
+from kavka.runtime.atomic_file import write_file
 from kavka.testing.plugin.verdicts import CRASH, HANG, Verdict
 
 JOB_FILE: Final = "job.json"
@@ -74,7 +75,7 @@ class Launcher:
         """Run a job in a new process."""
         with TemporaryDirectory(prefix="kavka-", ignore_cleanup_errors=True) as name:
             folder = Path(name)
-            (folder / JOB_FILE).write_text(json.dumps(job._asdict(), default=str))
+            write_file(folder / JOB_FILE, json.dumps(job._asdict(), default=str).encode())
             (folder / RESULT_FILE).touch()
             options = [f"--kavka-sweep-folder={folder}"]
             status = self._call(options, folder / "output", job.seconds + _START_SECONDS)
