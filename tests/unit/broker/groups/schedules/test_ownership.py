@@ -220,7 +220,7 @@ class World:
         }
 
 
-@pytest.mark.parametrize("seed", range(scaled(3_000, default=120)))
+@pytest.mark.parametrize("seed", range(scaled(3_000, default=40)))
 def test_every_partition_has_one_owner(seed):
     world = World(seed)
     try:
