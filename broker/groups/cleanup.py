@@ -212,7 +212,7 @@ class GroupCleanup:
         """Remove the partitions of a deleted topic from all groups."""
         gone = frozenset(partitions)
         for owned in self._registry.partitions():
-            if not (owned.loading or owned.groups or owned.share_groups):
+            if not (owned.loading or owned.groups or owned.share_groups or owned.strays):
                 continue
             try:
                 end_offset = self._journal.end_offset(owned.index)
@@ -220,6 +220,7 @@ class GroupCleanup:
                 continue  # the log is offline or has another leader, so it is being unloaded
             owned.deletions.update(dict.fromkeys(gone, end_offset))
             if not owned.loading:
+                self._purge_strays(owned)
                 self._queue_purge(owned)
         self._purges.run_slice()
         self._mark_unfinished(gone)
@@ -239,6 +240,7 @@ class GroupCleanup:
     def on_loaded(self, owned: GroupPartition) -> None:
         """Delete the offsets of topics that were deleted before ``owned`` finished loading."""
         if owned.deletions:
+            self._purge_strays(owned)
             self._queue_purge(owned)
             self._purges.run_slice()
 
@@ -253,6 +255,14 @@ class GroupCleanup:
         if that commit is aborted.
         """
         self._remove(owned.index, [(group, owned.stale_offsets(group))], _ignore_result)
+
+    def _purge_strays(self, owned: GroupPartition) -> None:
+        """Delete stray groups' offsets of deleted topics now, before a move makes them look new."""
+        for group_id, stray in owned.strays.items():
+            for partition in sorted(stray.offsets.written_before(owned.deletions)):
+                stray.offsets.remove(partition)
+                key = records.offset_key(group_id, partition)
+                self._journal.write(owned.index, [(key, None)], _ignore_result, subject=group_id)
 
     def _queue_purge(self, owned: GroupPartition) -> None:
         if owned.deletions and owned not in self._queued_purges:

@@ -21,9 +21,9 @@ A commit of up to 1,000 partitions is atomic, even across a crash. Larger commit
 chunks of that size so that they do not block the event loop.
 """
 
-from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
+from kavka.broker.groups.commit_topics import without_deleted
 from kavka.broker.groups.offset_manager import CommitParams, PartitionErrors
 from kavka.broker.groups.offsets import zookeeper
 from kavka.broker.groups.offsets.committed import NO_EXPIRY, CommittedOffset
@@ -44,7 +44,6 @@ from kavka.protocol.topics import TopicPartition
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.requests.request import Request
-    from kavka.replication.metadata import TopicMetadata
 
 _FIRST_WITH_EPOCHS = 9
 _FIRST_WITH_TOPIC_IDS = 10
@@ -100,7 +99,7 @@ def handle(
             pending.complete(_response(body, results))
 
     for chunk in chunks:
-        valid = _without_deleted(broker, known_topics, chunk, results)
+        valid = without_deleted(broker.metadata.topics, known_topics, chunk, results)
         broker.groups.offsets.commit(
             CommitParams(
                 body.group_id,
@@ -114,30 +113,6 @@ def handle(
         )
         yield
     return pending
-
-
-def _without_deleted(
-    broker: "Broker",
-    known_topics: "Mapping[str, TopicMetadata]",
-    offsets: list[tuple[TopicPartition, CommittedOffset]],
-    results: PartitionErrors,
-) -> list[tuple[TopicPartition, CommittedOffset]]:
-    """Return the offsets whose topics are still those in ``known_topics``, and fail the others.
-
-    A topic can be deleted between two time slices, and its successor would inherit the offset.
-    """
-    topics = broker.metadata.topics
-    if topics is known_topics:
-        return offsets
-    valid = []
-    for partition, value in offsets:
-        before = known_topics.get(partition.topic)
-        now = topics.get(partition.topic)
-        if before is not None and now is not None and before.topic_id == now.topic_id:
-            valid.append((partition, value))
-        else:
-            results[partition] = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-    return valid
 
 
 def _partitions(

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 
 from kavka.broker.coordination.journal import TransactionalProducer
 from kavka.broker.coordination.state_log import commit_error
+from kavka.broker.groups.commit_topics import without_deleted
 from kavka.broker.groups.offset_manager import CommitParams, PartitionErrors
 from kavka.broker.groups.offsets.committed import CommittedOffset
 from kavka.broker.requests.deferred import run_in_background
@@ -84,6 +85,7 @@ def handle(
     if not offsets:
         return _response(body, results)
     pending = Pending()
+    known_topics = broker.metadata.topics  # a snapshot, because changes replace it
 
     def committed(outcome: PartitionErrors) -> None:
         codes = {partition: _code(code, request.version) for partition, code in outcome.items()}
@@ -93,13 +95,17 @@ def handle(
         if code is not ErrorCode.NONE:
             committed(dict.fromkeys((partition for partition, _ in offsets), code))
             return
+        valid = without_deleted(broker.metadata.topics, known_topics, offsets, results)
+        if not valid:
+            committed({})
+            return
         broker.groups.offsets.commit(
             CommitParams(
                 body.group_id,
                 body.member_id,
                 body.group_instance_id,
                 body.generation_id,
-                offsets,
+                valid,
                 TransactionalProducer(body.producer_id, body.producer_epoch),
                 knows_epochs=by_id,
             ),

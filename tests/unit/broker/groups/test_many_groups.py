@@ -10,8 +10,14 @@ from kavka.broker.coordination.journal import TransactionalProducer
 from kavka.broker.groups.model import GroupState, LeavingMember
 from kavka.broker.groups.offset_manager import CommitParams
 from kavka.broker.groups.offsets.committed import CommittedOffset
-from kavka.broker.handlers import k08_offset_commit, k16_list_groups, k69_consumer_group_describe
+from kavka.broker.handlers import (
+    k08_offset_commit,
+    k16_list_groups,
+    k28_txn_offset_commit,
+    k69_consumer_group_describe,
+)
 from kavka.protocol.errors import ErrorCode
+from kavka.protocol.messages import k28_txn_offset_commit as k28
 from kavka.protocol.messages.k08_offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
@@ -145,6 +151,29 @@ def test_commit_is_dropped_if_its_topic_is_deleted_between_slices(topic_id, offs
     assert harness.fetch() == offset
 
 
+@pytest.mark.parametrize("topic_id", [b"new", b"old"])
+def test_transactional_commit_is_dropped_if_its_topic_is_deleted_meanwhile(topic_id, monkeypatch):
+    harness = Harness()
+    metadata = SimpleNamespace(
+        topics={"t": TopicMetadata("t", b"old", {})}, has_partition=lambda *_: True
+    )
+    broker = SimpleNamespace(
+        groups=harness.groups, authorizer=None, metadata=metadata, clock=harness.clock
+    )
+
+    def verify(broker, version, body, callback):
+        metadata.topics = {"t": TopicMetadata("t", topic_id, {})}
+        callback(ErrorCode.NONE)
+
+    monkeypatch.setattr(k28_txn_offset_commit, "_verify_transaction", verify)
+    partitions = [k28.TxnOffsetCommitRequestPartition(partition_index=0, committed_offset=5)]
+    topics = [k28.TxnOffsetCommitRequestTopic(name="t", partitions=partitions)]
+    body = k28.TxnOffsetCommitRequest(group_id="g", producer_id=7, topics=topics)
+    k28_txn_offset_commit.handle(broker, SimpleNamespace(version=4), body)
+    is_stored = harness.groups.registry.find("g") is not None
+    assert is_stored == (topic_id == b"old")
+
+
 def test_nothing_is_written_after_the_coordinator_has_moved(tiny_slices):
     harness = with_offsets(5)
     harness.groups.on_partitions_deleted([T0])
@@ -260,3 +289,18 @@ def test_listing_yields_for_groups_that_the_filter_omits():
     broker = SimpleNamespace(groups=with_offsets(20).groups, authorizer=None)
     steps = k16_list_groups.handle(broker, None, ListGroupsRequest(states_filter=["Stable"]))
     assert len(list(steps)) == 20
+
+
+def test_a_stray_group_does_not_move_the_offset_of_a_deleted_topic():
+    before = with_offsets(8, partitions=2)
+    harness = Harness(partitions=2)
+    for index in (0, 1):
+        harness.groups.on_resigned(index)
+    vars(harness.log).update(vars(before.log))  # written when the topic had one partition
+    harness.groups.on_elected(0, 2)
+    strays = list(harness.groups.registry.partition(0).strays)
+    assert strays
+    harness.groups.on_partitions_deleted([T0])
+    harness.groups.on_elected(1, 2)
+    for group_id in strays:
+        assert harness.groups.registry.find(group_id).offsets.partitions() == {T1}
