@@ -72,7 +72,7 @@ that repeats the same sequence of requests.
 _BUSY_GAP: Final = 240  # added to each gap under load; the sum stays prime
 _BUSY_SECONDS: Final = 0.0005  # mean request interval below which an API is busy
 _RARE_SECONDS: Final = 0.01
-_BURST_REQUESTS: Final = 32  # fewer requests in quick succession are no sign of load
+_BURST_REQUESTS: Final = 8  # fewer requests in quick succession are no sign of load
 _MICROSECONDS: Final = 1_000_000
 
 
