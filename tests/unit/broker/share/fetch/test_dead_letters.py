@@ -176,8 +176,8 @@ def test_waiting_letters_fill_the_window_and_no_more(queue):
     assert queue.stored() == (0, 0)
     assert letters_in(queue.client, name) == []
     alter(queue.client, TOPIC, name, OPT_IN)
-    assert member.acquire() == [(100, 149, 1)]
-    assert offsets(letters_in(queue.client, name)) == list(range(100))
+    assert member.acquire() == [(100, 149, 1)]  # the first letter already makes room
+    assert offsets(letters_in(queue.client, name, 100)) == list(range(100))
 
 
 @pytest.mark.parametrize(
