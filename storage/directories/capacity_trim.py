@@ -146,7 +146,7 @@ class Trimmer:
             return False
         deletable = sum(each.deletable_bytes for each in lists.values())
         would_help = can_help(gauge, deletable, rules)
-        chosen = _oldest_tenth(lists) if would_help else {}
+        chosen = _oldest_tenth(lists, most) if would_help else {}
         gauge.awaits_commit = would_help and not chosen
         if gauge.awaits_commit:
             await _roll_only_segments(own)
@@ -324,8 +324,10 @@ async def _roll_only_segments(logs: list[Log]) -> None:
             await asyncio.sleep(0)
 
 
-def _oldest_tenth(lists: Mapping[int, TrimVolumeResponse]) -> dict[int, list[OldSegment]]:
-    """Return the segments that each broker deletes."""
+def _oldest_tenth(
+    lists: Mapping[int, TrimVolumeResponse], list_bytes: int
+) -> dict[int, list[OldSegment]]:
+    """Return the segments that each broker deletes, from lists of its oldest ``list_bytes``."""
     candidates = {
         (tp, node): segments
         for node, each in lists.items()
@@ -334,7 +336,10 @@ def _oldest_tenth(lists: Mapping[int, TrimVolumeResponse]) -> dict[int, list[Old
     planner = DeletionPlanner()
     for replica in sorted(candidates):  # so that all brokers break ties alike
         planner.offer(replica, map(_age_and_size, candidates[replica]))
-    counts = planner.take(to_free(sum(each.data_bytes for each in lists.values())))
+    tenth = to_free(sum(each.data_bytes for each in lists.values()))
+    # The data may have grown since the lists were requested. Past the end of one broker's list,
+    # the planner would choose another's newer segments.
+    counts = planner.take(min(tenth, list_bytes))
     chosen: defaultdict[int, list[OldSegment]] = defaultdict(list)
     for (tp, node), segments in candidates.items():
         if count := counts.get((tp, node)):

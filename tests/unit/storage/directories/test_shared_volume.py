@@ -158,3 +158,33 @@ def test_records_that_arrive_after_their_segment_was_chosen_stay(tmp_path):
             return [each.base_offset for each in log.segments]
 
     assert asyncio.run(run()) == [SEGMENTS - 1, SEGMENTS + 1]
+
+
+def test_records_written_during_a_trim_do_not_go_before_older_ones(tmp_path):
+    async def run():
+        volume = Volume(tmp_path)
+        settings = {"capacity.threshold.percent": "50"}
+        async with AsyncExitStack() as stack:
+            old, _ = await start_broker(stack, volume, "old", 1000, settings)
+            new, of_new = await start_broker(stack, volume, "new", 2000, settings)
+            of_new.guard = old
+            (log,) = new._logs
+
+            def produce(count):
+                for _ in range(count):
+                    append(log, bytes(UNIT), timestamp=3000)
+                log.advance_high_watermark(log.log_end_offset)
+
+            async def send_while_producing(requests):
+                del of_new.send  # only once
+                produce(5)
+                return await of_new.send(requests)
+
+            produce(10)
+            of_new.send = send_while_producing
+            await new.check()
+            await new.check()
+            assert volume.disk_space("").free > 50 * UNIT
+            assert new.deleted_segments == 0
+
+    asyncio.run(run())
