@@ -18,6 +18,7 @@ from bench.scenarios import consume, produce, startup
 from bench.wire import Client, batch_of, new_topic_name, produce_frame, times
 
 PAIRS: Final = 20
+COLD_PAIRS_FACTOR: Final = 5  # with only PAIRS cold reads, a version differs from itself by 5 %
 REQUEST_KINDS: Final = (
     produce.Case("idempotent", 4 * produce.KB, 500, acks=-1, producer="idempotent"),
     produce.Case("transactional", 4 * produce.KB, 500, acks=-1, producer="transactional"),
@@ -72,7 +73,8 @@ def _compare_requests(run: Run) -> None:
             _produce("read", consume.BATCH, 500, 8, broker)
         for label, case in cases.items():
             run.results.add(f"{label}: CPU", "kavka", _ratio(partial(_cpu, case), brokers))
-        run.results.add("fetch, cold: CPU", "kavka", _ratio(_cpu_of_cold_fetch, brokers))
+        cold = _ratio(_cpu_of_cold_fetch, brokers, COLD_PAIRS_FACTOR)
+        run.results.add("fetch, cold: CPU", "kavka", cold)
         for kind in REQUEST_KINDS:
             ratio = _ratio(partial(_cpu_per_request, kind), brokers)
             run.results.add(f"produce, {kind.label}: CPU", "kavka", ratio)
@@ -81,9 +83,9 @@ def _compare_requests(run: Run) -> None:
 ROWS: Final = {"start": _compare_starts, "import": _compare_imports, "requests": _compare_requests}
 
 
-def _ratio(measure: Callable[[T], float], both: Sequence[T]) -> float:
+def _ratio(measure: Callable[[T], float], both: Sequence[T], factor: int = 1) -> float:
     ratios = []
-    for number in range(PAIRS):
+    for number in range(factor * PAIRS):
         found = {at: measure(both[at]) for at in ((0, 1), (1, 0))[number % 2]}
         ratios.append(found[0] / found[1])
     return statistics.median(ratios)
