@@ -26,7 +26,7 @@ from kavka.broker.coordination.journal import Journal, KeyValue
 from kavka.broker.coordination.state_log import commit_error
 from kavka.broker.coordination.timers import CallLater, TimerHandle
 from kavka.broker.coordination.work_queue import RECORD_COST, Job, WorkQueue
-from kavka.broker.groups import deletion_markers, records
+from kavka.broker.groups import deletion_markers, records, stray_groups
 from kavka.broker.groups.classic.group import ClassicGroup
 from kavka.broker.groups.consumer import records as consumer_records
 from kavka.broker.groups.loading import AnyGroup, GroupPartition
@@ -220,7 +220,6 @@ class GroupCleanup:
                 continue  # the log is offline or has another leader, so it is being unloaded
             owned.deletions.update(dict.fromkeys(gone, end_offset))
             if not owned.loading:
-                self._purge_strays(owned)
                 self._queue_purge(owned)
         self._purges.run_slice()
         self._mark_unfinished(gone)
@@ -240,7 +239,6 @@ class GroupCleanup:
     def on_loaded(self, owned: GroupPartition) -> None:
         """Delete the offsets of topics that were deleted before ``owned`` finished loading."""
         if owned.deletions:
-            self._purge_strays(owned)
             self._queue_purge(owned)
             self._purges.run_slice()
 
@@ -256,14 +254,6 @@ class GroupCleanup:
         """
         self._remove(owned.index, [(group, owned.stale_offsets(group))], _ignore_result)
 
-    def _purge_strays(self, owned: GroupPartition) -> None:
-        """Delete stray groups' offsets of deleted topics now, before a move makes them look new."""
-        for group_id, stray in owned.strays.items():
-            for partition in sorted(stray.offsets.written_before(owned.deletions)):
-                stray.offsets.remove(partition)
-                key = records.offset_key(group_id, partition)
-                self._journal.write(owned.index, [(key, None)], _ignore_result, subject=group_id)
-
     def _queue_purge(self, owned: GroupPartition) -> None:
         if owned.deletions and owned not in self._queued_purges:
             self._queued_purges.add(owned)
@@ -278,6 +268,7 @@ class GroupCleanup:
         covered = owned.deletions.copy()  # a later deletion queues another purge
         yield from self._purge_share_groups(owned, {partition.topic for partition in covered})
         result = yield from self._sweep(owned, owned.stale_offsets, with_groups=False)
+        yield from stray_groups.purge(self._registry, self._journal, owned, result.note_write)
         if result.has_failed:
             self._call_later(_RETRY_SECONDS, partial(self._queue_purge, owned))
         else:

@@ -7,10 +7,12 @@ committed newer offsets there.
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
 from kavka.broker.coordination.journal import Journal, KeyValue
+from kavka.broker.coordination.work_queue import RECORD_COST, Job
 from kavka.broker.groups import records
 from kavka.broker.groups.consumer import records as consumer_records
 from kavka.broker.groups.loading import GroupPartition, LoadedGroup
@@ -40,15 +42,39 @@ def relocate(registry: "GroupRegistry", journal: Journal) -> None:
             home = registry.partition(registry.partition_of(group_id))
             delete = partial(_delete, registry, journal, owned, group_id, stray)
             if all(value.commit_timestamp < oldest_ms for _, value in stray.offsets):
-                del owned.strays[group_id]
                 delete(ErrorCode.NONE)
             elif home is not None and not home.loading and not home.failed:
-                del owned.strays[group_id]
-                offsets = _newer_offsets(home, group_id, stray)
-                try:
+                stale = stray.offsets.written_before(owned.deletions)
+                newer = _newer_offsets(home, group_id, stray)
+                offsets = [(each, value) for each, value in newer if each not in stale]
+                with suppress(KafkaError):  # group.max.count is reached (already logged)
                     _commit(registry, journal, home.index, group_id, offsets, delete)
-                except KafkaError:
-                    owned.strays[group_id] = stray  # group.max.count is reached (already logged)
+
+
+def purge(
+    registry: "GroupRegistry",
+    journal: Journal,
+    owned: GroupPartition,
+    done: Callable[[ErrorCode], None],
+) -> Job:
+    """Delete the stray groups' offsets of deleted topics. ``done`` gets each write's result."""
+    for group_id, stray in list(owned.strays.items()):
+        if _is_current(registry, owned, group_id):
+            stale = sorted(stray.offsets.written_before(owned.deletions))
+            for partition in stale:
+                tombstone = (records.offset_key(group_id, partition), None)
+                forget = partial(_forget_offset, stray, partition)
+                journal.write(owned.index, [tombstone], done, subject=group_id, apply=forget)
+            yield (1 + len(stale)) * RECORD_COST
+
+
+def _forget_offset(stray: LoadedGroup, partition: TopicPartition, _position: int) -> None:
+    stray.offsets.remove(partition)
+
+
+def _is_current(registry: "GroupRegistry", owned: GroupPartition, group_id: str) -> bool:
+    """Return whether ``owned`` is still loaded, and still has the stray group."""
+    return registry.partition(owned.index) is owned and group_id in owned.strays
 
 
 def _newer_offsets(
@@ -106,7 +132,7 @@ def _delete(
     stray: LoadedGroup,
     copied: ErrorCode,
 ) -> None:
-    if copied is not ErrorCode.NONE or registry.partition(owned.index) is not owned:
+    if copied is not ErrorCode.NONE or not _is_current(registry, owned, group_id):
         return
     keys = [records.offset_key(group_id, partition) for partition, _ in stray.offsets]
     if stray.consumer is not None:
@@ -114,4 +140,11 @@ def _delete(
     if stray.image is not None:
         keys.append(records.group_key(group_id))
     tombstones: list[KeyValue] = [(key, None) for key in keys]
-    journal.write(owned.index, tombstones, lambda _: None, subject=group_id)
+
+    def forget(_position: int = 0) -> None:
+        del owned.strays[group_id]  # no sooner, because a purge must find what the log still has
+
+    if tombstones:
+        journal.write(owned.index, tombstones, lambda _: None, subject=group_id, apply=forget)
+    else:
+        forget()

@@ -291,16 +291,58 @@ def test_listing_yields_for_groups_that_the_filter_omits():
     assert len(list(steps)) == 20
 
 
-def test_a_stray_group_does_not_move_the_offset_of_a_deleted_topic():
-    before = with_offsets(8, partitions=2)
+def reloaded(before, *indexes):
+    """Return a coordinator of two partitions, which has loaded ``indexes`` from another's log."""
     harness = Harness(partitions=2)
     for index in (0, 1):
         harness.groups.on_resigned(index)
-    vars(harness.log).update(vars(before.log))  # written when the topic had one partition
-    harness.groups.on_elected(0, 2)
-    strays = list(harness.groups.registry.partition(0).strays)
-    assert strays
+    vars(harness.log).update(vars(before.log))
+    for index in indexes:
+        harness.groups.on_elected(index, 2)
+    return harness
+
+
+def with_strays(partitions=2):
+    harness = reloaded(with_offsets(8, partitions), 0)  # written when the topic had one partition
+    assert harness.groups.registry.partition(0).strays
+    return harness
+
+
+def partitions_with_offsets(harness):
+    return [harness.groups.registry.find(f"g{n}").offsets.partitions() for n in range(8)]
+
+
+def test_a_stray_group_does_not_move_the_offset_of_a_deleted_topic():
+    harness = with_strays()
     harness.groups.on_partitions_deleted([T0])
     harness.groups.on_elected(1, 2)
-    for group_id in strays:
-        assert harness.groups.registry.find(group_id).offsets.partitions() == {T1}
+    assert partitions_with_offsets(harness) == [{T1}] * 8
+
+
+def test_stray_groups_that_lost_all_offsets_are_dropped():
+    harness = with_strays(partitions=1)
+    harness.groups.on_partitions_deleted([T0])
+    harness.groups.on_elected(1, 2)
+    assert not harness.groups.registry.partition(0).strays
+
+
+@pytest.mark.parametrize("moves_first", [False, True])
+def test_a_stray_groups_failed_tombstone_is_written_again(moves_first):
+    harness = with_strays()
+    harness.log.append_error = ErrorCode.NOT_ENOUGH_REPLICAS
+    harness.groups.on_partitions_deleted([T0])
+    harness.log.append_error = None
+    if moves_first:
+        harness.groups.on_elected(1, 2)
+    harness.timers.advance(5)
+    assert partitions_with_offsets(reloaded(harness, 0, 1)) == [{T1}] * 8
+
+
+def test_a_stray_group_whose_move_timed_out_is_purged():
+    harness = with_strays()
+    harness.log.replicates = False
+    harness.groups.on_elected(1, 2)
+    harness.log.replicate(ErrorCode.REQUEST_TIMED_OUT)
+    harness.log.replicates = True
+    harness.groups.on_partitions_deleted([T0])
+    assert partitions_with_offsets(reloaded(harness, 0, 1)) == [{T1}] * 8
