@@ -96,6 +96,8 @@ class MetadataCache:
         self.version = 0
         self.brokers_version = 0
         self._names: dict[bytes, str] = {}
+        self._controller_epoch = -1
+        self._retired_ids: set[bytes] = set()  # see retire_ids
         self._changed = Signal()
         self._deletion_watchers: list[Callable[[Sequence[TopicPartition]], None]] = []
         self._broker_watchers: list[Callable[[], None]] = []
@@ -167,6 +169,9 @@ class MetadataCache:
             for broker in request.live_brokers
         }
         self._set_brokers(brokers, request.controller_id)
+        if request.controller_epoch != self._controller_epoch:
+            self._controller_epoch = request.controller_epoch
+            self._retired_ids.clear()  # the backlog ended with its controller
         deleted: list[TopicPartition] = []
         if request.topic_states:
             topics = dict(self.topics)
@@ -177,6 +182,8 @@ class MetadataCache:
                 if known is not None and topic_id == ZERO_UUID:
                     topic_id = known.topic_id
                 if known is not None and not is_same_topic(known.topic_id, topic_id):
+                    if topic_id in self._retired_ids:
+                        continue
                     # The topic was deleted and recreated, and this broker missed the deletion.
                     deleted.extend(TopicPartition(known.name, index) for index in known.partitions)
                     self._names.pop(known.topic_id, None)
@@ -241,6 +248,14 @@ class MetadataCache:
             and state.leader_epoch > partition.leader_epoch
             and state.leader != partition.node_id
         )
+
+    def retire_ids(self, stored: Iterable[TopicMetadata]) -> None:
+        """Remember the cached topic ids that are not among the metadata store's topics.
+
+        The controller's backlog for this broker may still name them. That must not count as the
+        deletion of a newer topic of the same name, which would lose its committed offsets.
+        """
+        self._retired_ids |= self._names.keys() - {topic.topic_id for topic in stored}
 
     def catch_up(
         self,

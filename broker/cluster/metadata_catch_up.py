@@ -22,7 +22,7 @@ from kavka.protocol.errors import ErrorCode, MalformedFrame
 from kavka.protocol.messages.k03_metadata import MetadataRequest, MetadataResponse
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
 from kavka.replication import stored_metadata, znodes
-from kavka.replication.metadata import BrokerInfo, PartitionState, TopicMetadata
+from kavka.replication.metadata import BrokerInfo, PartitionState, TopicMetadata, is_same_topic
 from kavka.replication.store.base import ANY_VERSION, Check, MultiFailed, StoreError
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
@@ -106,20 +106,44 @@ class MetadataCatchUp:
             try:
                 if self._metadata.brokers:  # a broker that is starting waits for the controller
                     await self._read_store()
-            except (StoreError, MultiFailed) as error:
+            except StoreError as error:
                 log.warning("Failed to read the cluster's state and will retry: %s", error)
             await asyncio.sleep(_POLL_SECONDS + self._reading_seconds())
 
     async def _read_store(self) -> None:
         store, version = self._store, self._metadata.version
-        # A ZooKeeper server may lag behind what the cache already shows. It responds to a
-        # transaction only when it has caught up.
-        await store.multi([Check(znodes.BROKER_IDS, ANY_VERSION)])
+        await self._sync_store()
         topics = await stored_metadata.read_topics(store, self._metadata)
         brokers = await stored_metadata.read_brokers(store)
         controller_id = await stored_metadata.read_controller_id(store)
         if version == self._metadata.version:  # otherwise the controller may have sent newer state
+            self._metadata.retire_ids(topics.values())
             self._adopt(brokers, controller_id, topics)
+
+    async def drop_recreated_topics(self) -> None:
+        """Drop cached topics that have another id in ZooKeeper, if the controller may not send ids.
+
+        Call it before registering again. Later, this broker may coordinate groups, and would take
+        their offsets for the old topic's. Raises StoreError.
+        """
+        if self._peers.fixed_versions is None:
+            return
+        cached = self._metadata.topics
+        await self._sync_store()
+        stored = await stored_metadata.read_topic_nodes(self._store)
+        self._metadata.remove(
+            topic
+            for name, topic in cached.items()
+            if (node := stored.get(name)) and not is_same_topic(topic.topic_id, node.topic_id)
+        )
+
+    async def _sync_store(self) -> None:
+        # A ZooKeeper server may lag behind what the cache already shows. It responds to a
+        # transaction only when it has caught up.
+        try:
+            await self._store.multi([Check(znodes.BROKER_IDS, ANY_VERSION)])
+        except MultiFailed as failure:
+            raise failure.error from None
 
     async def _poll_peer(self, peer: int) -> None:
         while True:

@@ -16,9 +16,11 @@ from tests.simulator import store
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.evictions import EvictionChecker
 from tests.simulator.scenario import Plan, simulate
-from tests.simulator.steps import SESSION_TIMEOUT, SILENT, pass_time
+from tests.simulator.steps import OLD_PROTOCOL, SESSION_TIMEOUT, SILENT, pass_time
 
 pytestmark = pytest.mark.simulator
+
+NEW_ID = b"2" * 16
 
 
 @pytest.fixture
@@ -48,6 +50,13 @@ def create(cluster: Cluster, topic: str, replicas: list[int], topic_id: bytes = 
     cluster.zookeeper.tree.create(Create(znodes.topic_path(topic), body), 0)
     cluster.zookeeper.fire_watches()
     pass_time(cluster, 1)
+
+
+def recreate(cluster: Cluster, topic: str, replicas: list[int]) -> None:
+    cluster.zookeeper.tree.create(Create(znodes.delete_topic_path(topic)), 0)
+    cluster.zookeeper.fire_watches()
+    cluster.wait(lambda: cluster.zookeeper.tree.exists(znodes.topic_path(topic)) is None)
+    create(cluster, topic, replicas, NEW_ID)
 
 
 # -- cut off from ZooKeeper -----------------------------------------------------------------------
@@ -161,10 +170,7 @@ def test_a_broker_without_zookeeper_stops_leading_a_topic_that_was_recreated(sta
     broker.loop.pause()
     cluster.zookeeper.expire(broker.store.session_id)
     cluster.wait(lambda: cluster.leads(2))
-    cluster.zookeeper.tree.create(Create(znodes.delete_topic_path("again")), 0)
-    cluster.zookeeper.fire_watches()
-    cluster.wait(lambda: cluster.zookeeper.tree.exists(znodes.topic_path("again")) is None)
-    create(cluster, "again", [3], topic_id=b"2" * 16)
+    recreate(cluster, "again", [3])
     broker.loop.resume()
     cluster.wait(lambda: not cluster.leads(1, TopicPartition("again", 0)), 2)
     assert metadata(cluster, 1) == ({2, 3}, {"t": 2, "again": 3})
@@ -302,6 +308,41 @@ def test_a_leader_that_the_controller_cannot_reach_learns_of_its_successor(start
     cluster.wait(lambda: cluster.leads(2))
     cluster.wait(lambda: not cluster.leads(1), 1)
     assert metadata(cluster, 1) == ({1, 2, 3}, {"t": 2})
+
+
+def test_the_controllers_backlog_does_not_delete_a_recreated_topic(start) -> None:
+    """A second deletion would remove the offsets that were committed for the new topic."""
+    cluster = start()
+    move_controller(cluster, lambda controller: controller == 3)
+    create(cluster, "again", [2])
+    cache, deleted = cluster.nodes[1].process.broker.metadata, []
+    cache.on_partitions_deleted(deleted.extend)
+    cluster.network.block(3, 1)
+    recreate(cluster, "again", [2])
+    cluster.wait(lambda: cache.topic_id("again") == NEW_ID)
+    cluster.network.heal(3, 1)
+    pass_time(cluster, 60)
+    assert cache.topic_id("again") == NEW_ID
+    assert deleted == [TopicPartition("again", 0)]
+
+
+def test_a_broker_that_gets_no_topic_ids_notices_a_recreation_when_it_rejoins(start) -> None:
+    """If it noticed only as the next controller, it would remove the new topic's offsets."""
+    cluster = start(**OLD_PROTOCOL)
+    create(cluster, "again", [2])
+    move_controller(cluster, lambda controller: controller == 1)  # which gives it the ids
+    broker, deleted = cluster.nodes[1].process.broker, []
+    broker.metadata.on_partitions_deleted(deleted.extend)
+    broker.loop.pause()
+    cluster.zookeeper.expire(broker.store.session_id)
+    cluster.wait(lambda: cluster.leads(2))
+    recreate(cluster, "again", [2])
+    broker.loop.resume()
+    cluster.wait(lambda: cluster.isr() == {1, 2, 3})
+    assert deleted == [TopicPartition("again", 0)]
+    assert metadata(cluster, 1)[1]["again"] == 2
+    move_controller(cluster, lambda controller: controller == 1)
+    assert deleted == [TopicPartition("again", 0)]
 
 
 def test_the_only_leader_continues_in_an_epoch_that_it_was_not_told_of(start) -> None:

@@ -169,3 +169,16 @@ def test_catching_up_replaces_the_topics_but_keeps_later_leader_epochs() -> None
     assert cache.topics == {"t": known._replace(partitions={0: known.partitions[0], 1: newer})}
     assert (cache.controller_id, cache.topic_name(TWO)) == (2, None)
     assert deleted == [TopicPartition("gone", 0)]
+
+
+def test_a_retired_topic_id_returns_only_with_another_controller() -> None:
+    cache, old = MetadataCache("c"), update(topic("t", ONE, {0: 1}))
+    cache.update(old)
+    recreated = cache.topics["t"]._replace(topic_id=TWO)
+    cache.retire_ids([recreated])
+    cache.catch_up({}, 1, {"t": recreated})
+    cache.update(old)
+    assert cache.topic_id("t") == TWO
+    old.controller_epoch += 1  # as after ZooKeeper was restored
+    cache.update(old)
+    assert cache.topic_id("t") == ONE
