@@ -96,7 +96,6 @@ class MetadataCache:
         self.version = 0
         self.brokers_version = 0
         self._names: dict[bytes, str] = {}
-        self._controller_epoch = -1
         self._retired_ids: set[bytes] = set()  # see retire_ids
         self._changed = Signal()
         self._deletion_watchers: list[Callable[[Sequence[TopicPartition]], None]] = []
@@ -169,9 +168,6 @@ class MetadataCache:
             for broker in request.live_brokers
         }
         self._set_brokers(brokers, request.controller_id)
-        if request.controller_epoch != self._controller_epoch:
-            self._controller_epoch = request.controller_epoch
-            self._retired_ids.clear()  # the backlog ended with its controller
         deleted: list[TopicPartition] = []
         if request.topic_states:
             topics = dict(self.topics)
@@ -256,6 +252,10 @@ class MetadataCache:
         deletion of a newer topic of the same name, which would lose its committed offsets.
         """
         self._retired_ids |= self._names.keys() - {topic.topic_id for topic in stored}
+
+    def forget_retired_ids(self) -> None:
+        """Accept every id again. A lost registration ends the backlog, and may mean a restore."""
+        self._retired_ids.clear()
 
     def catch_up(
         self,

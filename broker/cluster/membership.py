@@ -232,6 +232,7 @@ class Membership:
         """Register this broker again, and set its watches again if the old session has expired."""
         while True:
             try:
+                self._metadata.forget_retired_ids()
                 await self._catch_up.drop_recreated_topics()
                 await self._register()
                 await self._override_store.resume()

@@ -28,13 +28,16 @@ if TYPE_CHECKING:
 class LoadedGroup:
     """The metadata and offsets of one group, as read from the log."""
 
-    __slots__ = ("consumer", "image", "offsets")
+    __slots__ = ("consumer", "copied_to", "image", "offsets")
 
     def __init__(self) -> None:
         self.image: GroupImage | None = None
         # set if the group uses the consumer protocol (KIP-848)
         self.consumer: ConsumerGroupData | None = None
         self.offsets = GroupOffsets()
+        self.copied_to: GroupPartition | None = (
+            None  # set once a stray's offsets are appended there
+        )
 
     @property
     def exists(self) -> bool:

@@ -48,7 +48,7 @@ def relocate(registry: "GroupRegistry", journal: Journal) -> None:
                 newer = _newer_offsets(home, group_id, stray)
                 offsets = [(each, value) for each, value in newer if each not in stale]
                 with suppress(KafkaError):  # group.max.count is reached (already logged)
-                    _commit(registry, journal, home.index, group_id, offsets, delete)
+                    _commit(registry, journal, home, group_id, stray, offsets, delete)
 
 
 def purge(
@@ -97,17 +97,20 @@ def _newer_offsets(
 def _commit(
     registry: "GroupRegistry",
     journal: Journal,
-    index: int,
+    home: GroupPartition,
     group_id: str,
+    stray: LoadedGroup,
     offsets: list[tuple[TopicPartition, CommittedOffset]],
     done: Callable[[ErrorCode], None],
 ) -> None:
-    if not offsets:
-        journal.when_all_replicated(index, done)
+    if not offsets or stray.copied_to is home:  # a second copy would undo deletions since the first
+        stray.copied_to = home
+        journal.when_all_replicated(home.index, done)
         return
     group = registry.find_or_create(group_id)
 
     def apply(first: int) -> None:
+        stray.copied_to = home
         for position, (partition, value) in enumerate(offsets, first):
             group.offsets.put(partition, value, position)
         log.info(
@@ -121,7 +124,7 @@ def _commit(
         (records.offset_key(group_id, partition), records.offset_value(value))
         for partition, value in offsets
     ]
-    journal.write(index, batch, done, subject=group_id, apply=apply)
+    journal.write(home.index, batch, done, subject=group_id, apply=apply)
 
 
 def _delete(

@@ -310,7 +310,10 @@ def test_a_leader_that_the_controller_cannot_reach_learns_of_its_successor(start
     assert metadata(cluster, 1) == ({1, 2, 3}, {"t": 2})
 
 
-def test_the_controllers_backlog_does_not_delete_a_recreated_topic(start) -> None:
+@pytest.mark.parametrize("is_new_controller", [False, True])
+def test_the_controllers_backlog_does_not_delete_a_recreated_topic(
+    start, is_new_controller
+) -> None:
     """A second deletion would remove the offsets that were committed for the new topic."""
     cluster = start()
     move_controller(cluster, lambda controller: controller == 3)
@@ -318,9 +321,13 @@ def test_the_controllers_backlog_does_not_delete_a_recreated_topic(start) -> Non
     cache, deleted = cluster.nodes[1].process.broker.metadata, []
     cache.on_partitions_deleted(deleted.extend)
     cluster.network.block(3, 1)
+    if is_new_controller:
+        cluster.network.block(2, 1)
+        pass_time(cluster, 15)
+        move_controller(cluster, lambda controller: controller == 2)
     recreate(cluster, "again", [2])
     cluster.wait(lambda: cache.topic_id("again") == NEW_ID)
-    cluster.network.heal(3, 1)
+    cluster.network.heal_all()
     pass_time(cluster, 60)
     assert cache.topic_id("again") == NEW_ID
     assert deleted == [TopicPartition("again", 0)]

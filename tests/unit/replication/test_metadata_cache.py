@@ -171,7 +171,7 @@ def test_catching_up_replaces_the_topics_but_keeps_later_leader_epochs() -> None
     assert deleted == [TopicPartition("gone", 0)]
 
 
-def test_a_retired_topic_id_returns_only_with_another_controller() -> None:
+def test_a_retired_topic_id_is_ignored_until_it_is_forgotten() -> None:
     cache, old = MetadataCache("c"), update(topic("t", ONE, {0: 1}))
     cache.update(old)
     recreated = cache.topics["t"]._replace(topic_id=TWO)
@@ -179,6 +179,6 @@ def test_a_retired_topic_id_returns_only_with_another_controller() -> None:
     cache.catch_up({}, 1, {"t": recreated})
     cache.update(old)
     assert cache.topic_id("t") == TWO
-    old.controller_epoch += 1  # as after ZooKeeper was restored
+    cache.forget_retired_ids()  # as after ZooKeeper was restored
     cache.update(old)
     assert cache.topic_id("t") == ONE

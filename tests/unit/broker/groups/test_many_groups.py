@@ -346,3 +346,17 @@ def test_a_stray_group_whose_move_timed_out_is_purged():
     harness.log.replicates = True
     harness.groups.on_partitions_deleted([T0])
     assert partitions_with_offsets(reloaded(harness, 0, 1)) == [{T1}] * 8
+
+
+def test_a_repeated_move_does_not_revive_a_deleted_group():
+    harness = with_strays()
+    strays = harness.groups.registry.partition(0).strays
+    group_id = next(iter(strays))
+    harness.log.replicates = False
+    harness.groups.on_elected(1, 2)
+    harness.log.replicate(ErrorCode.REQUEST_TIMED_OUT)
+    harness.log.replicates = True
+    harness.delete_groups(group_id)
+    harness.groups.on_elected(2, 2)
+    assert harness.fetch(group_id) == -1
+    assert not strays
