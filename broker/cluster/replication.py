@@ -3,11 +3,13 @@
 from functools import partial
 from typing import TYPE_CHECKING
 
+from kavka.replication import znodes
 from kavka.replication.fetching.absence import Absences
 from kavka.replication.fetching.manager import FetcherManager
 from kavka.replication.partitions.throttling import ReplicationThrottle
 from kavka.replication.repair.repairer import Repairer
 from kavka.replication.replicas.isr_writer import StoreIsrWriter
+from kavka.replication.store.base import StoreError
 from kavka.replication.store.monitor import StoreMonitor
 from kavka.runtime.supervision import start_restarting
 from kavka.wire_client import BrokerAddress, BrokerClient, BrokerUnavailable
@@ -101,14 +103,41 @@ def create_replica_manager(
     teardown.push_async_callback(replicas.repairer.stop)
     replicas.start(loop)
     teardown.callback(replicas.stop)
+    interval = config.get_int("replica.high.watermark.checkpoint.interval.ms") / 1000
+    _track_absences(absences, replicas, fetchers, store, interval, teardown)
+    return replicas
+
+
+def _track_absences(
+    absences: Absences,
+    replicas: "ReplicaManager",
+    fetchers: FetcherManager,
+    store: "MetadataStore",
+    interval: float,
+    teardown: "AsyncExitStack",
+) -> None:
     monitor = StoreMonitor(store)
 
     def is_caught_up(topic_partition: "TopicPartition") -> bool:
         partition = replicas.find(*topic_partition)
         if partition is not None and partition.is_leader:
-            return monitor.is_connected  # otherwise another broker may lead by now
+            # Otherwise another broker may lead by now.
+            return monitor.is_connected and not absences.is_behind(topic_partition)
         return fetchers.is_caught_up(topic_partition)
 
-    interval = config.get_int("replica.high.watermark.checkpoint.interval.ms") / 1000
-    teardown.callback(start_restarting(partial(absences.watch, is_caught_up, interval)).cancel)
-    return replicas
+    async def still_leads(topic_partition: "TopicPartition") -> bool:
+        partition = replicas.find(*topic_partition)
+        if partition is None or not partition.is_leader or not monitor.is_connected:
+            return False
+        path = znodes.state_path(*topic_partition)
+        try:
+            data, _ = await store.get(path)
+            return znodes.decode_state(path, data).leader == partition.node_id
+        except (StoreError, znodes.BadNode):
+            return False
+
+    for work in (
+        partial(absences.watch, is_caught_up, interval),
+        partial(absences.confirm_leaders, still_leads, interval),
+    ):
+        teardown.callback(start_restarting(work).cancel)

@@ -9,7 +9,7 @@ and since when. The others were caught up when the directory was last in use.
 
 import asyncio
 import os
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -48,6 +48,10 @@ class Absences:
                     tp = each.topic_partition
                     self._behind_since[tp] = stored.get(tp, last_used)
 
+    def is_behind(self, topic_partition: TopicPartition) -> bool:
+        """Return whether a replica has an absence that has not ended."""
+        return topic_partition in self._behind_since
+
     def is_long(self, log: Log) -> bool:
         """Return whether a replica has been behind for longer than ``delete.retention.ms``."""
         if log.topic_partition in self._copies:
@@ -74,6 +78,21 @@ class Absences:
             # A process that was frozen has yet to learn what it has missed.
             was_frozen = self._clock.wall_ms() - self._checked_at > 2 * interval * 1000
             self._check((lambda _: False) if was_frozen else is_caught_up)
+
+    async def confirm_leaders(
+        self, still_leads: Callable[[TopicPartition], Awaitable[bool]], interval: float
+    ) -> None:
+        """End the absence of each replica that the metadata store shows to be the leader.
+
+        A broker's own view is not enough: after a freeze, it may not know that it was replaced.
+        """
+        while True:
+            await asyncio.sleep(max(interval, _INTERVAL_MIN) / 2)
+            for tp in list(self._behind_since):
+                checked_at = self._checked_at
+                # A check during the read may have found another freeze.
+                if await still_leads(tp) and checked_at == self._checked_at:
+                    self.end(tp)
 
     def _check(self, is_caught_up: Callable[[TopicPartition], bool]) -> None:
         compacted = (each.topic_partition for each in self._logs if each.may_be_compacted)

@@ -118,6 +118,41 @@ def test_a_restart_does_not_end_a_long_absence(no_bounds, how, monkeypatch):
     assert_converges(cluster, 1, 2, 3)
 
 
+def test_a_leader_that_has_not_heard_of_its_successor_is_still_absent(no_bounds, monkeypatch):
+    cluster = compacted(retention_ms=12_000)
+    process = cluster.nodes[1].process
+    process.loop.pause()
+    cluster.wait(lambda: cluster.isr() == {2, 3} and cluster.leads(2))
+    delete_key(cluster)
+    pass_time(cluster, 12)
+    churn(cluster, 4)
+    assert b"gone" not in stored(cluster, 2)
+    with monkeypatch.context() as patch:
+        patch.setattr(type(process.broker.replicas), "resign_superseded", lambda _: 0)
+        cluster.network.block(cluster.controller(), 1)
+        process.loop.resume()
+        pass_time(cluster, 6)
+        assert cluster.leads(1)
+    cluster.network.heal_all()
+    assert_converges(cluster, 1, 2, 3)
+
+
+def test_a_leader_that_was_frozen_but_not_replaced_is_not_absent(no_bounds):
+    cluster = compacted(retention_ms=20_000, replica_high_watermark_checkpoint_interval_ms="250")
+    cluster.nodes[1].process.loop.pause()
+    pass_time(cluster, 0.6)
+    cluster.nodes[1].process.loop.resume()
+    pass_time(cluster, 30)
+    assert cluster.leads(1)
+    node = cluster.nodes[1]
+    node.process.loop.start(node.process.stop())
+    cluster.wait(lambda: not node.is_up)
+    delete_key(cluster)
+    start(cluster, 1)
+    assert_converges(cluster, 1, 2, 3)
+    assert not was_replaced(cluster, 1)
+
+
 def test_a_first_copy_continues_when_its_upgraded_leader_compacts():
     cluster = compacted(DAY_MS, fast_failover_enable="false", zookeeper_session_timeout_ms="2000")
     cluster.nodes[1].process.broker.logs.cleaner.uncleanable[TP] = "it is busy"
