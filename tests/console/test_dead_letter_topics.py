@@ -110,6 +110,9 @@ def test_health_and_alarms_name_only_what_the_user_may_describe(tmp_path) -> Non
         running_broker(tmp_path / "data", settings) as broker,
         closing(Queue(broker.port)) as queue,
     ):
+        alice, bob = log_in(broker, "alice"), log_in(broker, "bob")
+        reset = {"to": {"how": "earliest"}, "topics": {queue.name: None}, "share": True}
+        assert bob.send("POST", f"{API}/groups/{queue.name}/offsets:reset", reset).status == 200
         fill(broker, "dlq.hidden", 0)
         queue.configure(**{TOPIC_NAME: "dlq.hidden"})
         queue.produce(1)
@@ -117,7 +120,6 @@ def test_health_and_alarms_name_only_what_the_user_may_describe(tmp_path) -> Non
         member.acquire()
         member.acknowledge((0, 0, REJECT))
         wait_for("the problem", lambda: problems(queue.client))
-        alice, bob = log_in(broker, "alice"), log_in(broker, "bob")
         rule = bob.get(f"{API}/alarm-rules").json["rules"]["dead-letters-waiting"]
         bob.send("PUT", f"{API}/alarm-rules/dead-letters-waiting", rule | {"periods": 1})
         bob.request("POST", f"{API}/alarms:evaluate")
@@ -130,5 +132,8 @@ def test_health_and_alarms_name_only_what_the_user_may_describe(tmp_path) -> Non
         assert named("/", *health, *alarms) == set()
         allow(f"--topic {queue.name} --group {queue.name}")
         assert named(*health, *alarms) == {queue.name}
+        diagnosis = alice.get(f"{API}/groups/{queue.name}/diagnosis").text
+        assert "Dead letters are waiting" in diagnosis
+        assert "dlq.hidden" not in diagnosis and "consumer logs" not in diagnosis
         allow("--topic * --group *")
         assert named(*health) == named(*alarms) == {queue.name, "dlq.hidden"}

@@ -21,6 +21,7 @@ from kavka.client.diagnostics.group_observation import (
     observe,
     topic_partition_of,
 )
+from kavka.client.diagnostics.health import DEAD_LETTER_ADVICE
 from kavka.runtime.texts import join, tr
 
 if TYPE_CHECKING:
@@ -89,9 +90,12 @@ def explain(found: GroupObservation) -> Iterator[CheckResult]:
     rebalances = [] if is_share else list(_check_rebalances(found))
     offsets, transactions = _check_offsets(found), _check_transactions(found)
     damage = list(check_unread(now.partitions, found.topics, found.reports))
+    letters = list(_check_dead_letters(found))
     # If one of these explains the lag, speculating about other causes would mislead.
-    cause_found = any(each.good is False for each in (*damage, *rebalances, offsets, transactions))
+    causes = (*damage, *letters, *rebalances, offsets, transactions)
+    cause_found = any(each.good is False for each in causes)
     yield from damage
+    yield from letters
     yield from rebalances
     if found.seconds:
         yield _check_rates(found, now.total, cause_found=cause_found)
@@ -101,6 +105,18 @@ def explain(found: GroupObservation) -> Iterator[CheckResult]:
     yield offsets
     yield transactions
     yield from _check_quotas(found, is_behind=bool(behind))
+
+
+def _check_dead_letters(found: GroupObservation) -> Iterator[CheckResult]:
+    """Yield a result if the group's dead letters wait.
+
+    It omits the broker's reason, which names a topic that the user may not be allowed to describe.
+    """
+    prefix = f"group {found.now.group.name!r:.200}, "
+    reports = filter(None, found.reports.values())
+    if any(each.startswith(prefix) for report in reports for each in report.dead_letter_problems):
+        question = tr("Can the group's dead letters be written?")
+        yield CheckResult(question, False, tr("Dead letters are waiting"), DEAD_LETTER_ADVICE)
 
 
 def _name(row: PartitionLag) -> str:

@@ -185,6 +185,10 @@ _EXPIRING: Final = Reported(
     passed=tr("No certificate is about to expire"),
     advice=tr("Replace the certificate. Clients reject expired certificates."),
 )
+DEAD_LETTER_ADVICE: Final = tr(
+    "Repair the dead-letter topic, or give the group another one. Until then, the group stalls "
+    "once its window of in-flight records is full."
+)
 _DEAD_LETTERS: Final = Reported(
     title=tr("Dead letters"),
     state="warning",
@@ -193,10 +197,7 @@ _DEAD_LETTERS: Final = Reported(
     count=lambda report: report.dead_letter_partitions,
     problem=lambda names: tr("Dead letters cannot be written on %(brokers)s", brokers=names),
     passed=tr("No dead letters are held up"),
-    advice=tr(
-        "Repair the dead-letter topic, or give the group another one. Until then, the group stalls "
-        "once its window of in-flight records is full."
-    ),
+    advice=DEAD_LETTER_ADVICE,
 )
 _SETTINGS: Final = Reported(
     title=tr("Dynamic settings"),
