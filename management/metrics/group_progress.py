@@ -25,6 +25,7 @@ _PARTITIONS_MAX: Final = 100
 _BYTES_MAX: Final = 4 << 20
 _SECONDS_MAX: Final = 2.0
 
+_BYTES_PER_SECOND: Final = 64 << 10  # per group, because the console's reads share a client quota
 _TIMESTAMPS_MAX: Final = 10_000
 
 
@@ -51,6 +52,19 @@ class TimeLag(NamedTuple):
     partial: bool
 
 
+class _Measurement:
+    """The ages that one measurement has found so far, and what it has fetched for them."""
+
+    def __init__(self) -> None:
+        self.ages: list[float] = []
+        self.bytes_read = 0
+        self._began = time.monotonic()
+
+    @property
+    def may_be_repeated(self) -> bool:
+        return time.monotonic() - self._began >= self.bytes_read / _BYTES_PER_SECOND
+
+
 class TimeLags:
     """A reader of the timestamps at groups' offsets. The event loop owns the single instance.
 
@@ -63,23 +77,34 @@ class TimeLags:
         self._cluster = cluster
         # By topic ID, partition and offset; oldest entry first.
         self._timestamps: dict[tuple[str | None, TopicPartition, int], int] = {}
+        # By group and lagging topics, since users may see different topics.
+        self._recent: dict[tuple[str, frozenset[str]], tuple[_Measurement, TimeLag]] = {}
 
-    async def measure(self, partitions: Iterable[PartitionLag]) -> TimeLag:
+    async def measure(self, group: str, partitions: Iterable[PartitionLag]) -> TimeLag:
         """Return the highest age of the next record in any of a group's ``partitions``."""
         waiting = _waiting_offsets(partitions)
         if not waiting:
             return TimeLag(0, partial=False)
-        ages: list[float] = []
+        self._recent = {
+            key: (found, lag)
+            for key, (found, lag) in self._recent.items()
+            if not found.may_be_repeated
+        }
+        key = group, frozenset(tp.topic for tp, _ in waiting)
+        if key in self._recent:
+            return self._recent[key][1]
+        found = _Measurement()
         with suppress(TimeoutError, BrokerUnavailable, KafkaError):
             async with asyncio.timeout(_SECONDS_MAX):
-                await self._add_ages(ages, dict(waiting[:_PARTITIONS_MAX]))
-        return TimeLag(max(ages, default=0), partial=len(ages) < len(waiting))
+                await self._add_ages(found, dict(waiting[:_PARTITIONS_MAX]))
+        lag = TimeLag(max(found.ages, default=0), partial=len(found.ages) < len(waiting))
+        self._recent[key] = found, lag
+        return lag
 
-    async def _add_ages(self, ages: list[float], waiting: dict[TopicPartition, range]) -> None:
+    async def _add_ages(self, found: _Measurement, waiting: dict[TopicPartition, range]) -> None:
         """Append an age for each partition where it is known, so that a timeout keeps them."""
         topics = await describe_topics(self._cluster, sorted({tp.topic for tp in waiting}))
         starts = await list_offsets(self._cluster, dict.fromkeys(waiting, EARLIEST))
-        bytes_read = 0
         for tp, offsets in waiting.items():
             with suppress(KafkaError):
                 start = max(offsets.start, unwrap(starts, tp).offset)
@@ -87,14 +112,14 @@ class TimeLags:
                 timestamp = self._timestamps.get(key)
                 if timestamp is None:
                     timestamp, size = await self._first_timestamp(tp, start, offsets.stop)
-                    bytes_read += size
+                    found.bytes_read += size
                 if timestamp is None:  # the lag consists of markers or deleted records
-                    ages.append(0)
+                    found.ages.append(0)
                     continue
                 self._remember(key, timestamp)
                 if timestamp >= 0:  # otherwise the record has none
-                    ages.append(max(time.time() - timestamp / 1000, 0))
-            if bytes_read >= _BYTES_MAX:
+                    found.ages.append(max(time.time() - timestamp / 1000, 0))
+            if found.bytes_read >= _BYTES_MAX:
                 return
 
     def _remember(self, key: tuple[str | None, TopicPartition, int], timestamp: int) -> None:

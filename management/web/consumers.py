@@ -135,7 +135,7 @@ async def _render(call: Call, group: str, error: str = "") -> Response:
         damage=list(check_unread(found.partitions, facts.topics, facts.reports)),
         lag=_sum(found.group, found.partitions, bool(omitted)),
         rate=consume_rate(sample, group, by_topic),
-        time_lag=await call.app.metrics.time_lags.measure(found.partitions),
+        time_lag=await call.app.metrics.time_lags.measure(found.group.name, found.partitions),
         topics={
             topic: _sum(found.group, rows, topic in omitted_topics)
             for topic, rows in by_topic.items()
