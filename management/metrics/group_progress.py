@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -55,7 +55,8 @@ class TimeLag(NamedTuple):
 class _Measurement:
     """The ages that one measurement has found so far, and what it has fetched for them."""
 
-    def __init__(self) -> None:
+    def __init__(self, offsets: int) -> None:
+        self.offsets = offsets  # the sum of the group's offsets
         self.ages: list[float] = []
         self.bytes_read = 0
         self._began = time.monotonic()
@@ -77,10 +78,10 @@ class TimeLags:
         self._cluster = cluster
         # By topic ID, partition and offset; oldest entry first.
         self._timestamps: dict[tuple[str | None, TopicPartition, int], int] = {}
-        # By group and lagging topics, since users may see different topics.
+        # By group and topics, since users may see different topics.
         self._recent: dict[tuple[str, frozenset[str]], tuple[_Measurement, TimeLag]] = {}
 
-    async def measure(self, group: str, partitions: Iterable[PartitionLag]) -> TimeLag:
+    async def measure(self, group: str, partitions: Sequence[PartitionLag]) -> TimeLag:
         """Return the highest age of the next record in any of a group's ``partitions``."""
         waiting = _waiting_offsets(partitions)
         if not waiting:
@@ -90,10 +91,13 @@ class TimeLags:
             for key, (found, lag) in self._recent.items()
             if not found.may_be_repeated
         }
-        key = group, frozenset(tp.topic for tp, _ in waiting)
+        key = group, frozenset(each.topic for each in partitions if each.topic)
+        offsets = sum(each.offset or 0 for each in partitions)
         if key in self._recent:
-            return self._recent[key][1]
-        found = _Measurement()
+            earlier, lag = self._recent[key]
+            if offsets >= earlier.offsets:  # otherwise the group was reset
+                return lag
+        found = _Measurement(offsets)
         with suppress(TimeoutError, BrokerUnavailable, KafkaError):
             async with asyncio.timeout(_SECONDS_MAX):
                 await self._add_ages(found, dict(waiting[:_PARTITIONS_MAX]))

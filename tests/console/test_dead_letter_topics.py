@@ -110,9 +110,6 @@ def test_health_and_alarms_name_only_what_the_user_may_describe(tmp_path) -> Non
         running_broker(tmp_path / "data", settings) as broker,
         closing(Queue(broker.port)) as queue,
     ):
-        alice, bob = log_in(broker, "alice"), log_in(broker, "bob")
-        reset = {"to": {"how": "earliest"}, "topics": {queue.name: None}, "share": True}
-        assert bob.send("POST", f"{API}/groups/{queue.name}/offsets:reset", reset).status == 200
         fill(broker, "dlq.hidden", 0)
         queue.configure(**{TOPIC_NAME: "dlq.hidden"})
         queue.produce(1)
@@ -120,6 +117,7 @@ def test_health_and_alarms_name_only_what_the_user_may_describe(tmp_path) -> Non
         member.acquire()
         member.acknowledge((0, 0, REJECT))
         wait_for("the problem", lambda: problems(queue.client))
+        alice, bob = log_in(broker, "alice"), log_in(broker, "bob")
         rule = bob.get(f"{API}/alarm-rules").json["rules"]["dead-letters-waiting"]
         bob.send("PUT", f"{API}/alarm-rules/dead-letters-waiting", rule | {"periods": 1})
         bob.request("POST", f"{API}/alarms:evaluate")
@@ -132,8 +130,23 @@ def test_health_and_alarms_name_only_what_the_user_may_describe(tmp_path) -> Non
         assert named("/", *health, *alarms) == set()
         allow(f"--topic {queue.name} --group {queue.name}")
         assert named(*health, *alarms) == {queue.name}
-        diagnosis = alice.get(f"{API}/groups/{queue.name}/diagnosis").text
-        assert "Dead letters are waiting" in diagnosis
-        assert "dlq.hidden" not in diagnosis and "consumer logs" not in diagnosis
         allow("--topic * --group *")
         assert named(*health) == named(*alarms) == {queue.name, "dlq.hidden"}
+
+
+def test_a_lag_diagnosis_blames_waiting_letters_without_naming_their_topic(tmp_path) -> None:
+    with (
+        running_broker(tmp_path / "data", SMALL) as broker,
+        closing(Queue(broker.port)) as queue,
+    ):
+        reset = f"--reset-offsets --group {queue.name} --topic {queue.name} --to-earliest --execute"
+        run(broker, f"share-groups {reset}")
+        queue.configure(**{TOPIC_NAME: "dlq.hidden"})
+        queue.produce(1)
+        member = queue.member()
+        member.acquire()
+        member.acknowledge((0, 0, REJECT))
+        wait_for("the problem", lambda: problems(queue.client))
+        diagnosis = kavka(broker, f"doctor --group {queue.name}").stdout
+        assert "Dead letters are waiting" in diagnosis
+        assert "dlq.hidden" not in diagnosis

@@ -53,18 +53,20 @@ def test_a_group_is_as_far_behind_as_its_oldest_waiting_record(broker, browser) 
     wait_until_behind(browser, "aged", "0 s")
 
 
-def test_an_expensive_time_lag_is_reused_while_the_group_moves(broker, browser) -> None:
+def test_an_expensive_time_lag_is_reused_until_the_group_is_reset(broker, browser) -> None:
     partitions = range(4)
     with WireClient(broker.port) as client:
         client.create_topics("bulky", partitions=len(partitions))
-        for hours in (5, 3):
+        for hours in (9, 5, 3):
             record = Record(0, int(time.time() * 1000) - hours * 3_600_000, None, bytes(1_000_000))
             for index in partitions:
                 client.produce("bulky", build_batch([record], base_offset=0), partition=index)
-    commit(broker, "bulky", *(("bulky", index, 0) for index in partitions))
-    wait_for("the age", lambda: "5 h" in tile(browser, "/consumers/bulky", "Time behind"))
     commit(broker, "bulky", *(("bulky", index, 1) for index in partitions))
+    wait_for("the age", lambda: "5 h" in tile(browser, "/consumers/bulky", "Time behind"))
+    commit(broker, "bulky", *(("bulky", index, 2) for index in partitions))
     assert "5 h" in tile(browser, "/consumers/bulky", "Time behind")
+    commit(broker, "bulky", *(("bulky", index, 0) for index in partitions))
+    assert "5 h" not in tile(browser, "/consumers/bulky", "Time behind")
 
 
 def test_watching_a_stopped_group_adds_no_traffic(broker, browser) -> None:
