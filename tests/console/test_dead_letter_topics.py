@@ -139,8 +139,8 @@ def test_a_lag_diagnosis_blames_waiting_letters_without_naming_their_topic(tmp_p
         running_broker(tmp_path / "data", SMALL) as broker,
         closing(Queue(broker.port)) as queue,
     ):
-        reset = f"--reset-offsets --group {queue.name} --topic {queue.name} --to-earliest --execute"
-        run(broker, f"share-groups {reset}")
+        reset = f"{queue.name} --share -t {queue.name} --to-earliest --execute"
+        run(broker, f"groups reset-offsets {reset}")
         queue.configure(**{TOPIC_NAME: "dlq.hidden"})
         queue.produce(1)
         member = queue.member()
