@@ -26,6 +26,7 @@ EVERY_STEP = {
         length=2 * len(STEPS),
         last="fewer-brokers",
     ),
+    "disks": Plan(7, ["all"], ["add-disk", "retire-disk"]),
     "interrupted": Plan(
         6, ["all"], ["retire-key!", "recover-lost-zookeeper!", "recover-outdated-zookeeper!"]
     ),
@@ -38,6 +39,7 @@ FOR_OTHER_SITES = {
     "expand-instance",
     "extend-instance",
     "restart-instance",
+    "retire-disk",  # a seed may retire the machine with the added disk first
     "hand-to-kafka-and-take-over",
 }
 BY_HAND_ONLY = {"upgrade", *(name for name, each in STEPS.items() if by_hand in each.conditions)}
