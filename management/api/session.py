@@ -57,7 +57,10 @@ async def log_in(call: Call, name: str, password: str, response: Response) -> No
     # Read first, so that the old password cannot get a session with a new password's fingerprint.
     credentials = await app.credentials.current(name[:LENGTH_MAX])
     await app.passwords.check(name, password, call.address)
-    await start_session(call, name, response, credentials)
+    latest = await app.credentials.current(name[:LENGTH_MAX])
+    if latest != credentials:  # a session with the earlier fingerprints would be void at once
+        await app.passwords.check(name, password, call.address)
+    await start_session(call, name, response, latest)
 
 
 async def start_session(

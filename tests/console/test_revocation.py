@@ -12,6 +12,7 @@ import pytest
 
 from kavka.broker.handlers import k30013_check_access
 from kavka.client.admin.users import delete_user, set_password
+from kavka.management.api import session as session_api
 from kavka.management.forwarding import ConsoleUser
 from kavka.management.http import streams
 from kavka.management.problems import Problem
@@ -260,3 +261,24 @@ def test_a_changed_jaas_password_ends_only_its_users_logins(broker: BrokerProces
     assert admin.browser.send("PATCH", f"{API}/brokers/1/configs", change).status == 204
     wait_for("the console's restart", lambda: broker.log().count("Console started") > starts)
     assert (user.statuses(), admin.statuses()) == ({401}, {200})
+
+
+def test_a_login_during_the_users_creation_gets_the_new_fingerprints(monkeypatch) -> None:
+    stored, sessions = {}, []
+
+    async def current(name):
+        return stored.get(name, ())
+
+    async def check(name, password, address):
+        stored[name] = ("new",)
+
+    async def start_session(call, name, response, credentials):
+        sessions.append(credentials)
+
+    monkeypatch.setattr(session_api, "start_session", start_session)
+    app = SimpleNamespace(
+        credentials=SimpleNamespace(current=current), passwords=SimpleNamespace(check=check)
+    )
+    call = SimpleNamespace(app=app, optional_user=None, address="")
+    asyncio.run(session_api.log_in(call, "bob", PASSWORD, None))
+    assert sessions == [("new",)]
