@@ -84,6 +84,12 @@ def keep_copy(broker: "Broker") -> None:
         broker.management_mirror = StoreMirror(broker.store, MANAGEMENT)
 
 
+def can_evaluate_alarms(broker: "Broker") -> bool:
+    """Return whether the console is running, and has its rules and channels without ZooKeeper."""
+    mirror = broker.management_mirror
+    return broker.is_console_running and mirror is not None and mirror.folders is not None
+
+
 async def read_or_recall(
     broker: "Broker", kind: str, names: list[str] | None
 ) -> tuple[list[ManagementEntry], bool]:

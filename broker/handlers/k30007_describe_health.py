@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from kavka import __version__
 from kavka.audit.log import audit
+from kavka.broker.console_host.data import can_evaluate_alarms
 from kavka.broker.handlers.broker_rules import describe_rules
 from kavka.broker.security.authorization import (
     CLUSTER_NAME,
@@ -81,7 +82,7 @@ async def handle(
         capacity_rejections=broker.capacity.rejection_reasons(),
         version=__version__,
         machine=broker.listeners.machine or "",
-        has_console=broker.is_console_running,
+        has_console=can_evaluate_alarms(broker),
         configured_factors=[
             ConfiguredFactor(topic=topic, replication_factor=broker.config.get_int(setting))
             for topic, setting in FACTOR_SETTINGS.items()

@@ -122,7 +122,7 @@ class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
     directory_failures: list[str] = array(string, tag=2)  # why each log directory is offline
     capacity_rejections: list[str] = array(string, tag=3)  # why producers are being rejected
     version: str = string(tag=4)  # of Kavka
-    has_console: bool = boolean(tag=5)  # the console is running, and so evaluates alarms
+    has_console: bool = boolean(tag=5)  # the console is running, and can evaluate alarms
     zookeeper_problem: str = string(tag=6)  # why a ZooKeeper that responds is not used
     zookeeper_servers_down: list[str] = array(string, tag=7)  # host:port
     short_isrs: list[ShortIsr] = array(ShortIsr, tag=8)  # of partitions that this broker leads
