@@ -142,7 +142,9 @@ def test_a_killed_broker_is_named_at_once(drill: Drill, role: str) -> None:
     )
     assert tile(overview, "Brokers") == "2 / 3"
     assert tile(overview, "Failed log directories") == "?"
-    assert f"single-{number - 1}" in output
+    # Until the failover, the broker's other partitions fill the list.
+    lost = f"single-{number - 1}"
+    wait_for("the offline partition", lambda: lost in output or lost in drill.doctor()[1])
 
     def shows_the_remaining_lag() -> bool:
         drill.problems()  # renews an old sample; the bound is lower while a coordinator is loading

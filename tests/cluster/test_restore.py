@@ -157,9 +157,10 @@ def test_a_restored_zookeeper_is_refused_and_then_recovered(own: Cluster) -> Non
     stored = {path: data for path, data in segments(own).items() if "broker-3" not in str(path)}
 
     restart_with(own.zookeeper, backup)
-    for number, witness in ((1, 1), (2, 2), (3, 2)):
+    # Broker 3 has evidence of its own only if it saw a change between the backup and its end.
+    for number, witnesses in ((1, [1]), (2, [2]), (3, [2, 3])):
         message = refusal(own[number])
-        assert f"ZooKeeper is older than the logs of broker {witness}" in message
+        assert any(f"ZooKeeper is older than the logs of broker {n}" in message for n in witnesses)
         assert "kavka cluster recover" in message
     assert stored.items() <= segments(own).items()
 
