@@ -11,6 +11,7 @@ import signal
 import socket
 import sys
 import threading
+from contextlib import suppress
 
 from kavka.audit.files import CONSOLE_AUDIT_FILE, add_audit_file
 from kavka.config.option import ConfigError
@@ -54,9 +55,10 @@ def _watch_broker(control: socket.socket) -> None:
     The broker can first send one byte, which asks for a graceful shutdown so that a new management
     process can take over. This function then requests that shutdown and keeps waiting.
     """
-    if control.recv(1):
-        startup.request_shutdown()
-        control.recv(1)
+    with suppress(ConnectionError):  # a broker that ends with unread data resets the connection
+        if control.recv(1):
+            startup.request_shutdown()
+            control.recv(1)
     os._exit(0)  # abandon open requests: they need the broker, and the port must be released
 
 
