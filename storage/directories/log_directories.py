@@ -203,7 +203,7 @@ class LogDirectories:
         loop = asyncio.get_running_loop()
         for directory in self.online():
             try:
-                await _rewrite(directory, directory.forget_missing_logs())
+                await _rewrite(directory, directory.forget_lost_records())
                 if generation is not None:
                     await loop.run_in_executor(None, directory.store_generation, generation)
                 await loop.run_in_executor(None, directory.store_boot_id, self._boot or b"")

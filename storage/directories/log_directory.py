@@ -332,7 +332,7 @@ class LogDirectory:
 
         The entry of a missing log would be applied to a new log with its name, and an offset past
         a log's end to the records that are appended there. Only the high watermark of a missing
-        log stays, as evidence of its loss, until :meth:`forget_missing_logs`.
+        log stays, as evidence of its loss, until :meth:`forget_lost_records`.
         """
         logs, stale = self._logs, set()
         for name, offsets in (
@@ -359,13 +359,18 @@ class LogDirectory:
         offset = self.cleaner_offsets.get(of.topic_partition, 0)
         return offset if offset <= of.segments.last.base_offset else 0
 
-    def forget_missing_logs(self) -> list[str]:
-        """Drop the high watermarks of missing logs; return the files to rewrite."""
+    def forget_lost_records(self) -> list[str]:
+        """Drop the high watermarks of missing logs; return the files to rewrite.
+
+        The file must also lose any that recovery lowered after a reboot. Once the new boot id is
+        stored, a start after a kill would take them for evidence of a loss.
+        """
         offsets = self._offsets[HIGH_WATERMARKS]
         missing = offsets.keys() - self._logs.keys()
         for each in missing:
             del offsets[each]
-        return [HIGH_WATERMARKS] if missing else []
+        is_lowered = any(now < self.high_watermarks.get(tp, 0) for tp, now in offsets.items())
+        return [HIGH_WATERMARKS] if missing or is_lowered else []
 
     def write_checkpoints(self) -> None:
         """Write the checkpoint files that :meth:`stage_checkpoints` has queued.

@@ -10,8 +10,10 @@ from tests.support.scale import scaled
 
 pytestmark = pytest.mark.simulator
 
+STALE_HIGH_WATERMARK = 129  # a seed in which it outlasts a reboot, and a kill follows
 
-@pytest.mark.parametrize("seed", range(scaled(300, default=3)))
+
+@pytest.mark.parametrize("seed", sorted({STALE_HIGH_WATERMARK, *range(scaled(300, default=3))}))
 def test_random_operations(seed):
     with cleaning_in_steps():
         Run(seed).play(30)
