@@ -543,9 +543,7 @@ class ConfigAdmin:
             configs = {each.name: each.value for each in await self.describe_topic(name)}
         problem = dead_letters.name_problem(name, self._config.get_str(dead_letters.PREFIX))
         problem = problem or dead_letters.topic_problem(
-            configs,
-            auto_create=self._config.get_bool(dead_letters.AUTO_CREATE),
-            copies=own.errors_deadletterqueue_copy_record_enable,
+            configs, auto_create=self._config.get_bool(dead_letters.AUTO_CREATE)
         )
         if problem is not None:
             log.warning(

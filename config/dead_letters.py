@@ -19,7 +19,7 @@ MISSING: Final = tr(
 )
 NOT_ENABLED: Final = tr("the topic needs %(setting)s=true", setting=DEAD_LETTERS_ENABLE)
 NOT_ENCRYPTED: Final = tr("the records are encrypted, so the topic needs encryption.enable=true")
-_COMPACTED: Final = tr("the topic is compacted, and letters without a copy have no key")
+_COMPACTED: Final = tr("the topic is compacted, so it rejects every letter without a key")
 
 
 def name_problem(topic: str, prefix: str) -> str | None:
@@ -29,9 +29,7 @@ def name_problem(topic: str, prefix: str) -> str | None:
     return tr("its name must start with %(prefix)s (%(setting)s)", prefix=prefix, setting=PREFIX)
 
 
-def topic_problem(
-    configs: Mapping[str, str | None] | None, *, auto_create: bool, copies: bool
-) -> str | None:
+def topic_problem(configs: Mapping[str, str | None] | None, *, auto_create: bool) -> str | None:
     """Return why a topic would reject a group's letters, or None.
 
     ``configs`` are the topic's effective configs, or None if it does not exist.
@@ -40,5 +38,6 @@ def topic_problem(
         return None if auto_create else MISSING
     if configs.get(DEAD_LETTERS_ENABLE) != "true":
         return NOT_ENABLED
+    # Copies do not help: the record may have no key, or be deleted or too large to copy.
     is_compacted = "compact" in (configs.get("cleanup.policy") or "")
-    return _COMPACTED if is_compacted and not copies else None
+    return _COMPACTED if is_compacted else None

@@ -59,6 +59,12 @@ def test_an_unusable_topic_is_pointed_out(broker, browser, topic, configs, reaso
     wait_for("the log line", lambda: f"was set: {reason}" in broker.log_path.read_text())
 
 
+def test_compaction_is_pointed_out_even_with_copies(broker) -> None:
+    fill(broker, "dlq.keyed", 0, cleanup_policy="compact,delete", **OPT_IN)
+    warning = warning_for(broker, "keyed", f"{TOPIC_NAME}=dlq.keyed,{COPY}=true")
+    assert "the topic is compacted" in warning
+
+
 def test_a_usable_topic_gives_no_warning(broker) -> None:
     fill(broker, "dlq.fine", 0, **dict.fromkeys(OPT_IN, "TRUE"))
     assert warning_for(broker, "fine", f"{TOPIC_NAME}=dlq.fine,{COPY}=true") == ""

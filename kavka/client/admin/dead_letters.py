@@ -24,7 +24,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.texts import tr
 from kavka.wire_client import BrokerUnavailable
 
-ADVICE: Final = tr("Correct this, or the first record that fails will stall the group.")
+ADVICE: Final = tr("Correct this, or a record that fails can stall the group.")
 
 _ENCRYPTION: Final = "encryption.enable"
 _KEY_SOURCES: Final = ("log.encryption.key.location", "log.encryption.key.command")
@@ -55,7 +55,7 @@ async def dead_letter_warnings(cluster: ClusterClient, groups: Iterable[str]) ->
     broker = await _broker_settings(cluster)
     topics = await _topic_settings(cluster, (each.topic for each in targets.values()))
     problems = {
-        group: _problem(each, topics[each.topic], broker) for group, each in targets.items()
+        group: _problem(each.topic, topics[each.topic], broker) for group, each in targets.items()
     }
     if any(each.name in _KEY_SOURCES and not each.is_default for each in broker):
         plain = {name for name in topics if _values(topics[name]).get(_ENCRYPTION) == "false"}
@@ -79,15 +79,15 @@ async def dead_letter_prefix(cluster: ClusterClient) -> str:
     return _values(await _broker_settings(cluster)).get(PREFIX) or ""
 
 
-def _problem(target: _Target, topic: _Described, broker: _Described) -> str | None:
+def _problem(name: str, topic: _Described, broker: _Described) -> str | None:
     settings = _values(broker)
-    if problem := name_problem(target.topic, settings.get(PREFIX) or ""):
+    if problem := name_problem(name, settings.get(PREFIX) or ""):
         return problem
     auto_create = settings.get(AUTO_CREATE) != "false"
     if not isinstance(topic, KafkaError):
-        return topic_problem(_values(topic), auto_create=auto_create, copies=target.copies)
+        return topic_problem(_values(topic), auto_create=auto_create)
     if topic.code is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-        return topic_problem(None, auto_create=auto_create, copies=target.copies)
+        return topic_problem(None, auto_create=auto_create)
     return None
 
 

@@ -1,4 +1,4 @@
-"""The advice of ``kavka doctor`` on dead-letter topics that would reject their first letter."""
+"""The advice of ``kavka doctor`` on dead-letter topics that would reject letters."""
 
 import asyncio
 from typing import Final
