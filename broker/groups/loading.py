@@ -35,9 +35,8 @@ class LoadedGroup:
         # set if the group uses the consumer protocol (KIP-848)
         self.consumer: ConsumerGroupData | None = None
         self.offsets = GroupOffsets()
-        self.copied_to: GroupPartition | None = (
-            None  # set once a stray's offsets are appended there
-        )
+        # set once a stray group's offsets are appended there
+        self.copied_to: GroupPartition | None = None
 
     @property
     def exists(self) -> bool:

@@ -103,9 +103,17 @@ def _commit(
     offsets: list[tuple[TopicPartition, CommittedOffset]],
     done: Callable[[ErrorCode], None],
 ) -> None:
+    def keep_waiting(code: ErrorCode) -> None:
+        # The copy is already served. An original that stayed would undo the group's deletion.
+        has_copy = stray.copied_to is home and registry.partition(home.index) is home
+        if code is ErrorCode.REQUEST_TIMED_OUT and has_copy:
+            journal.when_all_replicated(home.index, keep_waiting)
+        else:
+            done(code)
+
     if not offsets or stray.copied_to is home:  # a second copy would undo deletions since the first
         stray.copied_to = home
-        journal.when_all_replicated(home.index, done)
+        journal.when_all_replicated(home.index, keep_waiting)
         return
     group = registry.find_or_create(group_id)
 
@@ -124,7 +132,7 @@ def _commit(
         (records.offset_key(group_id, partition), records.offset_value(value))
         for partition, value in offsets
     ]
-    journal.write(home.index, batch, done, subject=group_id, apply=apply)
+    journal.write(home.index, batch, keep_waiting, subject=group_id, apply=apply)
 
 
 def _delete(

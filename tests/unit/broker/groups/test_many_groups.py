@@ -348,6 +348,33 @@ def test_a_stray_group_whose_move_timed_out_is_purged():
     assert partitions_with_offsets(reloaded(harness, 0, 1)) == [{T1}] * 8
 
 
+def test_a_group_deleted_after_a_slow_move_stays_deleted():
+    harness = with_strays()
+    strays = harness.groups.registry.partition(0).strays
+    group_id = next(iter(strays))
+    harness.log.replicates = False
+    harness.groups.on_elected(1, 2)
+    for _ in range(2):
+        harness.log.replicate(ErrorCode.REQUEST_TIMED_OUT)
+        assert group_id in strays
+    harness.log.replicates = True
+    harness.log.replicate()
+    harness.delete_groups(group_id)
+    assert reloaded(harness, 0, 1).fetch(group_id) == -1
+
+
+def test_a_slow_move_keeps_the_original_if_the_target_is_given_up():
+    harness = with_strays()
+    strays = harness.groups.registry.partition(0).strays
+    group_id = next(iter(strays))
+    harness.log.replicates = False
+    harness.groups.on_elected(1, 2)
+    harness.groups.on_resigned(1)
+    harness.log.replicate(ErrorCode.REQUEST_TIMED_OUT)
+    harness.log.replicate()  # another leader may have truncated the copy by now
+    assert group_id in strays
+
+
 def test_a_repeated_move_does_not_revive_a_deleted_group():
     harness = with_strays()
     strays = harness.groups.registry.partition(0).strays
