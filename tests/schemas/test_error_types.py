@@ -10,6 +10,7 @@ STRING = {"type": "string"}
 NUMBER = {"type": "number"}
 NULL = {"type": "null"}
 CLOSED = {"additionalProperties": False}
+DRAFT_2020 = {"$schema": "https://json-schema.org/draft/2020-12/schema"}
 WITH_A = {"properties": {"a": STRING}}
 
 
@@ -70,8 +71,16 @@ def test_avro(name, old, new):
         ),
         ("REQUIRED_ATTRIBUTE_ADDED", WITH_A, WITH_A | {"required": ["a"]}),
         ("REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL", CLOSED, WITH_A | {"required": ["a"]}),
+        (
+            "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL",
+            DRAFT_2020 | {"unevaluatedProperties": STRING},
+            DRAFT_2020 | WITH_A | {"required": ["a"]},
+        ),
+        ("ADDITIONAL_ITEMS_REMOVED", DRAFT_2020, DRAFT_2020 | {"items": False}),
         ("ADDITIONAL_PROPERTIES_REMOVED", {}, CLOSED),
         ("ADDITIONAL_PROPERTIES_NARROWED", {}, {"additionalProperties": STRING}),
+        ("SCHEMA_ADDED", {"type": "array"}, {"type": "array", "items": STRING}),
+        ("TYPE_CHANGED", {"items": NUMBER}, {"items": STRING}),
         ("ITEM_ADDED_TO_OPEN_CONTENT_MODEL", {"items": [NULL]}, {"items": [NULL, NULL]}),
         (
             "ADDITIONAL_ITEMS_REMOVED",

@@ -333,7 +333,7 @@ class Comparison:
             )
             yield from error_types.renamed(reasons, error_type)
         reasons = self.compare(read_rest, written_rest, pointer(place, "items"))
-        error_type = error_types.of_rest("ITEMS", read_rest, written_rest) if read else None
+        error_type = error_types.of_later_items(read_rest, written_rest, is_tuple=bool(read))
         yield from error_types.renamed(reasons, error_type)
 
     def _properties(
@@ -410,7 +410,7 @@ class Comparison:
                 yield Incompatibility(
                     f"{place}: the reader requires the property {show(name)} and has no default "
                     "for it, but the writer may omit it",
-                    error_types.of_required(reader, writer, name),
+                    error_types.of_required(reader, writer, name, was_open=_rest(writer) is True),
                 )
         names = reader.get("propertyNames", True), writer.get("propertyNames", True)
         yield from self.compare(*names, pointer(place, "propertyNames"))

@@ -57,6 +57,13 @@ def of_rest(what: Literal["PROPERTIES", "ITEMS"], read: Any, written: Any) -> st
     return None
 
 
+def of_later_items(read: Any, written: Any, *, is_tuple: bool) -> str | None:
+    """Name a stricter subschema for the items after a tuple's, or for all items of a list."""
+    if is_tuple or read is False:
+        return of_rest("ITEMS", read, written)
+    return "SCHEMA_ADDED" if written is True else None
+
+
 def of_member(
     what: Literal["PROPERTY", "ITEM"], read: Any, written: Any, *, is_added: bool, is_removed: bool
 ) -> str | None:
@@ -83,10 +90,9 @@ def of_addition_to_open(reader: Keywords, name: str) -> str:
     return "REQUIRED_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL"
 
 
-def of_required(reader: Keywords, writer: Keywords, name: str) -> str:
+def of_required(reader: Keywords, writer: Keywords, name: str, *, was_open: bool) -> str:
     """Name a property that only the reader requires."""
     is_new = name in reader.get("properties", ()) and name not in writer.get("properties", ())
-    was_open = writer.get("additionalProperties", True) is True
     if is_new and not was_open:
         return "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL"
     return "REQUIRED_ATTRIBUTE_ADDED"
