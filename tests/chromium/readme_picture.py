@@ -1,4 +1,4 @@
-"""Replace the README's picture with the overview of the demo cluster.
+"""Replace the pictures of the README and of ``management.md`` with those of the demo cluster.
 
     python -m tests.chromium.readme_picture [--warm-up SECONDS]
 
@@ -14,7 +14,8 @@ from tests.chromium.pictures import fill_charts
 from tests.chromium.session import TIMEOUT_MS, UserSession, chromium
 from tests.manual.blocks import ROOT
 
-PICTURE = ROOT / "docs/console.png"
+OVERVIEW = ROOT / "docs/console.png"
+MESSAGES = ROOT / "docs/console-messages.png"
 
 
 def main() -> None:
@@ -30,9 +31,14 @@ def main() -> None:
         # A busy machine can degrade the cluster for a moment. The page refreshes itself.
         expect(user.page.get_by_text("Healthy", exact=True)).to_be_visible(timeout=TIMEOUT_MS)
         user.page.mouse.move(0, 0)  # or a chart shows its tooltip
+        user.page.screenshot(path=OVERVIEW)
+        user.page.goto("/topics/orders/messages", wait_until="networkidle")
+        user.page.locator("tbody tr").nth(2).get_by_role("link").first.click()
+        expect(user.page.get_by_role("dialog")).to_contain_text("Headers", timeout=TIMEOUT_MS)
+        user.page.mouse.move(0, 0)
+        user.page.screenshot(path=MESSAGES, animations="disabled")
         assert not user.page_errors
-        user.page.screenshot(path=PICTURE)
-    print(f"Wrote {PICTURE}")
+    print(f"Wrote {OVERVIEW} and {MESSAGES}")
 
 
 if __name__ == "__main__":
