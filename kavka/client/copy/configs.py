@@ -24,6 +24,7 @@ _ALWAYS: Final = frozenset(
         "retention.ms",
     }
 )
+_PROTECTIVE: Final = (ENCRYPTION, "min.insync.replicas")
 _RESTORE_MARGIN_MS: Final = 3_600_000  # restored records must stay at least this long
 
 
@@ -71,9 +72,8 @@ def for_cluster(
     With ``lifts``, retention is turned off if it would delete restored records. The command that
     turns it on again ends with ``target_options``.
     """
-    if name == SCHEMAS_TOPIC:  # the registry's guards reject most other configs
-        limits = (each.get("max.message.bytes", "0") for each in (SCHEMAS_CONFIGS, topic.configs))
-        return SCHEMAS_CONFIGS | {"max.message.bytes": max(limits, key=int)}, []
+    if name == SCHEMAS_TOPIC:
+        return _for_schemas(topic), []
     configs, notes = {}, []
     for key, value in topic.configs.items():
         try:
@@ -101,6 +101,13 @@ def for_cluster(
             f"--add-config {original} {target_options}"
         )
     return configs | dict.fromkeys(lifted, "-1"), notes
+
+
+def _for_schemas(topic: TopicState) -> dict[str, str]:
+    """Return the registry's own configs, and those that protect the source's schemas."""
+    protection = {key: topic.configs[key] for key in _PROTECTIVE if key in topic.configs}
+    limits = (each.get("max.message.bytes", "0") for each in (SCHEMAS_CONFIGS, topic.configs))
+    return protection | SCHEMAS_CONFIGS | {"max.message.bytes": max(limits, key=int)}
 
 
 def changed(wanted: TopicState, existing: TopicState) -> dict[str, str]:

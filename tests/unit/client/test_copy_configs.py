@@ -15,3 +15,11 @@ def test_a_copy_of_the_schemas_is_fit_for_the_registry(source: str, copy: str) -
         "max.message.bytes": copy,
         "unclean.leader.election.enable": "false",
     }
+
+
+def test_a_copy_of_the_schemas_stays_protected() -> None:
+    protection = {"encryption.enable": "true", "min.insync.replicas": "2"}
+    topic = TopicState(1, 1, protection | {"retention.ms": "604800000"}, [])
+    configs, _ = for_cluster("_schemas", topic, 0, lifts=True)
+    assert configs.items() >= protection.items()
+    assert "retention.ms" not in configs  # the registry's guards would reject it
