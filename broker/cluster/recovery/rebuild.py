@@ -28,9 +28,9 @@ from kavka.broker.cluster.recovery.plan import (
 from kavka.broker.cluster.recovery.safeguards import (
     Overrides,
     Safeguards,
+    describe_safeguard,
     plan_safeguards,
     restore_rules,
-    undo_command,
 )
 from kavka.broker.cluster.recovery.survey import Machine, Survey, survey_disks
 from kavka.broker.cluster.standalone_migration import write_nodes
@@ -302,13 +302,8 @@ class _Recovery:
 
     async def _write_brokers(self, before: Overrides, safeguards: Safeguards) -> None:
         for name, changes in sorted(safeguards.brokers.items()):
-            subject = "all brokers" if name == znodes.DEFAULT_ENTITY else f"broker {name}"
             for key, value in changes.items():
-                self._say(
-                    f"Set {key}={value} for {subject}, to protect the records. Once all configs "
-                    f"are set again, and unless you have set this one yourself, undo it with: "
-                    f"{undo_command(name, key, before)}"
-                )
+                self._say(describe_safeguard(name, key, value, before))
             # Only now: after an interruption, the next run would not know the replaced values.
             body = znodes.encode_config({**before.get(name, {}), **changes})
             await write_nodes(self._store, [(znodes.config_path("brokers", name), body)])

@@ -79,6 +79,22 @@ def plan_safeguards(surveys: Sequence[Survey], brokers: Overrides, topics: Overr
     return Safeguards(dict(changes), frozenset(encrypted))
 
 
+def describe_safeguard(entity: str, key: str, value: str, before: Overrides) -> str:
+    """Tell the operator of a broker safeguard, and how to undo it."""
+    subject = "all brokers" if entity == DEFAULT_ENTITY else f"broker {entity}"
+    if before.get(entity, {}).get(key) == value:  # what it replaced, if anything, is unknown
+        return (
+            f"{key}={value} is already set for {subject}. If an earlier recovery set it, that "
+            "run's undo command still applies. To return to the configuration file's value, "
+            f"once all configs are set again: {undo_command(entity, key, {})}"
+        )
+    return (
+        f"Set {key}={value} for {subject}, to protect the records. Once all configs "
+        "are set again, and unless you have set this one yourself, undo it with: "
+        f"{undo_command(entity, key, before)}"
+    )
+
+
 def undo_command(entity: str, key: str, before: Overrides) -> str:
     """Return the command that puts back what a broker safeguard has replaced."""
     is_default = entity == DEFAULT_ENTITY

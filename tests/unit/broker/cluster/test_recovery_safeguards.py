@@ -4,7 +4,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from kavka.broker.cluster.recovery.safeguards import plan_safeguards, restore_rules, undo_command
+from kavka.broker.cluster.recovery.safeguards import (
+    describe_safeguard,
+    plan_safeguards,
+    restore_rules,
+    undo_command,
+)
 from kavka.broker.cluster.recovery.saved_rules import FILE_NAME, Rules, SavedRules, read_rules
 from kavka.broker.cluster.recovery.survey import Copy, Survey
 from kavka.storage.fs import FileSystem
@@ -66,3 +71,10 @@ def test_undoing_a_safeguard_puts_back_the_setting_that_it_replaced():
     assert replaced == "kavka configs alter --broker 1 --add-config capacity.policy=time_base"
     added = undo_command("<default>", "capacity.policy", before)
     assert added.endswith("--entity-default --delete-config capacity.policy")
+
+
+def test_a_repeated_recovery_does_not_offer_its_own_safeguard_as_the_undo():
+    before = {"<default>": {"capacity.policy": "produce_reject"}}
+    text = describe_safeguard("<default>", "capacity.policy", "produce_reject", before)
+    assert text.endswith("--entity-default --delete-config capacity.policy")
+    assert "earlier recovery" in text
