@@ -166,6 +166,11 @@ def write_membership(folder: Path, instance: Instance, node: Node, size: Size) -
         write_file(path, text.encode(), PRIVATE)
 
 
+def names_machine(folder: Path, node: Node) -> bool:
+    """Return whether a node's file makes it a machine of its own. Raises InstanceError."""
+    return _read_settings(folder / f"{node.name}.properties").get("broker.machine") == node.name
+
+
 def is_standalone(folder: Path, node: Node) -> bool:
     """Return whether a broker still keeps its metadata locally instead of in ZooKeeper."""
     return (folder / node.name / "metadata.db").exists()

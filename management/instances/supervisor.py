@@ -15,6 +15,7 @@ from typing import IO, Final
 
 from msgspec.structs import replace
 
+from kavka.management.instances import further_brokers
 from kavka.management.instances.errors import InstanceError, InstanceNotFound
 from kavka.management.instances.files import rotate_logs
 from kavka.management.instances.home import SUPERVISOR, Folder
@@ -71,6 +72,7 @@ class Supervisor:
         for each in platform.STOP_SIGNALS:
             platform.add_signal_handler(loop, each, self._stop, False)
         with await self._acquire_pid_file():
+            self._restore_further_brokers()
             instance = self._folder.read()
             work = instance.work
             if work.operation in WHILE_RUNNING if work else instance.state in _SERVING:
@@ -118,6 +120,13 @@ class Supervisor:
         held.write(str(os.getpid()))
         held.flush()
         return held
+
+    def _restore_further_brokers(self) -> None:
+        try:
+            if further_brokers.were_forgotten(self._folder.path, self._folder.read()):
+                self._folder.change(further_brokers.restored)
+        except (InstanceError, OSError) as error:  # the brokers need a supervisor all the same
+            log.warning("Failed to check the instance's further brokers: %s", error)
 
     async def _run_once(self, instance: Instance) -> None:
         """Run one iteration of the main loop.

@@ -1,9 +1,17 @@
 """Instances with ``brokers.per.machine``."""
 
+import asyncio
+import signal
+from types import SimpleNamespace
+
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
+from msgspec.structs import replace
 
 from kavka.management.instances import further_brokers, operations, ports
+from kavka.management.instances.home import SUPERVISOR
+from kavka.management.instances.instance import Node
+from kavka.management.instances.process import find
 from kavka.management.instances.states import Operation
 from kavka.runtime import cgroups, platform
 from tests.instances.conftest import finish
@@ -33,6 +41,18 @@ def test_auto_respects_a_containers_limits(monkeypatch, cores, gibibytes, count)
     assert resolved["brokers.per.machine"] == count
 
 
+def as_rewritten_by_0_7(instance):
+    return replace(instance, nodes=[replace(node, further=()) for node in instance.nodes])
+
+
+@pytest.mark.parametrize(("line", "forgotten"), [("broker.machine=broker-1", True), ("", False)])
+def test_only_brokers_that_were_once_counted_are_restored(tmp_path, line, forgotten):
+    (tmp_path / "broker-1.properties").write_text(line)
+    settings = further_brokers.resolve(TWO, 1)
+    instance = SimpleNamespace(nodes=[Node(1, 9092, 9192, 9292)], settings=settings)
+    assert further_brokers.were_forgotten(tmp_path, instance) == forgotten
+
+
 @pytest.mark.long
 @pytest.mark.cluster
 @needs_zookeeper
@@ -41,8 +61,13 @@ def test_an_instance_is_created_extended_and_restarted(home):
     spec = operations.InstanceSpec(name="cores", brokers=1, unit="MB")
     folder = operations.create(home, spec, "me", port=port, settings=TWO)
     finish(folder)
+    supervisor = find(folder.path / f"{SUPERVISOR}.pid")
+    supervisor.signal(signal.SIGKILL)
+    asyncio.run(supervisor.ended())
+    folder.change(as_rewritten_by_0_7)
     operations.extend(folder, "me", brokers=3)
     finish(folder)
+    assert [node.further for node in folder.read().nodes] == [(1000,)] * 3
     admin = AdminClient({"bootstrap.servers": folder.read().addresses, "log_level": 0})
     wait_for("six brokers", lambda: len(admin.list_topics(timeout=60).brokers) == 6)
     admin.create_topics([NewTopic("t", 12, 3)])["t"].result(60)
