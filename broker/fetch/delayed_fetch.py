@@ -148,6 +148,10 @@ class DelayedFetch(DelayedOperation):
         self._broker.purgatory.leave(self)
         self._broker.follower_fetches.forget(self._options.request.connection, self)
 
+    @property
+    def may_be_postponed(self) -> bool:
+        return self._options.replica_id < 0  # acknowledgements wait for followers
+
     def try_complete(self, key: Hashable) -> bool:
         self._result = self._empty_poll = None
         changes, current_round = self._context.changes, self._broker.purgatory.round

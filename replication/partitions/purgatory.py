@@ -8,6 +8,9 @@ partition whose high watermark may advance. Three things keep it cheap:
 * Deadlines are grouped in buckets of :data:`TICK_SECONDS`, with one timer for the earliest bucket.
   Parking and removing an operation normally need no timer.
 * A completed operation is removed from every index at once, so there is nothing to purge.
+
+One event can wake thousands of consumers. A round that takes too long therefore postpones their
+checks, and each round makes up a slice of them.
 """
 
 import heapq
@@ -17,6 +20,8 @@ from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
 from kavka.runtime.clock import Clock
 
 TICK_SECONDS: Final = 0.01
+CHECK_SECONDS: Final = 0.005  # per round for new notifications, and again for postponed ones
+_UNTIMED_MAX: Final = 32  # so few parked operations are checked without reading the clock
 _SPARE_BUCKETS: Final = 1000
 
 K = TypeVar("K", bound=Hashable)
@@ -62,6 +67,11 @@ class DelayedOperation:
         """Whether the operation is in the purgatory."""
         return self._bucket is not None
 
+    @property
+    def may_be_postponed(self) -> bool:
+        """Whether a check may come several rounds late, and so miss a state that did not last."""
+        return False
+
     def try_complete(self, key: Hashable) -> bool:
         """Complete the operation if it can now complete; return whether it did.
 
@@ -104,6 +114,7 @@ class Purgatory:
         self._timer_tick = 0
         self._notified: dict[Hashable, None] = {}
         self._unchecked: list[DelayedOperation] = []  # parked since the last round
+        self._postponed: dict[DelayedOperation, dict[Hashable, None]] = {}  # with the keys to check
         self._run_scheduled = False
         self._size = 0
         self.round = 0
@@ -224,6 +235,7 @@ class Purgatory:
         notified = self._notified
         self._notified = {}
         self.round += 1
+        end = self._clock.monotonic() + CHECK_SECONDS if self._size > _UNTIMED_MAX else None
         if self._unchecked:
             unchecked, self._unchecked = self._unchecked, []
             for operation in unchecked:
@@ -232,10 +244,33 @@ class Purgatory:
         by_key = self._by_key
         for key in notified:
             if key in by_key:  # otherwise its operations were completed through their other keys
-                self._check(tuple(by_key[key]), key)
+                self._check(tuple(by_key[key]), key, end)
+        if self._postponed:
+            self._run_postponed()
 
-    def _check(self, operations: tuple[DelayedOperation, ...], key: Hashable) -> None:
+    def _run_postponed(self) -> None:
+        """Make up a slice of the postponed checks, the oldest first."""
+        end = self._clock.monotonic() + CHECK_SECONDS
+        for operation in tuple(self._postponed):
+            self._check_postponed(operation)
+            if self._clock.monotonic() >= end:
+                break
+        if self._postponed and not self._run_scheduled:
+            self._run_scheduled = True
+            self._scheduler.call_soon(self._run)
+
+    def _check_postponed(self, operation: DelayedOperation) -> None:
+        for key in self._postponed.pop(operation):
+            self._check((operation,), key)
+
+    def _check(
+        self, operations: tuple[DelayedOperation, ...], key: Hashable, end: float | None = None
+    ) -> None:
+        """Try to complete the operations. From the time ``end``, postpone those that allow it."""
         for operation in operations:
+            if end is not None and self._clock.monotonic() >= end and operation.may_be_postponed:
+                self._postponed.setdefault(operation, {})[key] = None
+                continue
             try:
                 if operation._bucket is not None and operation.try_complete(key):
                     self.leave(operation)
@@ -244,6 +279,8 @@ class Purgatory:
 
     def _expire_bucket(self, bucket: dict[DelayedOperation, None]) -> None:
         for operation in tuple(bucket):
+            if operation in self._postponed:  # its event came before its deadline
+                self._check_postponed(operation)
             if operation._bucket is not None:
                 self.leave(operation)
                 try:

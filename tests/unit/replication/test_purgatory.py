@@ -6,7 +6,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kavka.replication.partitions.purgatory import TICK_SECONDS, DelayedOperation, Purgatory
+from kavka.replication.partitions.purgatory import (
+    CHECK_SECONDS,
+    TICK_SECONDS,
+    DelayedOperation,
+    Purgatory,
+)
 from kavka.runtime.clock import ManualClock
 from tests.support.scale import scaled
 
@@ -223,3 +228,61 @@ def test_an_event_between_the_callers_check_and_parking_is_not_lost() -> None:
     loop.turn()
     assert (operation.outcome, earlier.outcome) == ("completed", "")
     assert len(purgatory) == 1
+
+
+class Slow(Recorder):
+    """An operation whose check uses up the time of a round."""
+
+    checked_just_before_parking = True
+    may_be_postponed = True
+
+    def __init__(self, clock: ManualClock, awaited: str = "records") -> None:
+        super().__init__()
+        self.awaited = awaited
+        self.clock = clock
+
+    def try_complete(self, key: Hashable) -> bool:
+        assert not self.outcome
+        self.clock.advance(CHECK_SECONDS)
+        self.ready = key == self.awaited
+        return super().try_complete(key)
+
+
+def wake_crowd(purgatory: Purgatory, loop: FakeLoop) -> list[Slow]:
+    crowd = [Slow(loop.clock) for _ in range(50)]
+    for operation in crowd:
+        purgatory.park(operation, ["before", "records", "after"], 1)
+    for key in ("before", "records", "after"):
+        purgatory.notify(key)
+    return crowd
+
+
+def test_a_crowd_is_woken_in_several_rounds_and_delays_nobody_else() -> None:
+    purgatory, loop = make_purgatory()
+    urgent = Slow(loop.clock)
+    urgent.may_be_postponed = False
+    crowd = wake_crowd(purgatory, loop)
+    purgatory.park(urgent, ["records"], 1)
+    loop.turn()
+    assert urgent.outcome == "completed"
+    bystander = Slow(loop.clock, "other records")
+    purgatory.park(bystander, ["other records"], 1)
+    purgatory.notify("other records")
+    loop.turn()
+    assert not bystander.parked
+    assert len(purgatory) == 48
+    while loop.soon:
+        loop.turn()
+    assert {each.outcome for each in crowd} == {"completed"}
+
+
+def test_a_postponed_check_precedes_expiry_but_not_removal() -> None:
+    purgatory, loop = make_purgatory()
+    *crowd, removed = wake_crowd(purgatory, loop)
+    loop.turn()
+    purgatory.leave(removed)
+    loop.advance(2)
+    loop.turn()
+    assert {each.outcome for each in crowd} == {"completed"}
+    assert not removed.outcome
+    assert not loop.soon

@@ -33,6 +33,7 @@ from kavka.protocol.messages.k21_delete_records import (
     DeleteRecordsTopic,
 )
 from kavka.protocol.records.batch import Record, build_batch
+from tests.support.broker_process import wait_for
 from tests.support.wire import WireClient
 
 WAIT_MS: Final = 10
@@ -244,3 +245,31 @@ def test_a_notification_without_a_change_leaves_the_response_unchanged(
         parts.loop.call_soon_threadsafe(parts.purgatory.notify, partition)
         first = client.receive(FetchResponse, version)
         assert client.call(poll(topic), FetchResponse, version) == first
+
+
+def test_consumers_that_wake_together_let_other_work_run(
+    broker: EmbeddedBroker, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    calls = []
+    complete = DelayedFetch._complete
+
+    def noted(*arguments):
+        calls.append("fetch")
+        broker.parts.loop.call_soon(calls.append, "other work")
+        complete(*arguments)
+
+    purgatory = broker.parts.purgatory
+    wait_for("earlier fetches to end", lambda: not len(purgatory))
+    monkeypatch.setattr(DelayedFetch, "_complete", noted)
+    monkeypatch.setattr("kavka.replication.partitions.purgatory.CHECK_SECONDS", 0)
+    monkeypatch.setattr("kavka.replication.partitions.purgatory._UNTIMED_MAX", 0)
+    waiting = poll(topic)
+    waiting.max_wait_ms = 3_600_000
+    with connect(broker) as one, connect(broker) as two, connect(broker) as producer:
+        for consumer in (one, two):
+            consumer.send(waiting, 12)
+        wait_for("both fetches to wait", lambda: len(purgatory) == 2)
+        producer.produce(topic, batch())
+        for consumer in (one, two):
+            assert consumer.receive(FetchResponse, 12).responses[0].partitions[0].records
+    assert calls[:3] == ["fetch", "other work", "fetch"]
