@@ -15,6 +15,7 @@ checks, and each round makes up a slice of them.
 
 import heapq
 from collections.abc import Callable, Collection, Hashable, Iterable
+from itertools import filterfalse
 from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
 
 from kavka.runtime.clock import Clock
@@ -114,7 +115,7 @@ class Purgatory:
         self._timer_tick = 0
         self._notified: dict[Hashable, None] = {}
         self._unchecked: list[DelayedOperation] = []  # parked since the last round
-        self._postponed: dict[DelayedOperation, dict[Hashable, None]] = {}  # with the keys to check
+        self._postponed: dict[DelayedOperation, bool] = {}  # whether each is past its deadline
         self._run_scheduled = False
         self._size = 0
         self.round = 0
@@ -227,8 +228,10 @@ class Purgatory:
 
     def expire_all(self) -> None:
         """Expire every parked operation, for shutdown."""
+        for operation in tuple(self._postponed):
+            self._check_postponed(operation)
         for bucket in list(self._buckets.values()):
-            self._expire_bucket(bucket)
+            self._expire(bucket)
 
     def _run(self) -> None:
         self._run_scheduled = False
@@ -244,7 +247,10 @@ class Purgatory:
         by_key = self._by_key
         for key in notified:
             if key in by_key:  # otherwise its operations were completed through their other keys
-                self._check(tuple(by_key[key]), key, end)
+                operations: Iterable[DelayedOperation] = by_key[key]
+                if self._postponed:  # those will be checked for all their keys
+                    operations = filterfalse(self._postponed.__contains__, operations)
+                self._check(tuple(operations), key, end)
         if self._postponed:
             self._run_postponed()
 
@@ -260,8 +266,11 @@ class Purgatory:
             self._scheduler.call_soon(self._run)
 
     def _check_postponed(self, operation: DelayedOperation) -> None:
-        for key in self._postponed.pop(operation):
+        is_overdue = self._postponed.pop(operation)
+        for key in operation._keys:
             self._check((operation,), key)
+        if is_overdue:
+            self._expire((operation,))
 
     def _check(
         self, operations: tuple[DelayedOperation, ...], key: Hashable, end: float | None = None
@@ -269,7 +278,7 @@ class Purgatory:
         """Try to complete the operations. From the time ``end``, postpone those that allow it."""
         for operation in operations:
             if end is not None and self._clock.monotonic() >= end and operation.may_be_postponed:
-                self._postponed.setdefault(operation, {})[key] = None
+                self._postponed[operation] = False
                 continue
             try:
                 if operation._bucket is not None and operation.try_complete(key):
@@ -277,11 +286,11 @@ class Purgatory:
             except Exception as error:  # it stays parked until its deadline
                 self._report(error)
 
-    def _expire_bucket(self, bucket: dict[DelayedOperation, None]) -> None:
-        for operation in tuple(bucket):
-            if operation in self._postponed:  # its event came before its deadline
-                self._check_postponed(operation)
-            if operation._bucket is not None:
+    def _expire(self, operations: Iterable[DelayedOperation]) -> None:
+        for operation in tuple(operations):
+            if operation in self._postponed:  # its event came first, so its check does too
+                self._postponed[operation] = True
+            elif operation._bucket is not None:
                 self.leave(operation)
                 try:
                     operation.expire()
@@ -322,7 +331,7 @@ class Purgatory:
         now = self._clock.monotonic()
         while self._ticks and self._ticks[0] * TICK_SECONDS <= now:
             bucket = self._buckets.pop(heapq.heappop(self._ticks))
-            self._expire_bucket(bucket)
+            self._expire(bucket)
         # Empty buckets need no timer.
         while self._ticks and not self._buckets[self._ticks[0]]:
             del self._buckets[heapq.heappop(self._ticks)]

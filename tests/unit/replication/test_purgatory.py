@@ -281,8 +281,34 @@ def test_a_postponed_check_precedes_expiry_but_not_removal() -> None:
     *crowd, removed = wake_crowd(purgatory, loop)
     loop.turn()
     purgatory.leave(removed)
+    *crowd, unserved = crowd
+    unserved.awaited = "something else"
     loop.advance(2)
-    loop.turn()
+    assert len(purgatory) > 40  # the deadline does not end the slicing
+    while loop.soon:
+        loop.turn()
     assert {each.outcome for each in crowd} == {"completed"}
-    assert not removed.outcome
-    assert not loop.soon
+    assert (unserved.outcome, removed.outcome) == ("expired", "")
+
+
+@pytest.mark.parametrize("waited", [0, 2])
+def test_a_shutdown_leaves_no_postponed_operation(waited: int) -> None:
+    purgatory, loop = make_purgatory()
+    *crowd, unserved = wake_crowd(purgatory, loop)
+    unserved.awaited = "something else"
+    loop.turn()
+    loop.advance(waited)
+    purgatory.expire_all()
+    assert {each.outcome for each in crowd} == {"completed"}
+    assert unserved.outcome == "expired"
+
+
+def test_further_events_do_not_visit_postponed_operations(monkeypatch) -> None:
+    purgatory, loop = make_purgatory()
+    wake_crowd(purgatory, loop)
+    loop.turn()
+    visited = []
+    monkeypatch.setattr(Slow, "may_be_postponed", property(visited.append))
+    purgatory.notify("before")
+    loop.turn()
+    assert not visited
