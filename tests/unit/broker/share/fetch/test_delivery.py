@@ -205,6 +205,15 @@ def test_the_first_start_offset_is_chosen_and_stored_by_the_first_fetch(new_queu
     assert acquired(member.receive_fetch())[0][0] == first
 
 
+def test_a_new_group_gets_the_records_written_after_its_first_response(new_queue):
+    queue = new_queue(start=-1, partitions=60)
+    queue.configure(share_auto_offset_reset="latest")
+    member = queue.member()
+    assert member.acquire(max_wait_ms=0) == []
+    queue.produce(1, partition=59)
+    assert member.acquire(max_wait_ms=30_000) == [(0, 0, 1)]
+
+
 def test_the_start_offset_follows_the_log_start(broker, queue, monkeypatch):
     queue.produce(5, 5, 5)
     member = queue.member()
