@@ -169,10 +169,14 @@ class DelayedFetch(DelayedOperation):
             return False
         self._read_in_round = current_round
         result = read_partitions(self._broker, self._context.due(), self._options)
-        if must_wait(result, self._options):
+        if must_wait(result, self._options) and not self._watches_deleted_partition():
             return False
         self._complete(result)
         return True
+
+    def _watches_deleted_partition(self) -> bool:
+        # A postponed check may read a new topic of the same name, whose writes would not wake it.
+        return any(each.deleted for each in self._partitions)
 
     def expire(self) -> None:
         broker, options, result, poll = self._broker, self._options, self._result, self._empty_poll

@@ -70,7 +70,10 @@ class DelayedOperation:
 
     @property
     def may_be_postponed(self) -> bool:
-        """Whether a check may come several rounds late, and so miss a state that did not last."""
+        """Whether a check may come several rounds late, and so miss a state that did not last.
+
+        Such an operation must not be parked again after it was cancelled with ``leave``.
+        """
         return False
 
     def try_complete(self, key: Hashable) -> bool:
