@@ -1,5 +1,6 @@
 """DescribeMachine (private API): the CPU, memory and disk metrics of this broker's host."""
 
+import time
 from typing import TYPE_CHECKING
 
 from kavka.broker.requests.deferred import respond_in_task
@@ -33,5 +34,7 @@ async def _describe(broker: "Broker") -> DescribeMachineResponse:
         each.path for each in directories.online() if not directories.disk_of(each.path).is_stalled
     ]
     response = await broker.loop.run_in_executor(None, describe_machine, broker.disk, paths)
+    if response.loop_us < 0:  # without /proc, only the event loop's own thread can read this
+        response.loop_us = time.thread_time_ns() // 1000
     response.budget = broker.config.get_int("capacity.budget.bytes") or -1
     return response
