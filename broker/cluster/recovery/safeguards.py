@@ -82,11 +82,11 @@ def plan_safeguards(surveys: Sequence[Survey], brokers: Overrides, topics: Overr
 def describe_safeguard(entity: str, key: str, value: str, before: Overrides) -> str:
     """Tell the operator of a broker safeguard, and how to undo it."""
     subject = "all brokers" if entity == DEFAULT_ENTITY else f"broker {entity}"
-    if before.get(entity, {}).get(key) == value:  # what it replaced, if anything, is unknown
+    if before.get(entity, {}).get(key) == value:
+        # It may be the operator's own, and a command that removed it could delete records.
         return (
             f"{key}={value} is already set for {subject}. If an earlier recovery set it, that "
-            "run's undo command still applies. To return to the configuration file's value, "
-            f"once all configs are set again: {undo_command(entity, key, {})}"
+            "run's undo command still applies."
         )
     return (
         f"Set {key}={value} for {subject}, to protect the records. Once all configs "

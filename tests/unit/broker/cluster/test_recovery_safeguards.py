@@ -73,8 +73,8 @@ def test_undoing_a_safeguard_puts_back_the_setting_that_it_replaced():
     assert added.endswith("--entity-default --delete-config capacity.policy")
 
 
-def test_a_repeated_recovery_does_not_offer_its_own_safeguard_as_the_undo():
+def test_a_safeguard_that_was_already_set_gets_no_undo_command():
     before = {"<default>": {"capacity.policy": "produce_reject"}}
     text = describe_safeguard("<default>", "capacity.policy", "produce_reject", before)
-    assert text.endswith("--entity-default --delete-config capacity.policy")
+    assert "kavka configs" not in text
     assert "earlier recovery" in text
