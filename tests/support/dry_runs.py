@@ -4,6 +4,7 @@ A few routes change something only in a cluster or in an instance, so three test
 Each must supply a request for every route of its share, so a new route fails until it has one.
 """
 
+import re
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
@@ -102,5 +103,6 @@ def _check(
 def _outcome(response: HttpResponse) -> object:
     """Return a response's body, without the order and the wording of a batch's results."""
     if not response.text.startswith('{"results"'):
-        return response.text
+        # Other programs write to the same disk between two requests.
+        return re.sub(r'"(now|peak|after)":\d+', r'"\1"', response.text)
     return {e["name"]: e["error"] and e["error"]["code"] for e in response.json["results"]}
