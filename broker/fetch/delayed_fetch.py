@@ -148,10 +148,6 @@ class DelayedFetch(DelayedOperation):
         self._broker.purgatory.leave(self)
         self._broker.follower_fetches.forget(self._options.request.connection, self)
 
-    @property
-    def may_be_postponed(self) -> bool:
-        return self._options.replica_id < 0  # acknowledgements wait for followers
-
     def try_complete(self, key: Hashable) -> bool:
         self._result = self._empty_poll = None
         changes, current_round = self._context.changes, self._broker.purgatory.round
@@ -169,14 +165,10 @@ class DelayedFetch(DelayedOperation):
             return False
         self._read_in_round = current_round
         result = read_partitions(self._broker, self._context.due(), self._options)
-        if must_wait(result, self._options) and not self._watches_deleted_partition():
+        if must_wait(result, self._options):
             return False
         self._complete(result)
         return True
-
-    def _watches_deleted_partition(self) -> bool:
-        # A postponed check may read a new topic of the same name, whose writes would not wake it.
-        return any(each.deleted for each in self._partitions)
 
     def expire(self) -> None:
         broker, options, result, poll = self._broker, self._options, self._result, self._empty_poll

@@ -1,6 +1,5 @@
 """Request handling and persistence for groups that use the consumer protocol (KIP-848)."""
 
-from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
@@ -12,7 +11,7 @@ from kavka.broker.groups.classic.effects import GroupEffect
 from kavka.broker.groups.classic.group import ClassicGroup
 from kavka.broker.groups.classic_adapter import ClassicAdapter
 from kavka.broker.groups.consumer import records
-from kavka.broker.groups.consumer.group import ConsumerGroup, is_large_subscription
+from kavka.broker.groups.consumer.group import ConsumerGroup
 from kavka.broker.groups.consumer.member import (
     JOIN_EPOCH,
     NO_PARTITIONS,
@@ -64,7 +63,6 @@ class ConsumerGroupManager:
         queue: WorkQueue,
     ) -> None:
         self._queue = queue
-        self._queued: Counter[str] = Counter()  # the heartbeats in the queue, by group id
         self.settings = settings
         self._registry = registry
         self._journal = journal
@@ -84,33 +82,14 @@ class ConsumerGroupManager:
         If the heartbeat changes the group, ``done`` is called only after the records are
         replicated.
         """
-        if not self._must_queue(group_id, beat):
+        group = self._registry.find(group_id)
+        if not (isinstance(group, ConsumerGroup) and group.takes_long_to_assign):
             self._heartbeat_at_once(group_id, beat, done)
             return
         is_idle = not self._queue
-        self._queued[group_id] += 1
-        self._queue.add(self._queued_heartbeat(group_id, beat, done))
+        self._queue.add(self._heartbeat_in_slices(group, beat, done))
         if is_idle:
             self._queue.run_slice()
-
-    def _must_queue(self, group_id: str, beat: HeartbeatParams) -> bool:
-        """Return whether the heartbeat may take long, or would overtake another of its group."""
-        if group_id in self._queued:
-            return True
-        group = self._registry.find(group_id)
-        if isinstance(group, ConsumerGroup) and group.takes_long_to_assign:
-            return True
-        return beat.topics is not None and is_large_subscription(beat.topics, self._topics)
-
-    def _queued_heartbeat(
-        self, group_id: str, beat: HeartbeatParams, done: Callable[[HeartbeatOutcome], None]
-    ) -> Job:
-        try:
-            yield from self._heartbeat_in_slices(group_id, beat, done)
-        finally:
-            self._queued[group_id] -= 1
-            if not self._queued[group_id]:
-                del self._queued[group_id]
 
     def _heartbeat_at_once(
         self, group_id: str, beat: HeartbeatParams, done: Callable[[HeartbeatOutcome], None]
@@ -124,18 +103,17 @@ class ConsumerGroupManager:
         self.step(group, beat, done, before)
 
     def _heartbeat_in_slices(
-        self, group_id: str, beat: HeartbeatParams, done: Callable[[HeartbeatOutcome], None]
+        self, group: ConsumerGroup, beat: HeartbeatParams, done: Callable[[HeartbeatOutcome], None]
     ) -> Job:
         """Prepare a heartbeat's records in slices, and write them if the group is unchanged."""
         yield _HEARTBEAT_COST
-        registered = self._registry.find(group_id)
-        if isinstance(registered, ClassicGroup):  # it changes in place, which would go unnoticed
+        group_id = group.group_id
+        if self._registry.find(group_id) is not group:  # replaced or unloaded during the wait
             self._heartbeat_at_once(group_id, beat, done)
             return
+        data = group.data
         try:
             beat = self._admit(group_id, beat)
-            group, _ = self._find(group_id, beat)
-            data = group.data
             decision = yield from group.heartbeat_steps(beat, self._topics, self._registry.now())
         except KafkaError as failure:
             done(HeartbeatOutcome(failure.code, message=failure.message))
@@ -145,23 +123,11 @@ class ConsumerGroupManager:
             key, value = records.record_of(group_id, update)
             encoded.append((key, value))
             yield RECORD_COST + len(value or b"") // _BYTES_PER_COST
-        is_unchanged = self._registry.find(group_id) is registered and group.data is data
-        if is_unchanged and (registered is not None or self._may_still_create(group_id, beat)):
+        if self._registry.find(group_id) is group and group.data is data:
             group.keep_alive(beat.member_id, self._registry.now())
             self._write(group, decision, beat, done, encoded=encoded)
         else:  # such as after a session timeout; another sliced attempt might never succeed
             self._heartbeat_at_once(group_id, beat, done)
-
-    def _may_still_create(self, group_id: str, beat: HeartbeatParams) -> bool:
-        """Return whether a join that began in an earlier slice may create its group now.
-
-        The coordinator may have moved, a limit been reached, or a share group taken the id.
-        """
-        try:
-            self._find(group_id, self._admit(group_id, beat))
-        except KafkaError:
-            return False
-        return True
 
     def _admit(self, group_id: str, beat: HeartbeatParams) -> HeartbeatParams:
         """Return the heartbeat with an id for a new member. Raises KafkaError to reject it."""

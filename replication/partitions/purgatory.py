@@ -8,21 +8,15 @@ partition whose high watermark may advance. Three things keep it cheap:
 * Deadlines are grouped in buckets of :data:`TICK_SECONDS`, with one timer for the earliest bucket.
   Parking and removing an operation normally need no timer.
 * A completed operation is removed from every index at once, so there is nothing to purge.
-
-One event can wake thousands of consumers. A round that takes too long therefore postpones their
-checks, and each round makes up a slice of them.
 """
 
 import heapq
 from collections.abc import Callable, Collection, Hashable, Iterable
-from itertools import filterfalse
 from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
 
 from kavka.runtime.clock import Clock
 
 TICK_SECONDS: Final = 0.01
-CHECK_SECONDS: Final = 0.005  # per round for new notifications, and again for postponed ones
-_UNTIMED_MAX: Final = 32  # so few parked operations are checked without reading the clock
 _SPARE_BUCKETS: Final = 1000
 
 K = TypeVar("K", bound=Hashable)
@@ -68,14 +62,6 @@ class DelayedOperation:
         """Whether the operation is in the purgatory."""
         return self._bucket is not None
 
-    @property
-    def may_be_postponed(self) -> bool:
-        """Whether a check may come several rounds late, and so miss a state that did not last.
-
-        Such an operation must not be parked again after it was cancelled with ``leave``.
-        """
-        return False
-
     def try_complete(self, key: Hashable) -> bool:
         """Complete the operation if it can now complete; return whether it did.
 
@@ -118,7 +104,6 @@ class Purgatory:
         self._timer_tick = 0
         self._notified: dict[Hashable, None] = {}
         self._unchecked: list[DelayedOperation] = []  # parked since the last round
-        self._postponed: dict[DelayedOperation, bool] = {}  # whether each is past its deadline
         self._run_scheduled = False
         self._size = 0
         self.round = 0
@@ -231,17 +216,14 @@ class Purgatory:
 
     def expire_all(self) -> None:
         """Expire every parked operation, for shutdown."""
-        for operation in tuple(self._postponed):
-            self._check_postponed(operation)
         for bucket in list(self._buckets.values()):
-            self._expire(bucket)
+            self._expire_bucket(bucket)
 
     def _run(self) -> None:
         self._run_scheduled = False
         notified = self._notified
         self._notified = {}
         self.round += 1
-        end = self._clock.monotonic() + CHECK_SECONDS if self._size > _UNTIMED_MAX else None
         if self._unchecked:
             unchecked, self._unchecked = self._unchecked, []
             for operation in unchecked:
@@ -250,50 +232,19 @@ class Purgatory:
         by_key = self._by_key
         for key in notified:
             if key in by_key:  # otherwise its operations were completed through their other keys
-                operations: Iterable[DelayedOperation] = by_key[key]
-                if self._postponed:  # those will be checked for all their keys
-                    operations = filterfalse(self._postponed.__contains__, operations)
-                self._check(tuple(operations), key, end)
-        if self._postponed:
-            self._run_postponed()
+                self._check(tuple(by_key[key]), key)
 
-    def _run_postponed(self) -> None:
-        """Make up a slice of the postponed checks, the oldest first."""
-        end = self._clock.monotonic() + CHECK_SECONDS
-        for operation in tuple(self._postponed):
-            self._check_postponed(operation)
-            if self._clock.monotonic() >= end:
-                break
-        if self._postponed and not self._run_scheduled:
-            self._run_scheduled = True
-            self._scheduler.call_soon(self._run)
-
-    def _check_postponed(self, operation: DelayedOperation) -> None:
-        is_overdue = self._postponed.pop(operation)
-        for key in operation._keys:
-            self._check((operation,), key)
-        if is_overdue:
-            self._expire((operation,))
-
-    def _check(
-        self, operations: tuple[DelayedOperation, ...], key: Hashable, end: float | None = None
-    ) -> None:
-        """Try to complete the operations. From the time ``end``, postpone those that allow it."""
+    def _check(self, operations: tuple[DelayedOperation, ...], key: Hashable) -> None:
         for operation in operations:
-            if end is not None and self._clock.monotonic() >= end and operation.may_be_postponed:
-                self._postponed[operation] = False
-                continue
             try:
                 if operation._bucket is not None and operation.try_complete(key):
                     self.leave(operation)
             except Exception as error:  # it stays parked until its deadline
                 self._report(error)
 
-    def _expire(self, operations: Iterable[DelayedOperation]) -> None:
-        for operation in tuple(operations):
-            if operation in self._postponed:  # its event came first, so its check does too
-                self._postponed[operation] = True
-            elif operation._bucket is not None:
+    def _expire_bucket(self, bucket: dict[DelayedOperation, None]) -> None:
+        for operation in tuple(bucket):
+            if operation._bucket is not None:
                 self.leave(operation)
                 try:
                     operation.expire()
@@ -334,7 +285,7 @@ class Purgatory:
         now = self._clock.monotonic()
         while self._ticks and self._ticks[0] * TICK_SECONDS <= now:
             bucket = self._buckets.pop(heapq.heappop(self._ticks))
-            self._expire(bucket)
+            self._expire_bucket(bucket)
         # Empty buckets need no timer.
         while self._ticks and not self._buckets[self._ticks[0]]:
             del self._buckets[heapq.heappop(self._ticks)]

@@ -116,7 +116,6 @@ def _assign_homogeneous(subscriptions: Subscriptions, topics: Topics) -> Steps[T
             key=lambda topic_partition: (topic_partition.partition, topic_partition.topic_id),
         )
     )
-    yield len(unassigned)
     for member_id in short:
         while len(targets[member_id]) < quota:
             targets[member_id].add(next(free))

@@ -134,7 +134,6 @@ class ConsumerGroup:
             after = revoke_unsubscribed(after, subscribed)
         if after is not member:
             step.do(SetCurrent(after.member_id, current_of(after)))
-            yield len(after.assigned)
         send_assignment = beat.is_full or after.assigned != member.assigned
         send_assignment |= member.member_id in self.unannounced
         reply = HeartbeatResult(
@@ -295,7 +294,6 @@ class ConsumerGroup:
         for member_id, partitions in targets.items():
             if data.targets.get(member_id) != partitions:
                 step.do(SetTarget(member_id, partitions))
-                yield len(partitions)
         step.do(SetTargetEpoch(data.epoch, now.wall_ms))
 
     def assignor(self, data: ConsumerGroupData | None = None) -> str:
@@ -575,11 +573,6 @@ class ConsumerGroup:
     def generation(self) -> int:
         """The group epoch, under the name that :class:`ClassicGroup` uses."""
         return self.data.epoch
-
-
-def is_large_subscription(names: frozenset[str], topics: TopicSource) -> bool:
-    """Return whether these topics alone have enough partitions to make a group large."""
-    return sum(topic.partitions for topic in topics.find(names).values()) >= _LARGE_GROUP
 
 
 def _check_offset_epoch(member: ConsumerMember, epoch: int) -> ErrorCode:

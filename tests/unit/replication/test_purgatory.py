@@ -6,12 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kavka.replication.partitions.purgatory import (
-    CHECK_SECONDS,
-    TICK_SECONDS,
-    DelayedOperation,
-    Purgatory,
-)
+from kavka.replication.partitions.purgatory import TICK_SECONDS, DelayedOperation, Purgatory
 from kavka.runtime.clock import ManualClock
 from tests.support.scale import scaled
 
@@ -228,87 +223,3 @@ def test_an_event_between_the_callers_check_and_parking_is_not_lost() -> None:
     loop.turn()
     assert (operation.outcome, earlier.outcome) == ("completed", "")
     assert len(purgatory) == 1
-
-
-class Slow(Recorder):
-    """An operation whose check uses up the time of a round."""
-
-    checked_just_before_parking = True
-    may_be_postponed = True
-
-    def __init__(self, clock: ManualClock, awaited: str = "records") -> None:
-        super().__init__()
-        self.awaited = awaited
-        self.clock = clock
-
-    def try_complete(self, key: Hashable) -> bool:
-        assert not self.outcome
-        self.clock.advance(CHECK_SECONDS)
-        self.ready = key == self.awaited
-        return super().try_complete(key)
-
-
-def wake_crowd(purgatory: Purgatory, loop: FakeLoop) -> list[Slow]:
-    crowd = [Slow(loop.clock) for _ in range(50)]
-    for operation in crowd:
-        purgatory.park(operation, ["before", "records", "after"], 1)
-    for key in ("before", "records", "after"):
-        purgatory.notify(key)
-    return crowd
-
-
-def test_a_crowd_is_woken_in_several_rounds_and_delays_nobody_else() -> None:
-    purgatory, loop = make_purgatory()
-    urgent = Slow(loop.clock)
-    urgent.may_be_postponed = False
-    crowd = wake_crowd(purgatory, loop)
-    purgatory.park(urgent, ["records"], 1)
-    loop.turn()
-    assert urgent.outcome == "completed"
-    bystander = Slow(loop.clock, "other records")
-    purgatory.park(bystander, ["other records"], 1)
-    purgatory.notify("other records")
-    loop.turn()
-    assert not bystander.parked
-    assert len(purgatory) == 48
-    while loop.soon:
-        loop.turn()
-    assert {each.outcome for each in crowd} == {"completed"}
-
-
-def test_a_postponed_check_precedes_expiry_but_not_removal() -> None:
-    purgatory, loop = make_purgatory()
-    *crowd, removed = wake_crowd(purgatory, loop)
-    loop.turn()
-    purgatory.leave(removed)
-    *crowd, unserved = crowd
-    unserved.awaited = "something else"
-    loop.advance(2)
-    assert len(purgatory) > 40  # the deadline does not end the slicing
-    while loop.soon:
-        loop.turn()
-    assert {each.outcome for each in crowd} == {"completed"}
-    assert (unserved.outcome, removed.outcome) == ("expired", "")
-
-
-@pytest.mark.parametrize("waited", [0, 2])
-def test_a_shutdown_leaves_no_postponed_operation(waited: int) -> None:
-    purgatory, loop = make_purgatory()
-    *crowd, unserved = wake_crowd(purgatory, loop)
-    unserved.awaited = "something else"
-    loop.turn()
-    loop.advance(waited)
-    purgatory.expire_all()
-    assert {each.outcome for each in crowd} == {"completed"}
-    assert unserved.outcome == "expired"
-
-
-def test_further_events_do_not_visit_postponed_operations(monkeypatch) -> None:
-    purgatory, loop = make_purgatory()
-    wake_crowd(purgatory, loop)
-    loop.turn()
-    visited = []
-    monkeypatch.setattr(Slow, "may_be_postponed", property(visited.append))
-    purgatory.notify("before")
-    loop.turn()
-    assert not visited

@@ -33,7 +33,6 @@ from kavka.protocol.messages.k21_delete_records import (
     DeleteRecordsTopic,
 )
 from kavka.protocol.records.batch import Record, build_batch
-from tests.support.broker_process import wait_for
 from tests.support.wire import WireClient
 
 WAIT_MS: Final = 10
@@ -55,16 +54,12 @@ def connect(broker: EmbeddedBroker) -> WireClient:
 def topic(broker: EmbeddedBroker, request: pytest.FixtureRequest) -> str:
     name = "".join(c if c.isalnum() else "-" for c in request.node.name)
     with connect(broker) as client:
-        create_with_one_record(client, name)
+        wanted = CreatableTopic(name=name, num_partitions=2, replication_factor=1)
+        create = CreateTopicsRequest(topics=[wanted], timeout_ms=10_000)
+        assert not client.call(create, CreateTopicsResponse, 2).topics[0].error_code
+        while client.produce(name, batch()).responses[0].partition_responses[0].error_code:
+            pass
     return name
-
-
-def create_with_one_record(client: WireClient, name: str) -> None:
-    wanted = CreatableTopic(name=name, num_partitions=2, replication_factor=1)
-    create = CreateTopicsRequest(topics=[wanted], timeout_ms=10_000)
-    assert not client.call(create, CreateTopicsResponse, 2).topics[0].error_code
-    while client.produce(name, batch()).responses[0].partition_responses[0].error_code:
-        pass
 
 
 def batch() -> bytes:
@@ -249,52 +244,3 @@ def test_a_notification_without_a_change_leaves_the_response_unchanged(
         parts.loop.call_soon_threadsafe(parts.purgatory.notify, partition)
         first = client.receive(FetchResponse, version)
         assert client.call(poll(topic), FetchResponse, version) == first
-
-
-def test_consumers_that_wake_together_let_other_work_run(
-    broker: EmbeddedBroker, topic: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    calls = []
-    complete = DelayedFetch._complete
-
-    def noted(*arguments):
-        calls.append("fetch")
-        broker.parts.loop.call_soon(calls.append, "other work")
-        complete(*arguments)
-
-    purgatory = broker.parts.purgatory
-    wait_for("earlier fetches to end", lambda: not len(purgatory))
-    monkeypatch.setattr(DelayedFetch, "_complete", noted)
-    monkeypatch.setattr("kavka.replication.partitions.purgatory.CHECK_SECONDS", 0)
-    monkeypatch.setattr("kavka.replication.partitions.purgatory._UNTIMED_MAX", 0)
-    waiting = poll(topic)
-    waiting.max_wait_ms = 3_600_000
-    with connect(broker) as one, connect(broker) as two, connect(broker) as producer:
-        for consumer in (one, two):
-            consumer.send(waiting, 12)
-        wait_for("both fetches to wait", lambda: len(purgatory) == 2)
-        producer.produce(topic, batch())
-        for consumer in (one, two):
-            assert consumer.receive(FetchResponse, 12).responses[0].partitions[0].records
-    assert calls[:3] == ["fetch", "other work", "fetch"]
-
-
-def test_a_postponed_fetch_does_not_go_on_waiting_for_a_deleted_topic(
-    broker: EmbeddedBroker, topic: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    purgatory = broker.parts.purgatory
-    wait_for("earlier fetches to end", lambda: not len(purgatory))
-    monkeypatch.setattr("kavka.replication.partitions.purgatory.CHECK_SECONDS", 0)
-    monkeypatch.setattr("kavka.replication.partitions.purgatory._UNTIMED_MAX", 0)
-    monkeypatch.setattr(purgatory, "_run_postponed", lambda: None)  # as behind a long backlog
-    waiting = poll(topic)
-    waiting.max_wait_ms = 3_600_000
-    with connect(broker) as consumer, connect(broker) as admin:
-        consumer.send(waiting, 11)
-        wait_for("the fetch to wait", lambda: len(purgatory) == 1)
-        delete = DeleteTopicsRequest(topic_names=[topic], timeout_ms=10_000)
-        assert not admin.call(delete, DeleteTopicsResponse, 1).responses[0].error_code
-        create_with_one_record(admin, topic)
-        monkeypatch.undo()
-        broker.parts.loop.call_soon_threadsafe(purgatory._run)
-        assert not consumer.receive(FetchResponse, 11).responses[0].partitions[0].records

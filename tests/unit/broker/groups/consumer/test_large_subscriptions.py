@@ -17,7 +17,6 @@ from kavka.broker.groups.consumer.messages import HeartbeatParams
 from kavka.broker.groups.consumer.steps import at_once
 from kavka.broker.groups.consumer.topics import MetadataTopics
 from kavka.broker.groups.model import LeavingMember
-from kavka.broker.groups.settings import GroupSettings
 from kavka.broker.groups.share import assignor as share_assignor
 from kavka.protocol.errors import ErrorCode
 from kavka.replication.metadata import MetadataCache, PartitionState, TopicMetadata
@@ -166,7 +165,6 @@ def test_each_topic_is_matched_once(monkeypatch):
 
 
 NAMES = [f"t{number}" for number in range(1_000)]
-FIRST_JOIN = HeartbeatParams("a", 0, rebalance_timeout_ms=10_000, topics=frozenset(NAMES))
 
 
 class LargeGroup(ConsumerHarness):
@@ -176,8 +174,7 @@ class LargeGroup(ConsumerHarness):
         self.metadata = MetadataCache("cluster")
         set_topics(self.metadata, NAMES)
         super().__init__(topics=MetadataTopics(self.metadata))
-        self.beat(FIRST_JOIN)
-        self.timers.advance(0)
+        self.join_consumer("a", topics=frozenset(NAMES))
         self.clock.advance(2)
         self.outcomes = []
 
@@ -195,54 +192,12 @@ def test_sliced_heartbeats_have_the_results_of_immediate_ones(monkeypatch):
     join_two(sliced)
     assert not sliced.outcomes
     sliced.timers.advance(0)
-    monkeypatch.setattr(type(sliced.groups.consumers), "_must_queue", lambda *_: False)
+    monkeypatch.setattr(type(sliced.group), "takes_long_to_assign", False)
     immediate = LargeGroup()
     join_two(immediate)
     assert [each.error for each in sliced.outcomes] == [ErrorCode.NONE] * 2
     assert sliced.outcomes == immediate.outcomes
     assert sliced.log.batches == immediate.log.batches
-
-
-def start_first_join():
-    """Return a coordinator that is computing a new group's assignment, and the outcomes."""
-    metadata = MetadataCache("cluster")
-    set_topics(metadata, NAMES)
-    harness = ConsumerHarness(settings=GroupSettings(max_count=1), topics=MetadataTopics(metadata))
-    outcomes = []
-    harness.groups.consumers.heartbeat("g", FIRST_JOIN, outcomes.append)
-    assert not outcomes
-    return harness, outcomes
-
-
-def test_leave_does_not_overtake_a_sliced_first_join():
-    harness, outcomes = start_first_join()
-    harness.groups.consumers.heartbeat("g", HeartbeatParams("a", -1), outcomes.append)
-    harness.timers.advance(0)
-    assert [each.reply.epoch for each in outcomes] == [2, -1]
-    assert not harness.group.data.members
-
-
-@pytest.mark.parametrize(
-    ("event", "error"),
-    [
-        (lambda harness: harness.groups.on_resigned(0), ErrorCode.NOT_COORDINATOR),
-        (lambda harness: harness.commit(1, group="other"), ErrorCode.POLICY_VIOLATION),
-    ],
-    ids=["coordinator moved", "group limit"],
-)
-def test_sliced_first_join_is_checked_again_before_it_creates_the_group(event, error):
-    harness, outcomes = start_first_join()
-    event(harness)
-    harness.timers.advance(0)
-    assert [each.error for each in outcomes] == [error]
-    assert harness.groups.registry.find("g") is None
-
-
-def test_offset_committed_during_a_first_join_is_kept():
-    harness, _ = start_first_join()
-    assert harness.commit(1, group="g") is ErrorCode.NONE
-    harness.timers.advance(0)
-    assert harness.group.offsets.in_use
 
 
 def test_member_that_leaves_during_an_assignment_gets_nothing():
