@@ -1,6 +1,5 @@
 """DescribeMachine (private API): the CPU, memory and disk metrics of this broker's host."""
 
-import time
 from typing import TYPE_CHECKING
 
 from kavka.broker.requests.deferred import respond_in_task
@@ -10,6 +9,7 @@ from kavka.protocol.messages.k30005_describe_machine import (
     DescribeMachineRequest,
     DescribeMachineResponse,
 )
+from kavka.runtime import platform
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -35,6 +35,6 @@ async def _describe(broker: "Broker") -> DescribeMachineResponse:
     ]
     response = await broker.loop.run_in_executor(None, describe_machine, broker.disk, paths)
     if response.loop_us < 0:  # without /proc, only the event loop's own thread can read this
-        response.loop_us = time.thread_time_ns() // 1000
+        response.loop_us = platform.own_thread_cpu_us()
     response.budget = broker.config.get_int("capacity.budget.bytes") or -1
     return response

@@ -690,6 +690,11 @@ def boot_session_id() -> bytes:
         return b""
 
 
+def own_thread_cpu_us() -> int:
+    """Return the CPU time of the calling thread, in microseconds."""
+    return time.thread_time_ns() // 1000
+
+
 def thread_cpu_clock(thread: int) -> Callable[[], float]:
     """Return a function that reports the CPU seconds that a thread has used.
 
