@@ -151,13 +151,15 @@ class BrokerClient(asyncio.BufferedProtocol):
             tls["server_hostname"] = address.host if security.check_hostname else ""
 
         async def connect_to(ip: str) -> BrokerClient:
-            _, connected = await loop.create_connection(
-                lambda: cls(address, client_id, request_timeout, loop),
-                ip,
-                address.port,
-                **cast(Any, tls),
-            )
-            return connected
+            protocol = cls(address, client_id, request_timeout, loop)
+            try:
+                await loop.create_connection(lambda: protocol, ip, address.port, **cast(Any, tls))
+            except asyncio.CancelledError:
+                # uvloop closes only the socket. Its TLS layer would write to it, and log an error.
+                if protocol._transport is not None and not protocol._transport.is_closing():
+                    protocol.close()
+                raise
+            return protocol
 
         client: BrokerClient | None = None
         try:

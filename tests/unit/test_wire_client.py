@@ -1,7 +1,13 @@
 """``BrokerClient``, tested over real sockets."""
 
 import asyncio
+import itertools
+import socket
+import ssl
+import time
 from collections.abc import Awaitable, Callable
+from contextlib import ExitStack, suppress
+from pathlib import Path
 from struct import Struct
 
 import pytest
@@ -11,7 +17,9 @@ from kavka.protocol.errors import ErrorCode, KafkaError, MalformedFrame
 from kavka.protocol.headers import encode_response, parse_request_header
 from kavka.protocol.messages.k01_fetch import FetchRequest
 from kavka.protocol.messages.k12_heartbeat import HeartbeatRequest, HeartbeatResponse
+from kavka.runtime.platform import new_event_loop
 from kavka.wire_client import BrokerAddress, BrokerClient, BrokerUnavailable, ClientSecurity
+from tests.support.certificates import Certificates
 
 SIZE = Struct(">i")
 VERSION = 4
@@ -183,3 +191,50 @@ def test_a_failed_handshake_fails_the_connect() -> None:
     with pytest.raises(KafkaError) as raised:
         play(ok, scenario, security=ClientSecurity(handshake=handshake))
     assert raised.value.code is ErrorCode.SASL_AUTHENTICATION_FAILED
+
+
+async def end_of_next_iteration() -> None:
+    """Resume in the loop's next iteration, after the callbacks that its sockets have scheduled."""
+    due = asyncio.Event()
+    asyncio.get_running_loop().call_later(0.001, due.set)
+    time.sleep(0.003)
+    await due.wait()
+
+
+@pytest.mark.parametrize("new_loop", [new_event_loop, asyncio.SelectorEventLoop])
+def test_connecting_with_tls_can_be_cancelled_at_any_point(new_loop, tmp_path: Path) -> None:
+    contexts = Certificates(tmp_path).contexts()
+    security = ClientSecurity(lambda: contexts.client)
+    errors = []
+
+    async def connects_within(iterations: int, listener: socket.socket) -> bool:
+        address = BrokerAddress(7, *listener.getsockname())
+        connect = BrokerClient.connect(address, "me", request_timeout=10, security=security)
+        connecting = asyncio.create_task(connect)
+        with ExitStack() as cleanup:
+            peer = None
+            for _ in range(iterations):
+                await end_of_next_iteration()
+                # The peer responds within one iteration, as it does to a broker that lacks CPU.
+                with suppress(BlockingIOError, ssl.SSLWantReadError):
+                    peer = peer or cleanup.enter_context(accept(listener))
+                    peer.do_handshake()
+            connecting.cancel()
+            with suppress(asyncio.CancelledError):
+                (await connecting).close()
+            await asyncio.sleep(0)
+        return not connecting.cancelled()
+
+    def accept(listener: socket.socket) -> ssl.SSLSocket:
+        plain, _ = listener.accept()
+        plain.setblocking(False)
+        return contexts.server.wrap_socket(plain, server_side=True, do_handshake_on_connect=False)
+
+    with asyncio.Runner(loop_factory=new_loop) as runner:
+        runner.get_loop().set_exception_handler(lambda _, context: errors.append(context))
+        for iterations in itertools.count(1):
+            with socket.create_server(("127.0.0.1", 0)) as listener:
+                listener.setblocking(False)
+                if runner.run(connects_within(iterations, listener)):
+                    break
+    assert errors == []
