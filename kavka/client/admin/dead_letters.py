@@ -57,10 +57,9 @@ async def dead_letter_warnings(cluster: ClusterClient, groups: Iterable[str]) ->
     problems = {
         group: _problem(each.topic, topics[each.topic], broker) for group, each in targets.items()
     }
-    if any(each.name in _KEY_SOURCES and not each.is_default for each in broker):
-        plain = {name for name in topics if _values(topics[name]).get(_ENCRYPTION) == "false"}
-        copiers = [group for group, each in targets.items() if each.copies and each.topic in plain]
-        for group in await _with_encrypted_records(cluster, copiers):
+    has_key = any(each.name in _KEY_SOURCES and not each.is_default for each in broker)
+    if has_key:
+        for group in await _with_encrypted_records(cluster, _copying_in_clear(targets, topics)):
             problems[group] = problems[group] or NOT_ENCRYPTED
     return [
         tr(
@@ -89,6 +88,12 @@ def _problem(name: str, topic: _Described, broker: _Described) -> str | None:
     if topic.code is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
         return topic_problem(None, auto_create=auto_create)
     return None
+
+
+def _copying_in_clear(targets: dict[str, _Target], topics: dict[str, _Described]) -> list[str]:
+    """Return the groups that copy records to a dead-letter topic without encryption."""
+    plain = {name for name in topics if _values(topics[name]).get(_ENCRYPTION) == "false"}
+    return [group for group, each in targets.items() if each.copies and each.topic in plain]
 
 
 async def _targets(cluster: ClusterClient, groups: Iterable[str]) -> dict[str, _Target]:
