@@ -6,6 +6,7 @@ import logging
 import threading
 import time
 from collections.abc import Iterable, Iterator
+from pathlib import Path
 
 from confluent_kafka import AcknowledgeType, Consumer, KafkaException, Producer, ShareConsumer
 
@@ -33,6 +34,19 @@ def settings_of(site: Site, *, from_outside: bool = False) -> dict[str, object]:
             "sasl.password": site.passwords["app"],
         }
     return settings
+
+
+@contextlib.contextmanager
+def _logging_to(path: Path) -> Iterator[dict[str, object]]:
+    """Yield the settings for a client's debug log. No broker's log shows why a client hangs."""
+    logger = logging.Logger("librdkafka")
+    with contextlib.closing(logging.FileHandler(path)) as handler:
+        handler.setFormatter(logging.Formatter("%(asctime)s %(message)s"))
+        logger.addHandler(handler)
+        try:
+            yield {"logger": logger, "debug": "broker,metadata,cgrp"}
+        finally:
+            logger.disabled = True  # a late line would open the file again
 
 
 class Sender:
@@ -111,12 +125,13 @@ class Application:
         self._thread.start()
 
     def _keep_running(self, settings: dict[str, object]) -> None:
-        while not self.stopping.is_set():
-            try:
-                self.run(settings)
-            except Exception as error:  # any error would otherwise end the thread unreported
-                self.report(str(error))
-                self.stopping.wait(2)
+        with _logging_to(self.site.directory / f"{self.name.replace(' ', '-')}.log") as logged:
+            while not self.stopping.is_set():
+                try:
+                    self.run(settings | logged)
+                except Exception as error:  # any error would otherwise end the thread unreported
+                    self.report(str(error))
+                    self.stopping.wait(2)
 
     def report(self, text: str) -> None:
         self.site.violations.append(Violation(self.kind, f"{self.name}: {text}"))

@@ -57,6 +57,7 @@ def test_a_machine_joins_a_cluster_in_use(tmp_path: Path) -> None:
     result = rehearse(Plan(1, features.split(), ["add-machine"]), tmp_path)
     assert not result.violations
     assert result.steps == ["set-up", "add-machine"]
+    assert 'Group "billing" coordinator is' in (tmp_path / "the-group-billing.log").read_text()
 
 
 @pytest.mark.long
