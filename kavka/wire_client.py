@@ -155,9 +155,7 @@ class BrokerClient(asyncio.BufferedProtocol):
             try:
                 await loop.create_connection(lambda: protocol, ip, address.port, **cast(Any, tls))
             except asyncio.CancelledError:
-                # uvloop closes only the socket. Its TLS layer would write to it, and log an error.
-                if protocol._transport is not None and not protocol._transport.is_closing():
-                    protocol.close()
+                resolver.abort_cancelled(protocol._transport)
                 raise
             return protocol
 

@@ -13,7 +13,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import Future, wait
 from contextlib import suppress
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar, cast
 
 T = TypeVar("T")
 
@@ -188,13 +188,43 @@ def _is_from_handshake(error: OSError) -> bool:
     return isinstance(error, SSLError | ConnectionResetError | ConnectionAbortedError)
 
 
+def abort_cancelled(transport: asyncio.Transport | None) -> None:
+    """Abort the transport, if any, that a cancelled ``create_connection`` gave its protocol.
+
+    uvloop may have closed only the socket. Its TLS layer would write to that, and log an error.
+    """
+    # asyncio's TLS transport can raise if it is aborted after it was closed.
+    if transport is not None and not transport.is_closing():
+        transport.abort()
+
+
+class _StreamProtocol(asyncio.StreamReaderProtocol):
+    """A stream protocol that exposes its transport."""
+
+    transport: asyncio.Transport | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast(asyncio.Transport, transport)
+        super().connection_made(transport)
+
+
 async def open_connection(
     host: str, port: int, **options: Any
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Work like ``asyncio.open_connection``, with this module's lookups."""
     if options.get("ssl") is not None:
         options.setdefault("server_hostname", host)
-    _, streams = await connect_to_any(
-        await resolve(host), lambda ip: asyncio.open_connection(ip, port, **options)
-    )
+    loop = asyncio.get_running_loop()
+
+    async def connect(ip: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        reader = asyncio.StreamReader()
+        protocol = _StreamProtocol(reader)
+        try:
+            transport, _ = await loop.create_connection(lambda: protocol, ip, port, **options)
+        except asyncio.CancelledError:
+            abort_cancelled(protocol.transport)
+            raise
+        return reader, asyncio.StreamWriter(transport, protocol, reader, loop)
+
+    _, streams = await connect_to_any(await resolve(host), connect)
     return streams

@@ -7,7 +7,6 @@ import ssl
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, suppress
-from pathlib import Path
 from struct import Struct
 
 import pytest
@@ -17,6 +16,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError, MalformedFrame
 from kavka.protocol.headers import encode_response, parse_request_header
 from kavka.protocol.messages.k01_fetch import FetchRequest
 from kavka.protocol.messages.k12_heartbeat import HeartbeatRequest, HeartbeatResponse
+from kavka.runtime import resolver
 from kavka.runtime.platform import new_event_loop
 from kavka.wire_client import BrokerAddress, BrokerClient, BrokerUnavailable, ClientSecurity
 from tests.support.certificates import Certificates
@@ -201,27 +201,36 @@ async def end_of_next_iteration() -> None:
     await due.wait()
 
 
+async def connect_client(host: str, port: int, tls: ssl.SSLContext) -> None:
+    address, security = BrokerAddress(7, host, port), ClientSecurity(lambda: tls)
+    client = await BrokerClient.connect(address, "me", request_timeout=10, security=security)
+    client.close()
+
+
+async def connect_streams(host: str, port: int, tls: ssl.SSLContext) -> None:
+    _, writer = await resolver.open_connection(host, port, ssl=tls)
+    writer.transport.abort()
+
+
+@pytest.mark.parametrize("connect", [connect_client, connect_streams])
 @pytest.mark.parametrize("new_loop", [new_event_loop, asyncio.SelectorEventLoop])
-def test_connecting_with_tls_can_be_cancelled_at_any_point(new_loop, tmp_path: Path) -> None:
+def test_connecting_with_tls_can_be_cancelled_at_any_point(new_loop, connect, tmp_path) -> None:
     contexts = Certificates(tmp_path).contexts()
-    security = ClientSecurity(lambda: contexts.client)
     errors = []
 
     async def connects_within(iterations: int, listener: socket.socket) -> bool:
-        address = BrokerAddress(7, *listener.getsockname())
-        connect = BrokerClient.connect(address, "me", request_timeout=10, security=security)
-        connecting = asyncio.create_task(connect)
+        connecting = asyncio.create_task(connect(*listener.getsockname(), contexts.client))
         with ExitStack() as cleanup:
             peer = None
             for _ in range(iterations):
                 await end_of_next_iteration()
                 # The peer responds within one iteration, as it does to a broker that lacks CPU.
-                with suppress(BlockingIOError, ssl.SSLWantReadError):
+                with suppress(OSError):
                     peer = peer or cleanup.enter_context(accept(listener))
                     peer.do_handshake()
             connecting.cancel()
             with suppress(asyncio.CancelledError):
-                (await connecting).close()
+                await connecting
             await asyncio.sleep(0)
         return not connecting.cancelled()
 

@@ -25,7 +25,7 @@ def test_a_metrics_timeout_is_logged_with_its_reason(
 
 
 def test_a_tls_handshake_timeout_is_diagnosed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(asyncio, "open_connection", time_out)
+    monkeypatch.setattr(asyncio.BaseEventLoop, "create_connection", time_out)
     settings = parse_settings({"security.protocol": "SSL"})
     finding = asyncio.run(connectivity._handshake(settings, BrokerAddress(-1, "127.0.0.1", 1)))
     assert finding.detail == "the port is open, but the broker does not respond"
