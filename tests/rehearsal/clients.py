@@ -38,7 +38,7 @@ def settings_of(site: Site, *, from_outside: bool = False) -> dict[str, object]:
 
 @contextlib.contextmanager
 def _logging_to(path: Path) -> Iterator[dict[str, object]]:
-    """Yield the settings for a client's debug log. No broker's log shows why a client hangs."""
+    """Yield the settings for a client's debug log. Its lines are written, and dated, at a poll."""
     logger = logging.Logger("librdkafka")
     with contextlib.closing(logging.FileHandler(path)) as handler:
         handler.setFormatter(logging.Formatter("%(asctime)s %(message)s"))
