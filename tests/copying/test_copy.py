@@ -365,6 +365,32 @@ def test_encrypted_records_are_backed_up_only_on_request(tmp_path: Path) -> None
     assert b"0" * 50 not in log.read_bytes()
 
 
+def test_encrypted_records_stay_encrypted_in_a_topic_that_is_in_use(
+    new: BrokerProcess, topic: str, tmp_path: Path
+) -> None:
+    keys = Path(__file__).parents[1] / "encryption" / "one.keys"
+    settings = {"log.encryption.key.location": str(keys)}
+    with (
+        running_broker(tmp_path / "source", settings) as source,
+        running_broker(tmp_path / "target", settings) as with_key,
+    ):
+        fill(source, topic, "encryption.enable=true", "retention.bytes=123456789")
+        for target in (new, with_key):
+            create(target, topic)
+            commit(target, topic, topic, 0)
+
+        assert "log.encryption.key" in refusal(source, new)
+        assert bounds(new, topic) == (0, 0)
+
+        notes = " ".join(copy(source, with_key)["not_copied"])
+        assert "It lacks retention.bytes" in notes
+        assert "encryption.enable" not in notes
+        assert read(with_key, topic) == read(source, topic)
+    logs = (tmp_path / "target" / f"{topic}-0").glob("*.log")
+    stored = b"".join(each.read_bytes() for each in logs)
+    assert stored and b"0" * 50 not in stored
+
+
 @pytest.mark.long
 def test_schemas_keep_their_ids(tmp_path: Path) -> None:
     def call(port: int, method: str, path: str, **body: str) -> dict[str, object]:

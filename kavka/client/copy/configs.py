@@ -110,6 +110,16 @@ def _for_schemas(topic: TopicState) -> dict[str, str]:
     return protection | SCHEMAS_CONFIGS | {"max.message.bytes": max(limits, key=int)}
 
 
+def split_for_topic_in_use(topic: TopicState) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the configs that a copy gets even while it is in use, and those that it does not.
+
+    It gets only encryption, without which the records still to come would be stored in the clear.
+    """
+    withheld = dict(topic.configs)
+    applied = {ENCRYPTION: withheld.pop(ENCRYPTION)} if ENCRYPTION in withheld else {}
+    return applied, withheld
+
+
 def changed(wanted: TopicState, existing: TopicState) -> dict[str, str]:
     """Return the configs of ``wanted`` that ``existing`` lacks."""
     return {k: v for k, v in wanted.configs.items() if existing.configs.get(k) != v}

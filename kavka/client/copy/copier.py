@@ -251,8 +251,9 @@ class Copier:
             await for_each(pairs, self._check)
         wanted = self._adapted(new_name, topic)
         if found and new_name in self._in_use:  # clearing out the old cluster must not reach it
-            self._note_withheld_changes(name, wanted, found, pairs)
-            wanted = replace(wanted, configs={})
+            applied, withheld = configs.split_for_topic_in_use(wanted)
+            self._note_withheld_changes(name, replace(wanted, configs=withheld), found, pairs)
+            wanted = replace(wanted, configs=applied)
         elif name in self._paused:
             self._paused[name] = wanted
         if found is None and new_name == name and self._is_restore_in_place():
