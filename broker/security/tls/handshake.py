@@ -1,7 +1,11 @@
 """Server-side TLS handshakes, scheduled so that a burst of them does not delay requests.
 
 One handshake costs as much as a hundred requests. Handshakes that have input therefore wait in a
-queue, and share the turns of one account in the scheduler, round-robin across client addresses.
+queue, and share the turns of one account in the scheduler, round-robin across listeners and client
+addresses.
+
+Clients abandon slow handshakes and start new ones, so a long queue would sustain itself. Abandoned
+handshakes are therefore dropped without a signature, and those that have begun finish first.
 """
 
 import socket
@@ -25,6 +29,7 @@ if TYPE_CHECKING:
 log = get_logger("kavka.network")
 
 _PEEK_BYTES: Final = 16  # enough to recognize the client's protocol
+_USUAL_STEPS_MAX: Final = 3  # a ClientHello, another after a HelloRetryRequest, and Finished
 
 
 class Handshake:
@@ -47,17 +52,24 @@ class Handshake:
         self._principal_of = principal_of
         self._stream: TlsStream | None = None  # created when the first bytes arrive
         self._reading = False
+        self._steps = 0
         handshakes.add(self)
         self._start_reading()
+
+    @property
+    def has_priority(self) -> bool:
+        """Whether the next step precedes new handshakes. Endless small steps would starve those."""
+        return 0 < self._steps < _USUAL_STEPS_MAX
 
     def step(self) -> None:
         """Process the input that has arrived."""
         connection = self.connection
+        self._steps += 1
         try:
             stream = self._stream or self._open_stream()
             if stream is None:
                 return
-            finished = stream.do_handshake()
+            finished = stream.do_handshake(is_first=self._steps == 1)
         except (BlockingIOError, InterruptedError):
             self._start_reading()
             return
@@ -144,7 +156,8 @@ class Handshakes:
         self._monotonic = manager.monotonic
         self._scheduler = manager.scheduler
         self._account = Account(lanes.CONNECT)
-        self._queues: dict[str, deque[Handshake]] = {}  # by client address, in round-robin order
+        # by listener and client address, in round-robin order
+        self._queues: dict[tuple[str, str], deque[Handshake]] = {}
         self._scheduled = False
 
     def add(self, handshake: Handshake) -> None:
@@ -157,7 +170,12 @@ class Handshakes:
 
     def enqueue(self, handshake: Handshake) -> None:
         """Schedule the next step of a handshake that has input."""
-        self._queues.setdefault(handshake.connection.address[0], deque()).append(handshake)
+        connection = handshake.connection
+        queue = self._queues.setdefault((connection.endpoint.name, connection.address[0]), deque())
+        if handshake.has_priority:
+            queue.appendleft(handshake)
+        else:
+            queue.append(handshake)
         self._schedule()
 
     def expire(self) -> None:
@@ -177,11 +195,11 @@ class Handshakes:
         self._scheduled = False
         queues = self._queues
         while queues:
-            address = next(iter(queues))
-            queue = queues.pop(address)
+            source = next(iter(queues))
+            queue = queues.pop(source)
             handshake = queue.popleft()
             if queue:
-                queues[address] = queue  # now last in the order
+                queues[source] = queue  # now last in the order
             if not handshake.connection.closed:
                 handshake.step()
                 if self._monotonic() >= deadline:

@@ -121,13 +121,16 @@ class TlsStream:
         """Whether a read would return data or the end of the stream without reading the socket."""
         return self._ended or self.has_data
 
-    def do_handshake(self) -> bool:
+    def do_handshake(self, *, is_first: bool) -> bool:
         """Read once and advance the handshake. Return whether it is finished.
 
+        The first step is the costly one, and is skipped if the peer has already disconnected.
         Raises SSLError if it fails, EOFError if the peer disconnects, and any socket error.
         """
         data, end = self._receive()
         if end == len(self._received):
+            raise EOFError
+        if is_first and self._has_peer_left():
             raise EOFError
         pos = 0
         try:
@@ -141,6 +144,12 @@ class TlsStream:
             self._received = bytes(data[pos:end])
             self._collect()
         return False
+
+    def _has_peer_left(self) -> bool:
+        try:
+            return not self._sock.recv(1, socket.MSG_PEEK)
+        except BlockingIOError:
+            return False
 
     def recv_into(self, view: memoryview, /) -> int:
         """Decrypt into ``view``, reading the socket at most once, and return the byte count.

@@ -234,7 +234,9 @@ class Network:
         client.handshake(self.loop.settle)
         return client, connection
 
-    def serve_tls(self, broker_sock: socket.socket, ip: str = "10.0.0.1") -> Connection:
+    def serve_tls(
+        self, broker_sock: socket.socket, ip: str = "10.0.0.1", endpoint: Endpoint = TLS_ENDPOINT
+    ) -> Connection:
         """Return a connection that is waiting for a TLS handshake."""
         assert self.contexts is not None
         if self.manager.handshakes is None:
@@ -242,7 +244,7 @@ class Network:
         begin = partial(
             Handshake, self.manager.handshakes, self.contexts.server, self.contexts.principal_of
         )
-        return Connection(self.manager, broker_sock, (ip, 5001), TLS_ENDPOINT, None, begin)
+        return Connection(self.manager, broker_sock, (ip, 5001), endpoint, None, begin)
 
     def sockets(self, tcp: bool = False) -> tuple[socket.socket, socket.socket]:
         """Return a connected pair of sockets: the client's and the broker's."""

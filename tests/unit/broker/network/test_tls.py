@@ -15,6 +15,7 @@ from kavka.broker.network.connection import Connection
 from kavka.broker.security.tls.handshake import Handshake
 from kavka.broker.security.tls.stream import TlsStream, TlsWriter
 from kavka.config.limits import TLS_HANDSHAKE_SECONDS_MAX
+from kavka.config.listeners import Endpoint
 from kavka.runtime.loggers import SOURCE_BURST
 from kavka.security.tls.context import server_context
 from kavka.security.tls.principal import PrincipalMappingError, distinguished_name
@@ -41,6 +42,28 @@ def hello(contexts: Contexts) -> bytes:
         client.session.do_handshake()
     client.close()
     return client.outgoing.read()
+
+
+def send_hello(network: Network, **where) -> tuple[socket.socket, Connection]:
+    client_sock, broker_sock = network.sockets()
+    network.clients.append(client_sock)
+    client_sock.sendall(hello(network.contexts))
+    return client_sock, network.serve_tls(broker_sock, **where)
+
+
+def reply_to_server_hello(network: Network) -> tuple[TlsClient, Connection]:
+    """Return a client that has yet to push the last message of its handshake."""
+    client_sock, broker_sock = network.sockets()
+    connection = network.serve_tls(broker_sock)
+    client = TlsClient(client_sock, network.contexts.client)
+    network.clients.append(client)
+    with pytest.raises(ssl.SSLWantReadError):
+        client.session.do_handshake()
+    client.push()
+    network.loop.settle()
+    client.incoming.write(client_sock.recv(1 << 16))
+    client.session.do_handshake()
+    return client, connection
 
 
 def has_begun(connection: Connection) -> bool:
@@ -70,17 +93,7 @@ def test_a_handshake_may_arrive_byte_by_byte(network: Network) -> None:
 
 
 def test_requests_may_come_with_the_end_of_the_handshake(network: Network) -> None:
-    client_sock, broker_sock = network.sockets()
-    network.serve_tls(broker_sock)
-    assert network.contexts is not None
-    client = TlsClient(client_sock, network.contexts.client)
-    network.clients.append(client)
-    with pytest.raises(ssl.SSLWantReadError):
-        client.session.do_handshake()
-    client.push()
-    network.loop.settle()
-    client.incoming.write(client_sock.recv(1 << 16))
-    client.session.do_handshake()
+    client, _ = reply_to_server_hello(network)
     client.session.write(frame(Command.ECHO, 1, b"early"))
     client.push()
     network.loop.settle()
@@ -127,6 +140,57 @@ def test_one_address_does_not_hold_up_the_handshakes_of_others(network: Network)
         assert network.loop.run_once()
     begun = list(filter(has_begun, storm))
     assert len(begun) <= 8, "the other address was served in the first time slice"
+
+
+@pytest.mark.usefixtures("costly_handshakes")
+def test_clients_do_not_hold_up_the_handshake_of_a_broker_on_their_host(network: Network) -> None:
+    storm = [send_hello(network)[1] for _ in range(50)]
+    _, broker = send_hello(network, endpoint=Endpoint("REPLICATION", "SSL", "127.0.0.1", 0))
+    network.loop.until(lambda: has_begun(broker))
+    assert sum(map(has_begun, storm)) <= 8
+
+
+def test_a_client_that_has_given_up_costs_no_signature(network: Network, lines: Lines) -> None:
+    client_sock, connection = send_hello(network)
+    client_sock.shutdown(socket.SHUT_WR)
+    network.loop.until(lambda: connection.closed)
+    assert client_sock.recv(1 << 16) == b""
+    assert lines() == []
+
+
+def test_a_request_is_served_if_its_client_leaves_with_the_handshake(network: Network) -> None:
+    client, connection = reply_to_server_hello(network)
+    client.session.write(frame(Command.SILENT, 1))
+    client.push()
+    client.sock.shutdown(socket.SHUT_WR)
+    network.loop.until(lambda: connection.closed)
+    assert network.service.served == [1]
+
+
+@pytest.mark.usefixtures("costly_handshakes")
+def test_a_handshake_that_has_begun_finishes_before_new_ones(network: Network) -> None:
+    client, connection = reply_to_server_hello(network)
+    storm = [send_hello(network)[1] for _ in range(50)]
+    network.loop.run_once()
+    client.push()
+    network.loop.until(lambda: connection._tls is not None)
+    assert sum(map(has_begun, storm)) <= 8
+
+
+@pytest.mark.usefixtures("costly_handshakes")
+def test_handshakes_that_arrive_byte_by_byte_do_not_starve_a_new_one(network: Network) -> None:
+    slow = [network.sockets() for _ in range(20)]
+    data = hello(network.contexts)
+    for client_sock, broker_sock in slow:
+        network.clients.append(client_sock)
+        network.serve_tls(broker_sock)
+        client_sock.sendall(data[:20])
+    _, new = send_hello(network)
+    for byte in data[20:60]:
+        for client_sock, _ in slow:
+            client_sock.sendall(bytes([byte]))
+        network.loop.run_once()
+    assert has_begun(new)
 
 
 def test_a_slow_handshake_times_out(network: Network, lines: Lines) -> None:
