@@ -13,6 +13,8 @@ from kavka.cli.connection import ConnectionOptions
 from kavka.client.admin.share_offsets import alter_share_offsets, share_offsets
 from kavka.client.copy import backup
 from kavka.protocol.topics import TopicPartition
+from kavka.replication.controller.override_store import OverrideStore
+from kavka.testing import KavkaCluster
 from tests.copying.helpers import (
     CODECS,
     await_end,
@@ -389,6 +391,19 @@ def test_encrypted_records_stay_encrypted_in_a_topic_that_is_in_use(
     logs = (tmp_path / "target" / f"{topic}-0").glob("*.log")
     stored = b"".join(each.read_bytes() for each in logs)
     assert stored and b"0" * 50 not in stored
+
+
+def test_every_replica_encrypts_before_the_first_copied_record(tmp_path: Path, monkeypatch) -> None:
+    keys = Path(__file__).parents[1] / "encryption" / "one.keys"
+    settings = {"log.encryption.key.location": str(keys)}
+    monkeypatch.setattr(OverrideStore, "_on_change", lambda *_: None)  # notifications are late
+    with running_broker(tmp_path, settings) as source, KavkaCluster(3, settings) as target:
+        fill(source, "secret", "encryption.enable=true")
+        must(target, "topics --create --topic secret --partitions 1 --replication-factor 3")
+        copy(source, target)
+        logs = [node.parts.logs.get(TopicPartition("secret", 0)) for node in target._nodes.values()]
+        written = [segment for log in logs for segment in log.segments if segment.size]
+        assert [bool(each.key_id) for each in written] == [True] * 3
 
 
 @pytest.mark.long

@@ -254,6 +254,18 @@ async def alter_configs(
     return results
 
 
+async def apply_on_all_brokers(cluster: ClusterClient, topic: str, changes: list[Change]) -> None:
+    """Repeat changes of a topic's configs on each reachable broker. Raises KafkaError.
+
+    A broker applies a change before it responds, whereas the others learn of it a moment later.
+    DescribeConfigs cannot tell when, because it reads the metadata store.
+    """
+    for node in await cluster.brokers():
+        with suppress(BrokerUnavailable):
+            if error := await _alter(cluster, ConfigResource.TOPIC, topic, changes, False, node):
+                raise error
+
+
 async def _alter(
     cluster: ClusterClient,
     kind: ConfigResource,

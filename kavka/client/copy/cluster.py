@@ -11,6 +11,7 @@ from kavka.client.admin.configs import (
     Change,
     ConfigResource,
     alter_configs,
+    apply_on_all_brokers,
     configured_groups,
     describe_configs,
 )
@@ -236,9 +237,8 @@ class ClusterSide:
             new = topics.NewTopic(name, count, factor, topic.configs)
             _raise_first(await topics.create_topics(client, [new], dry_run=dry_run))
         else:
-            if changes := [Change(*each) for each in configs.changed(topic, existing).items()]:
-                kind = ConfigResource.TOPIC
-                _raise_first(await alter_configs(client, kind, {name: changes}, dry_run=dry_run))
+            if changed := configs.changed(topic, existing):
+                await self._alter_topic(name, changed, dry_run=dry_run)
             if count == len(existing.partitions):
                 return
             _raise_first(await topics.add_partitions(client, {name: count}, dry_run=dry_run))
@@ -251,6 +251,13 @@ class ClusterSide:
 
         if not dry_run:
             await client.with_retries(await_metadata)
+
+    async def _alter_topic(self, name: str, values: Mapping[str, str], *, dry_run: bool) -> None:
+        client, kind = self._client, ConfigResource.TOPIC
+        changes = [Change(*each) for each in values.items()]
+        _raise_first(await alter_configs(client, kind, {name: changes}, dry_run=dry_run))
+        if configs.ENCRYPTION in values and not dry_run:  # before any replica gets a record
+            await apply_on_all_brokers(client, name, changes)
 
     async def append(self, tp: TopicPartition, offset: int, data: bytearray) -> None:
         await self._send(tp, AppendCopyRequest(expected_offset=offset, records=data))
