@@ -6,6 +6,7 @@ import signal
 import time
 import urllib.request
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -397,11 +398,12 @@ def test_every_replica_encrypts_before_the_first_copied_record(tmp_path: Path, m
     keys = Path(__file__).parents[1] / "encryption" / "one.keys"
     settings = {"log.encryption.key.location": str(keys)}
     monkeypatch.setattr(OverrideStore, "_on_change", lambda *_: None)  # notifications are late
-    with running_broker(tmp_path, settings) as source, KavkaCluster(3, settings) as target:
+    with running_broker(tmp_path, settings) as source, KavkaCluster(3, settings) as k:
+        target = SimpleNamespace(bootstrap=k.bootstrap_servers)
         fill(source, "secret", "encryption.enable=true")
         must(target, "topics --create --topic secret --partitions 1 --replication-factor 3")
         copy(source, target)
-        logs = [node.parts.logs.get(TopicPartition("secret", 0)) for node in target._nodes.values()]
+        logs = [node.parts.logs.get(TopicPartition("secret", 0)) for node in k._nodes.values()]
         written = [segment for log in logs for segment in log.segments if segment.size]
         assert [bool(each.key_id) for each in written] == [True] * 3
 
