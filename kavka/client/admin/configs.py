@@ -254,16 +254,15 @@ async def alter_configs(
     return results
 
 
-async def apply_on_all_brokers(cluster: ClusterClient, topic: str, changes: list[Change]) -> None:
-    """Repeat changes of a topic's configs on each reachable broker. Raises KafkaError.
+async def apply_on_all_brokers(cluster: ClusterClient, topic: str, change: Change) -> None:
+    """Make a change of a topic's config through each broker, and skip those that fail.
 
     A broker applies a change before it responds, whereas the others learn of it a moment later.
     DescribeConfigs cannot tell when, because it reads the metadata store.
     """
     for node in await cluster.brokers():
-        with suppress(BrokerUnavailable):
-            if error := await _alter(cluster, ConfigResource.TOPIC, topic, changes, False, node):
-                raise error
+        with suppress(BrokerUnavailable, KafkaError):
+            await _alter(cluster, ConfigResource.TOPIC, topic, [change], False, node)
 
 
 async def _alter(

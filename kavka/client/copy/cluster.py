@@ -254,10 +254,13 @@ class ClusterSide:
 
     async def _alter_topic(self, name: str, values: Mapping[str, str], *, dry_run: bool) -> None:
         client, kind = self._client, ConfigResource.TOPIC
-        changes = [Change(*each) for each in values.items()]
-        _raise_first(await alter_configs(client, kind, {name: changes}, dry_run=dry_run))
-        if configs.ENCRYPTION in values and not dry_run:  # before any replica gets a record
-            await apply_on_all_brokers(client, name, changes)
+        changes = {name: [Change(*each) for each in values.items()]}
+        if configs.ENCRYPTION in values and not dry_run:
+            # Replicas should encrypt before they get a record. This comes first, because brokers
+            # before 0.8.0 could undo the other changes with it.
+            _raise_first(await alter_configs(client, kind, changes, dry_run=True))
+            await apply_on_all_brokers(client, name, Change(configs.ENCRYPTION, "true"))
+        _raise_first(await alter_configs(client, kind, changes, dry_run=dry_run))
 
     async def append(self, tp: TopicPartition, offset: int, data: bytearray) -> None:
         await self._send(tp, AppendCopyRequest(expected_offset=offset, records=data))
