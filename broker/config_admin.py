@@ -38,14 +38,14 @@ from kavka.config.options import (
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import require_topic_name
 from kavka.replication.controller.operations import store_failure, store_timeout
-from kavka.replication.store.base import StoreError
+from kavka.replication.controller.override_store import ConcurrentChange, OverrideStore
+from kavka.replication.store.base import ANY_VERSION, StoreError
 from kavka.replication.znodes import DEFAULT_ENTITY, group_node
 from kavka.runtime.loggers import get_logger
 from kavka.storage.directories.key_manager import ENABLE
 
 if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
-    from kavka.replication.controller.override_store import OverrideStore
     from kavka.replication.metadata import MetadataCache
     from kavka.replication.znodes import EntityType
     from kavka.storage.directories.key_manager import KeyManager
@@ -122,7 +122,7 @@ class ConfigAdmin:
         config: "BrokerConfig",
         node_id: int,
         metadata: "MetadataCache",
-        store: "OverrideStore",
+        store: OverrideStore,
         *,
         listeners: "Listeners | None" = None,
         keys: "KeyManager | None" = None,
@@ -355,11 +355,7 @@ class ConfigAdmin:
         KafkaError.
         """
         if kind is ConfigResourceType.TOPIC:
-            self._validate_topic(name, overrides)
-            if topic.enables_encryption(overrides, self._store.topic_overrides(name)):
-                await self._require(self._missing_keys, ErrorCode.INVALID_CONFIG)
-            if not validate_only:
-                await self._write("topics", name, overrides)
+            await self._replace_topic(name, overrides, validate_only, ANY_VERSION)
             return
         if kind is ConfigResourceType.GROUP:
             changes = [ConfigChange(key, AlterConfigOp.SET, overrides[key]) for key in overrides]
@@ -369,7 +365,16 @@ class ConfigAdmin:
         async with self._altering:
             # This API repeats every setting, so only a request without a change asks for a reload.
             named = overrides if overrides == self._config.dynamic_broker else ()
-            await self._replace_broker(name, overrides, named, validate_only, {})
+            await self._replace_broker(name, overrides, named, validate_only, {}, ANY_VERSION)
+
+    async def _replace_topic(
+        self, name: str, overrides: Mapping[str, str], validate_only: bool, version: int
+    ) -> None:
+        self._validate_topic(name, overrides)
+        if topic.enables_encryption(overrides, self._store.topic_overrides(name)):
+            await self._require(self._missing_keys, ErrorCode.INVALID_CONFIG)
+        if not validate_only:
+            await self._write("topics", name, overrides, version)
 
     async def _replace_broker(
         self,
@@ -378,6 +383,7 @@ class ConfigAdmin:
         named: Collection[str],
         validate_only: bool,
         unreadable: Mapping[str, str],
+        version: int,
     ) -> None:
         """Validate and store a broker's configs. The ``unreadable`` secrets stay as they are."""
         per_broker = self._is_this_broker(name, "")
@@ -409,7 +415,7 @@ class ConfigAdmin:
                 if sets_listeners and self._record_listeners is not None:
                     async with store_timeout():
                         await self._record_listeners(overrides)
-                await self._write("brokers", entity, stored)
+                await self._write("brokers", entity, stored, version)
         except StoreError as error:
             raise store_failure(error) from None
         finally:
@@ -449,31 +455,47 @@ class ConfigAdmin:
         """Change some dynamic configs of a topic, group or broker, as IncrementalAlterConfigs does.
 
         The resulting set of configs is validated and stored in the same way as in :meth:`replace`.
+        A concurrent change of other configs is not lost.
         """
         counts = Counter(change.name for change in changes)
         if twice := sorted(key for key, count in counts.items() if count > 1):
             raise KafkaError(
                 ErrorCode.INVALID_REQUEST, f"Error due to duplicate config keys : {','.join(twice)}"
             )
-        if kind is ConfigResourceType.TOPIC:
-            # As in Kafka, an invalid change is reported before an unknown topic.
-            overrides = await self._read("topics", name) if name in self._metadata.topics else {}
-            for change in changes:
-                apply(change, overrides, kind)
-            await self.replace(kind, name, overrides, validate_only=validate_only)
-            return
         if kind is ConfigResourceType.GROUP:
             await self._alter_group(name, changes, replace=False, validate_only=validate_only)
             return
+        attempt = self._change_topic if kind is ConfigResourceType.TOPIC else self._change_broker
+        while True:
+            with suppress(ConcurrentChange):
+                await attempt(name, changes, validate_only)
+                return
+
+    async def _change_topic(
+        self, name: str, changes: Sequence[ConfigChange], validate_only: bool
+    ) -> None:
+        # As in Kafka, an invalid change is reported before an unknown topic.
+        is_known = name in self._metadata.topics
+        overrides, version = await self._read("topics", name) if is_known else ({}, ANY_VERSION)
+        for change in changes:
+            apply(change, overrides, ConfigResourceType.TOPIC)
+        await self._replace_topic(name, overrides, validate_only, version)
+
+    async def _change_broker(
+        self, name: str, changes: Sequence[ConfigChange], validate_only: bool
+    ) -> None:
         entity = str(self._node_id) if self._is_this_broker(name, "") else DEFAULT_ENTITY
+        changed = {change.name for change in changes}
         async with self._altering:
-            stored = await self._read("brokers", entity)
+            stored, version = await self._read("brokers", entity)
+            if entity != DEFAULT_ENTITY:
+                version = ANY_VERSION  # no other broker writes it, and a retry would rebind ports
             overrides, _ = stored_secrets.decrypt_secrets(self._config, stored)
-            unreadable = {key: stored[key] for key in stored.keys() - overrides - counts.keys()}
+            unreadable = {key: stored[key] for key in stored.keys() - overrides - changed}
             for change in changes:
-                apply(change, overrides, kind)
-            named = counts.keys() & overrides
-            await self._replace_broker(name, overrides, named, validate_only, unreadable)
+                apply(change, overrides, ConfigResourceType.BROKER)
+            named = changed & overrides.keys()
+            await self._replace_broker(name, overrides, named, validate_only, unreadable, version)
 
     async def _alter_group(
         self, group_id: str, changes: Sequence[ConfigChange], *, replace: bool, validate_only: bool
@@ -519,7 +541,8 @@ class ConfigAdmin:
                 )
 
         if validate_only:
-            edit(await self._read("groups", group_node(group_id)))
+            stored, _ = await self._read("groups", group_node(group_id))
+            edit(stored)
             return
         try:
             async with store_timeout(), self._altering_groups:
@@ -534,7 +557,8 @@ class ConfigAdmin:
         """Log if a group's dead-letter topic is unusable. A response cannot carry a warning."""
         from kavka.config import dead_letters, group  # rarely needed
 
-        own = group.resolve(await self._read("groups", group_node(group_id)), self._config)
+        stored, _ = await self._read("groups", group_node(group_id))
+        own = group.resolve(stored, self._config)
         name = own.errors_deadletterqueue_topic_name
         if not name:
             return
@@ -573,15 +597,15 @@ class ConfigAdmin:
         except StoreError as error:
             raise store_failure(error) from None
 
-    async def _read(self, entity_type: "EntityType", name: str) -> dict[str, str]:
+    async def _read(self, entity_type: "EntityType", name: str) -> tuple[dict[str, str], int]:
         try:
             async with store_timeout():
-                return await self._store.read(entity_type, name)
+                return await self._store.read_versioned(entity_type, name)
         except StoreError as error:
             raise store_failure(error) from None
 
     async def _write(
-        self, entity_type: "EntityType", name: str, overrides: Mapping[str, str]
+        self, entity_type: "EntityType", name: str, overrides: Mapping[str, str], version: int
     ) -> None:
         for key, value in overrides.items():
             if len(value) > STRING_BYTES_MAX or len(value.encode()) > STRING_BYTES_MAX:
@@ -599,7 +623,7 @@ class ConfigAdmin:
             )
         try:
             async with store_timeout():
-                await self._store.alter(entity_type, name, overrides)
+                await self._store.alter(entity_type, name, overrides, version)
         except StoreError as error:
             raise store_failure(error) from None
         log.info(

@@ -24,6 +24,7 @@ from kavka.replication.store.base import (
     NoNode,
     SessionExpired,
     SetData,
+    Stat,
     StoreUnavailable,
     WatchEvent,
 )
@@ -49,6 +50,10 @@ _ENTITIES_PER_STEP: Final = 200
 _NO_OVERRIDES: Final[Mapping[str, str]] = {}
 _NO_NODE: Final = -2  # the version of a znode that does not exist
 _ENTITY_TYPES: Final[tuple[EntityType, ...]] = get_args(EntityType)
+
+
+class ConcurrentChange(Exception):
+    """An entity's overrides have changed since they were read."""
 
 
 class OverrideStore:
@@ -149,6 +154,13 @@ class OverrideStore:
         """Read an entity's overrides from the store; empty if it has none. Raises StoreError."""
         return await self._read(entity_type, name)
 
+    async def read_versioned(
+        self, entity_type: EntityType, name: str
+    ) -> tuple[dict[str, str], int]:
+        """Read an entity's overrides, and their version for :meth:`alter`. Raises StoreError."""
+        overrides, stat = await self._read_node(entity_type, name)
+        return overrides, stat.version if stat else _NO_NODE
+
     async def read_all(self, entity_type: EntityType) -> dict[str, dict[str, str]]:
         """Read the overrides of all entities of a type, keyed by znode name.
 
@@ -177,8 +189,8 @@ class OverrideStore:
         for start in range(0, len(names), _ENTITIES_PER_STEP):
             batch = names[start : start + _ENTITIES_PER_STEP]
             read = await asyncio.gather(*(self._read_node(entity_type, name) for name in batch))
-            for name, (overrides, children) in zip(batch, read, strict=True):
-                yield name, overrides, children
+            for name, (overrides, stat) in zip(batch, read, strict=True):
+                yield name, overrides, stat.num_children if stat else 0
 
     async def describe(self, entity_type: EntityType, name: str) -> Mapping[str, str]:
         """Return an entity's overrides, from the cache if ZooKeeper is unreachable.
@@ -220,28 +232,36 @@ class OverrideStore:
     async def _read(self, entity_type: EntityType, name: str) -> dict[str, str]:
         return (await self._read_node(entity_type, name))[0]
 
-    async def _read_node(self, entity_type: EntityType, name: str) -> tuple[dict[str, str], int]:
-        """Return an entity's overrides and the number of children of its znode."""
+    async def _read_node(
+        self, entity_type: EntityType, name: str
+    ) -> tuple[dict[str, str], Stat | None]:
+        """Return an entity's overrides, and the status of its znode if that exists."""
         path = znodes.config_path(entity_type, name)
         try:
             data, stat = await self._store.get(path)
         except NoNode:
-            return {}, 0
+            return {}, None
         try:
-            return znodes.decode_config(path, data), stat.num_children
+            return znodes.decode_config(path, data), stat
         except BadNode as error:
             logger.error(
                 "Ignored invalid config overrides entity=%s/%s error=%s", entity_type, name, error
             )
-            return {}, stat.num_children
+            return {}, stat
 
-    async def alter(self, entity_type: EntityType, name: str, overrides: Mapping[str, str]) -> None:
+    async def alter(
+        self,
+        entity_type: EntityType,
+        name: str,
+        overrides: Mapping[str, str],
+        version: int = ANY_VERSION,
+    ) -> None:
         """Replace an entity's config overrides, and notify all brokers.
 
         The caller must validate the values. Subscribers on this broker are called before this
-        method returns. Raises StoreError.
+        method returns. Raises StoreError, and ConcurrentChange if ``version`` is outdated.
         """
-        await self._write(entity_type, name, overrides, ANY_VERSION)
+        await self._write(entity_type, name, overrides, version)
         self._apply(entity_type, name, dict(overrides))
 
     async def update(
@@ -263,20 +283,17 @@ class OverrideStore:
             except NoNode:
                 overrides, version = {}, _NO_NODE
             change(overrides)
-            try:
-                await self._write(entity_type, name, overrides, version)
-            except (BadVersion, NoNode, NodeExists):
-                continue
-            self._apply(entity_type, name, overrides)
-            return
+            with contextlib.suppress(ConcurrentChange):
+                await self.alter(entity_type, name, overrides, version)
+                return
 
     async def _write(
         self, entity_type: EntityType, name: str, overrides: Mapping[str, str], version: int
     ) -> None:
         """Write an entity's overrides, and the notification that tells all brokers to reread them.
 
-        The entity's znode must have the expected ``version``. Raises BadVersion, NoNode or
-        NodeExists on a conflict, and other StoreErrors.
+        The entity's znode must have the expected ``version``. Raises ConcurrentChange if it does
+        not, and StoreError.
         """
         path = znodes.config_path(entity_type, name)
         body = znodes.encode_config(overrides)
@@ -294,10 +311,10 @@ class OverrideStore:
                     await self._store.multi([write, notification])
                     return
                 except MultiFailed as failure:
-                    if failure.index != 0 or version != ANY_VERSION:
+                    if failure.index != 0 or not isinstance(failure.error, BadVersion | NoNode):
                         raise failure.error from None
-                    if not isinstance(failure.error, NoNode):
-                        raise failure.error from None
+                    if version != ANY_VERSION:
+                        raise ConcurrentChange from None
             if is_removal:
                 return
             await check_child_limit(self._store, path)
@@ -309,8 +326,10 @@ class OverrideStore:
                     raise failure.error from None
                 if isinstance(failure.error, NoNode):
                     await self._make_parents(path)
-                elif version != ANY_VERSION or not isinstance(failure.error, NodeExists):
+                elif not isinstance(failure.error, NodeExists):
                     raise failure.error from None
+                elif version != ANY_VERSION:
+                    raise ConcurrentChange from None
 
     async def _make_parents(self, path: str) -> None:
         """Create the missing parent znodes of ``path``, with empty bodies as Kafka does.

@@ -58,7 +58,10 @@ class Store:
     def topic_overrides(self, name: str) -> dict[str, str]:
         return self.entities.get(("topics", name), {})
 
-    async def alter(self, entity_type: str, name: str, overrides: Mapping[str, str]) -> None:
+    async def read_versioned(self, entity_type: str, name: str) -> tuple[dict[str, str], int]:
+        return await self.read(entity_type, name), 0
+
+    async def alter(self, entity_type, name, overrides, version=-1) -> None:
         if self.broken:
             raise StoreUnavailable("nobody there")
         self.entities[entity_type, name] = dict(overrides)

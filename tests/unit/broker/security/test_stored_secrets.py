@@ -33,7 +33,10 @@ class Store:
     async def read(self, kind: str, name: str) -> dict[str, str]:
         return dict(self.stored)
 
-    async def alter(self, kind: str, name: str, overrides: dict[str, str]) -> None:
+    async def read_versioned(self, kind: str, name: str) -> tuple[dict[str, str], int]:
+        return await self.read(kind, name), 0
+
+    async def alter(self, kind: str, name: str, overrides: dict[str, str], version=-1) -> None:
         self.stored = dict(overrides)
         self.load()
 

@@ -9,7 +9,7 @@ import pytest
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication import znodes
-from kavka.replication.controller.override_store import OverrideStore
+from kavka.replication.controller.override_store import ConcurrentChange, OverrideStore
 from kavka.replication.controller.producer_ids import ProducerIds
 from kavka.replication.membership.registration import (
     RegistrationError,
@@ -18,7 +18,7 @@ from kavka.replication.membership.registration import (
     prepare_store,
     register,
 )
-from kavka.replication.store.base import NodeExists
+from kavka.replication.store.base import NodeExists, NoNode
 from kavka.replication.store.local import LocalStore
 from kavka.replication.store.notifications import KEPT_MS
 from tests.unit.replication.harness import Harness, registration, run
@@ -277,5 +277,28 @@ def test_a_duplicate_broker_id_or_address_is_rejected(tmp_path: Path) -> None:
             await register(store, 3, registration(3), 0)
         with pytest.raises(NodeExists):
             await store.create("/brokers/ids/3")
+
+    run(harness, scenario)
+
+
+def test_only_another_change_of_the_entity_is_a_conflict(tmp_path: Path) -> None:
+    harness = Harness(tmp_path)
+
+    async def scenario() -> None:
+        overrides = harness.override_store
+        for value in "12":  # without the entity's znode, then with it
+            _, version = await overrides.read_versioned("topics", "t")
+            await overrides.alter("topics", "t", {"retention.ms": value}, version)
+            with pytest.raises(ConcurrentChange):
+                await overrides.alter("topics", "t", {}, version)
+        await until_read(harness)
+        for child in await harness.store.children(znodes.CONFIG_CHANGES):
+            await harness.store.delete(f"{znodes.CONFIG_CHANGES}/{child}")
+        await overrides.stop()
+        await harness.store.delete(znodes.CONFIG_CHANGES)
+        stored, version = await overrides.read_versioned("topics", "t")
+        assert stored == {"retention.ms": "2"}
+        with pytest.raises(NoNode):  # a caller would retry a conflict forever
+            await overrides.alter("topics", "t", {}, version)
 
     run(harness, scenario)
