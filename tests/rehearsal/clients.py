@@ -305,6 +305,12 @@ class Load:
         for each in self._all:
             each.stop()
 
+    def stop_workers(self) -> None:
+        """Stop the share groups' members until the next :meth:`start`."""
+        for each in self._members:
+            if isinstance(each, Worker):
+                each.stop()
+
     @contextlib.contextmanager
     def stopped(self) -> Iterator[None]:
         """Stop the applications for a block. They start again with the current settings."""

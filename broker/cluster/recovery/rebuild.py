@@ -425,8 +425,9 @@ def _listed(numbers: Collection[int]) -> str:
 def _summary(topics: int, was_wiped: bool) -> Iterator[str]:
     yield f"Recovered {topics} topics. Start the brokers."
     yield (
-        "Not recovered: topic and broker configs, users, ACLs, quotas, delegation tokens and the "
-        f"console's settings. They are {'gone' if was_wiped else 'as in the backup'}."
+        "Not recovered: topic and broker configs, group configs, users, ACLs, quotas, delegation "
+        "tokens and the console's settings. "
+        f"They are {'gone' if was_wiped else 'as in the backup'}."
     )
     yield (
         "The exceptions are named above: since 0.8.0, brokers save their access and encryption "
