@@ -277,7 +277,7 @@ class OverrideStore:
         """
         path = znodes.config_path(entity_type, name)
         while True:
-            try:
+            try:  # unlike read_versioned, this refuses an invalid znode, which it would overwrite
                 data, stat = await self._store.get(path)
                 overrides, version = znodes.decode_config(path, data), stat.version
             except NoNode:

@@ -197,7 +197,7 @@ async def end_of_next_iteration() -> None:
     """Resume in the loop's next iteration, after the callbacks that its sockets have scheduled."""
     due = asyncio.Event()
     asyncio.get_running_loop().call_later(0.001, due.set)
-    time.sleep(0.003)
+    time.sleep(0.003)  # blocks the loop, so that the timer is due within this iteration
     await due.wait()
 
 
@@ -225,7 +225,7 @@ def test_connecting_with_tls_can_be_cancelled_at_any_point(new_loop, connect, tm
             for _ in range(iterations):
                 await end_of_next_iteration()
                 # The peer responds within one iteration, as it does to a broker that lacks CPU.
-                with suppress(OSError):
+                with suppress(OSError):  # the client has sent nothing yet, or has left
                     peer = peer or cleanup.enter_context(accept(listener))
                     peer.do_handshake()
             connecting.cancel()

@@ -261,7 +261,7 @@ async def apply_on_all_brokers(cluster: ClusterClient, topic: str, change: Chang
     DescribeConfigs cannot tell when, because it reads the metadata store.
     """
     for node in await cluster.brokers():
-        with suppress(BrokerUnavailable, KafkaError):
+        with suppress(BrokerUnavailable, KafkaError):  # it learns of the change from the store
             await _alter(cluster, ConfigResource.TOPIC, topic, [change], False, node)
 
 

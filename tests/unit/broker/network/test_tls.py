@@ -108,12 +108,7 @@ def costly_handshakes(network: Network, monkeypatch) -> None:
 @pytest.mark.usefixtures("costly_handshakes")
 def test_handshakes_per_loop_iteration_are_limited(network: Network) -> None:
     assert network.contexts is not None
-    waiting = []
-    for _ in range(60):
-        client_sock, broker_sock = network.sockets()
-        network.clients.append(client_sock)
-        waiting.append(network.serve_tls(broker_sock))
-        client_sock.sendall(hello(network.contexts))
+    waiting = [send_hello(network)[1] for _ in range(60)]
     begun = []
     while waiting:
         assert network.loop.run_once()
@@ -126,16 +121,8 @@ def test_handshakes_per_loop_iteration_are_limited(network: Network) -> None:
 @pytest.mark.usefixtures("costly_handshakes")
 def test_one_address_does_not_hold_up_the_handshakes_of_others(network: Network) -> None:
     assert network.contexts is not None
-    storm = []
-    for _ in range(50):
-        client_sock, broker_sock = network.sockets()
-        network.clients.append(client_sock)
-        storm.append(network.serve_tls(broker_sock, "10.6.6.6"))
-        client_sock.sendall(hello(network.contexts))
-    client_sock, broker_sock = network.sockets()
-    network.clients.append(client_sock)
-    good = network.serve_tls(broker_sock, "10.0.0.2")
-    client_sock.sendall(hello(network.contexts))
+    storm = [send_hello(network, ip="10.6.6.6")[1] for _ in range(50)]
+    _, good = send_hello(network, ip="10.0.0.2")
     while not has_begun(good):
         assert network.loop.run_once()
     begun = list(filter(has_begun, storm))
