@@ -16,6 +16,7 @@ from kavka.storage.log.log import Log
 RESUME_BELOW: Final = 2  # percentage points below the threshold at which producing resumes
 FREED_AT_ONCE: Final = 10  # percentage of the records that one time_base pass deletes
 UNLIMITED: Final = 1 << 62  # bytes; more than any disk has
+_BURST: Final = 2 << 30  # bytes; more than the brokers on a volume write between two measurements
 _MIN_GRANULARITY: Final = 1 << 16  # bytes; a limit is enforced to within this much
 _GRANULARITY_DIVISOR: Final = 10_000  # or to within this fraction of the total, if that is larger
 
@@ -98,6 +99,12 @@ class CapacityGauge:
         """Return whether less than :data:`RESUME_BELOW` percent is left below the threshold."""
         return 100 * self.headroom(rules) < RESUME_BELOW * self.total
 
+    def is_short_of_space(self, rules: CapacityRules) -> bool:
+        """Return whether a burst of writes could need the space that deleted files still take."""
+        headroom = self.headroom(rules)
+        is_mostly_used = headroom < self.used  # otherwise a small volume would always be short
+        return self.is_almost_full(rules) or (is_mostly_used and headroom < _BURST)
+
     @property
     def granularity(self) -> int:
         """The minimum number of bytes appended between two checks."""
@@ -125,13 +132,14 @@ class CapacityGauge:
 def credit(gauges: Iterable[CapacityGauge], rules: CapacityRules) -> int:
     """Return the number of bytes that may be appended before usage must be checked again.
 
-    The result is 0 if any of the gauges is full.
+    The result is 0 if any of the gauges is full. Otherwise it is half of the smallest headroom, so
+    that the check can free space, or notice freed space, while producers use the other half.
     """
     smallest = UNLIMITED
     for gauge in gauges:
         if gauge.full:
             return 0
-        smallest = min(smallest, max(gauge.headroom(rules), gauge.granularity))
+        smallest = min(smallest, max(gauge.headroom(rules) // 2, gauge.granularity))
     return smallest
 
 

@@ -246,9 +246,8 @@ class CapacityGuard(Capacity):
                 self._log_no_space(directory.path, space.free)
         self._evaluate()
         # Before the threshold, or files that are deleted already would get producers rejected.
-        is_almost_full = any(e.is_almost_full(self._rules) for e in self._directories.values())
-        if is_almost_full or self._full or self._no_space:
-            self._logs.remover.remove_pending_now()
+        is_short = any(each.is_short_of_space(self._rules) for each in self._directories.values())
+        self._logs.remover.set_urgent(is_short or self._full or bool(self._no_space))
 
     def _log_no_space(self, path: str, free: int) -> None:
         """Log once when a volume runs out of space, and once when it has space again.

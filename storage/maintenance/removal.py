@@ -1,8 +1,8 @@
 """Delayed deletion of files, off the event loop.
 
 Unlinking a segment that is in the page cache takes 25–90 ms, so a thread does it. Deletion waits
-for ``file.delete.delay.ms``, so that readers can finish. Anything left at shutdown is recognized by
-its suffix (``.deleted``, ``-delete``) and removed at the next startup.
+for ``file.delete.delay.ms``, so that readers can finish, unless disk space is short. Anything left
+at shutdown is recognized by its suffix (``.deleted``, ``-delete``) and removed at the next startup.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ _STILL_OPEN: Final = frozenset({errno.EBUSY, errno.ENOTEMPTY})
 class FileRemover:
     """Scheduler for delayed deletion of files and directories. Call it only from the event loop."""
 
-    __slots__ = ("_fs", "_jobs", "_loop", "_stopped", "_workers")
+    __slots__ = ("_fs", "_is_urgent", "_jobs", "_loop", "_stopped", "_workers")
 
     def __init__(
         self, fs: FileSystem, loop: asyncio.AbstractEventLoop, workers: Callable[[str], Workers]
@@ -35,6 +35,7 @@ class FileRemover:
         self._loop = loop
         self._workers = workers
         self._jobs: dict[asyncio.TimerHandle, Callable[[], None]] = {}  # each starts a deletion
+        self._is_urgent = False
         self._stopped = False
 
     def remove_segments(self, deletions: Iterable[SegmentDeletion]) -> None:
@@ -60,6 +61,12 @@ class FileRemover:
         for timer in self._jobs:
             timer.cancel()
         self._jobs.clear()
+
+    def set_urgent(self, is_urgent: bool) -> None:
+        """Set whether deletions skip their delay, including those that are pending."""
+        self._is_urgent = is_urgent
+        if is_urgent:
+            self.remove_pending_now()
 
     def remove_pending_now(self) -> None:
         """Run all pending deletions now, to free disk space.
@@ -99,7 +106,8 @@ class FileRemover:
             del self._jobs[timer]
             start()
 
-        if delay <= 0:
+        skips_delay = self._is_urgent and not is_retry  # an immediate retry would spin
+        if delay <= 0 or skips_delay:
             start()
         else:
             timer = self._loop.call_later(delay, due)

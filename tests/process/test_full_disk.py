@@ -81,6 +81,17 @@ def set_broker(broker: BrokerProcess, name: str, value: str) -> None:
         future.result(20)
 
 
+@pytest.mark.parametrize("deleted_mb", [20, 50])
+def test_a_fast_producer_gets_the_space_of_a_deleted_topic(real_disk, deleted_mb) -> None:
+    broker = real_disk.broker().start()
+    create(broker, "old")
+    create(broker, "new")
+    assert not send(broker, "old", 100 * deleted_mb).errors
+    delete(broker, "old")
+    assert not send(broker, "new", 5000).errors
+    broker.stop()
+
+
 def test_producers_are_rejected_until_a_topic_is_deleted(disk: SmallDisk) -> None:
     broker = disk.broker().start()
     create(broker, "small")

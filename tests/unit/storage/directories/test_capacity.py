@@ -79,8 +79,25 @@ def test_an_unmeasured_gauge_imposes_no_limit() -> None:
     assert (it.full, it.stuck, it.headroom(REJECT)) == (False, False, UNLIMITED)
 
 
-def test_credit_is_the_smallest_headroom() -> None:
-    assert credit([gauge(90 * MIB), gauge(80 * MIB), gauge(0, 0)], REJECT) == 5 * MIB
+@pytest.mark.parametrize(
+    ("total_mib", "percent", "is_short"),
+    [
+        (100, 47, False),
+        (100, 48, True),
+        (20_000, 84, False),
+        (20_000, 85, True),
+        (1_000_000, 92, False),
+        (1_000_000, 94, True),
+        (0, 0, False),
+    ],
+)
+def test_space_is_short_earlier_on_a_smaller_volume(total_mib, percent, is_short) -> None:
+    total = total_mib * MIB
+    assert gauge(total * percent // 100, total).is_short_of_space(REJECT) == is_short
+
+
+def test_credit_is_half_of_the_smallest_headroom() -> None:
+    assert credit([gauge(90 * MIB), gauge(80 * MIB), gauge(0, 0)], REJECT) == 5 * MIB // 2
     assert credit([gauge(90 * MIB), gauge(95 * MIB)], REJECT) == 0
     assert credit([], REJECT) == UNLIMITED
 

@@ -119,6 +119,18 @@ async def until(condition: Callable[[], bool]) -> None:
 # -- produce_reject ---------------------------------------------------------------------------
 
 
+def test_deleted_files_skip_their_delay_only_while_space_is_short(tmp_path: Path) -> None:
+    async def test(world: World) -> None:
+        for percent, waiting in ((10, 1), (70, 0), (10, 1)):
+            world.fs.others["disk0"] = percent * MIB
+            await world.guard.check()
+            world.logs.delete(world.log("orders").topic_partition)
+            await world.logs.directories.disk_of(world.paths[0]).ordered.run(lambda: None)
+            assert len(list(tmp_path.glob("disk0/*-delete"))) == waiting
+
+    run(tmp_path, test)
+
+
 def test_producers_are_rejected_at_95_percent_and_not_at_94(tmp_path: Path) -> None:
     async def test(world: World) -> None:
         log = world.log("orders")
