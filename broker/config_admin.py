@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from enum import IntEnum
 from typing import TYPE_CHECKING, NamedTuple, Protocol
+from weakref import WeakValueDictionary
 
 from kavka.broker.config_changes import AlterConfigOp, ConfigChange, ConfigResourceType, apply
 from kavka.broker.security import stored_secrets
@@ -144,6 +145,8 @@ class ConfigAdmin:
         self._store = store
         self._altering = asyncio.Lock()  # serializes changes of broker configs
         self._altering_groups = asyncio.Lock()  # keeps concurrent requests within the limit
+        # Changes of one topic take turns, or each success would make all the others retry.
+        self._altering_topics: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._listeners = listeners
         self._keys = keys
         self._missing_keys = missing_keys
@@ -474,12 +477,13 @@ class ConfigAdmin:
     async def _change_topic(
         self, name: str, changes: Sequence[ConfigChange], validate_only: bool
     ) -> None:
-        # As in Kafka, an invalid change is reported before an unknown topic.
-        is_known = name in self._metadata.topics
-        overrides, version = await self._read("topics", name) if is_known else ({}, ANY_VERSION)
-        for change in changes:
-            apply(change, overrides, ConfigResourceType.TOPIC)
-        await self._replace_topic(name, overrides, validate_only, version)
+        async with store_timeout(), self._altering_topics.setdefault(name, asyncio.Lock()):
+            # As in Kafka, an invalid change is reported before an unknown topic.
+            is_known = name in self._metadata.topics
+            overrides, version = await self._read("topics", name) if is_known else ({}, ANY_VERSION)
+            for change in changes:
+                apply(change, overrides, ConfigResourceType.TOPIC)
+            await self._replace_topic(name, overrides, validate_only, version)
 
     async def _change_broker(
         self, name: str, changes: Sequence[ConfigChange], validate_only: bool

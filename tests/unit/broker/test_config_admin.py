@@ -11,7 +11,7 @@ import pytest
 from kavka.broker import config_admin as subject
 from kavka.broker.broker_overrides import BrokerOverrides
 from kavka.broker.config_admin import ConfigAdmin
-from kavka.broker.config_changes import ConfigResourceType
+from kavka.broker.config_changes import AlterConfigOp, ConfigChange, ConfigResourceType
 from kavka.broker.handlers import (
     k32_describe_configs,
     k33_alter_configs,
@@ -660,3 +660,26 @@ def test_responses_encode_in_every_version(broker: Harness) -> None:
         assert segment.config_source == (-1 if version == 0 else 4)
         assert bool(segment.documentation) is (version >= 3)
         assert read.results[3].error_code == 3
+
+
+def test_simultaneous_changes_of_a_topic_take_turns() -> None:
+    harness = Harness()
+    sizes_read = []
+
+    async def read_slowly(entity_type, name):
+        overrides = await harness.store.read(entity_type, name)
+        sizes_read.append(len(overrides))
+        await asyncio.sleep(0)
+        return overrides, 0
+
+    async def change(key):
+        changes = [ConfigChange(key, AlterConfigOp.SET, "1000")]
+        admin = harness.broker.config_admin
+        await admin.change(ConfigResourceType.TOPIC, "t1", changes, validate_only=False)
+
+    async def scenario():
+        await asyncio.gather(*map(change, ["retention.ms", "retention.bytes", "segment.ms"]))
+
+    harness.store.read_versioned = read_slowly
+    asyncio.run(scenario())
+    assert sizes_read == [0, 1, 2]
