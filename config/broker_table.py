@@ -224,7 +224,8 @@ _ROWS: Final[tuple[_Row, ...]] = (
     ("log.retention.check.interval.ms", LONG, 300000, AT_LEAST_1, MEDIUM, FIXED,
      "Interval between checks for segments to delete."),
     ("log.segment.delete.delay.ms", LONG, 60000, AT_LEAST_0, HIGH, CLUSTER,
-     "Delay before a deleted segment is removed from disk, so that ongoing reads can finish."),
+     "Delay before a deleted segment is removed from disk, so that ongoing reads can finish. "
+     "It is skipped while disk space is short."),
     ("log.cleanup.policy", LIST, ("delete",), CLEANUP_POLICIES, MEDIUM, CLUSTER,
      "Cleanup policy for old segments: delete, compact, or both."),
     ("log.flush.interval.messages", LONG, LONG_MAX, AT_LEAST_1, HIGH, CLUSTER,

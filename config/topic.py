@@ -71,7 +71,8 @@ _ROWS: Final[tuple[_Row, ...]] = (
     ("delete.retention.ms", LONG, 86400000, AT_LEAST_0, MEDIUM, "log.cleaner.delete.retention.ms",
      "Retention time for tombstones in a compacted topic."),
     ("file.delete.delay.ms", LONG, 60000, AT_LEAST_0, MEDIUM, "log.segment.delete.delay.ms",
-     "Delay before a deleted segment is removed from disk, so that ongoing reads can finish."),
+     "Delay before a deleted segment is removed from disk, so that ongoing reads can finish. "
+     "It is skipped while disk space is short."),
     ("flush.messages", LONG, LONG_MAX, AT_LEAST_0, MEDIUM, "log.flush.interval.messages",
      "Flush a partition to disk after this many records. With 1, every write is flushed before it "
      "is acknowledged."),

@@ -144,7 +144,7 @@ class LogManager:
         loop = asyncio.get_running_loop()
         disk_of = lru_cache(1024)(self.directories.disk_of)  # every synchronous flush asks
         self._flusher = Flusher(loop, lambda path: disk_of(path).flushes)
-        self._remover = FileRemover(self._fs, loop, lambda path: disk_of(path).ordered)
+        self._remover = FileRemover(self._fs, loop, lambda path: disk_of(path).deletions)
         await self.key_manager.open()
         began = self._clock.monotonic()
         found: list[DiscoveredLog] = []

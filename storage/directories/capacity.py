@@ -101,9 +101,10 @@ class CapacityGauge:
 
     def is_short_of_space(self, rules: CapacityRules) -> bool:
         """Return whether a burst of writes could need the space that deleted files still take."""
-        headroom = self.headroom(rules)
+        headroom = rules.threshold_percent * self.total // 100 - self.used  # also at 100 %
+        is_near = 100 * headroom < RESUME_BELOW * self.total
         is_mostly_used = headroom < self.used  # otherwise a small volume would always be short
-        return self.is_almost_full(rules) or (is_mostly_used and headroom < _BURST)
+        return self.total > 0 and (is_near or (is_mostly_used and headroom < _BURST))
 
     @property
     def granularity(self) -> int:

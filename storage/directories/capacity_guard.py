@@ -247,7 +247,7 @@ class CapacityGuard(Capacity):
         self._evaluate()
         # Before the threshold, or files that are deleted already would get producers rejected.
         is_short = any(each.is_short_of_space(self._rules) for each in self._directories.values())
-        self._logs.remover.set_urgent(is_short or self._full or bool(self._no_space))
+        self._logs.remover.set_urgent(is_short or self._full)
 
     def _log_no_space(self, path: str, free: int) -> None:
         """Log once when a volume runs out of space, and once when it has space again.

@@ -34,7 +34,7 @@ async def report_capacity(
         try:
             was_trimmed = await disk.reads.run(partial(_was_trimmed, fs, directory.path, now_ms))
             # In the thread that removes files, so that none vanishes between the measurements.
-            found = await disk.ordered.run(
+            found = await disk.deletions.run(
                 partial(_measure, fs, directory.path, rules, was_trimmed)
             )
         except OSError:

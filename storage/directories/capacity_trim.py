@@ -184,7 +184,7 @@ class Trimmer:
             async with asyncio.timeout(_REMOVAL_SECONDS):
                 for disk in disks:
                     if not disk.is_stalled:
-                        await disk.ordered.run(lambda: None)
+                        await disk.deletions.run(lambda: None)
 
     async def _full_volumes(self, rules: CapacityRules) -> dict[str, str]:
         """Return the volume of each log directory that is full or nearly so.

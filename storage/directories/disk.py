@@ -100,13 +100,16 @@ class Disk:
         self._path = path
         self._fs = fs
         self._clock = clock
-        self.ordered = WatchedPool(workers("kavka-disk", 1))  # checkpoints and file deletions
+        self.ordered = WatchedPool(workers("kavka-disk", 1))  # checkpoints and other small files
+        # Apart from the checkpoints, for which an append may have to wait.
+        self.deletions = WatchedPool(workers("kavka-delete", 1))
         self.flushes = WatchedPool(workers("kavka-sync", _THREADS))
         self.reads = WatchedPool(workers("kavka-read", _THREADS))
         self.savepoints = WatchedPool(workers("kavka-savepoint", 1))
         self._small_syncs = WatchedPool(workers("kavka-probe", 1))
         self._pools = (
             self.ordered,
+            self.deletions,
             self.flushes,
             self.reads,
             self.savepoints,

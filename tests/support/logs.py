@@ -261,7 +261,7 @@ def _run_search(search: Search[TimestampedOffset | None]) -> TimestampedOffset |
 
 
 def ordered_thread(manager: LogManager) -> ThreadPool:
-    """Return the thread that writes the first directory's checkpoints and deletes its files."""
+    """Return the thread that writes the first directory's checkpoints."""
     return manager.directories.disk_of(manager.directories[0].path).ordered.threads
 
 

@@ -73,7 +73,9 @@ async def disk_done(manager: LogManager) -> None:
     """Wait for the jobs that this event loop iteration submits to the disk threads."""
     await asyncio.sleep(0)
     for each in manager.directories:
-        await manager.directories.disk_of(each.path).ordered.run(lambda: None)
+        disk = manager.directories.disk_of(each.path)
+        await disk.ordered.run(lambda: None)
+        await disk.deletions.run(lambda: None)
 
 
 async def flushed(manager: LogManager) -> None:

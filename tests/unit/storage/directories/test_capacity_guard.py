@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import logging
+import threading
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
@@ -119,16 +120,34 @@ async def until(condition: Callable[[], bool]) -> None:
 # -- produce_reject ---------------------------------------------------------------------------
 
 
-def test_deleted_files_skip_their_delay_only_while_space_is_short(tmp_path: Path) -> None:
+@pytest.mark.parametrize("threshold", ["95", "100"])
+def test_deleted_files_skip_their_delay_only_while_space_is_short(tmp_path, threshold) -> None:
     async def test(world: World) -> None:
         for percent, waiting in ((10, 1), (70, 0), (10, 1)):
             world.fs.others["disk0"] = percent * MIB
             await world.guard.check()
             world.logs.delete(world.log("orders").topic_partition)
-            await world.logs.directories.disk_of(world.paths[0]).ordered.run(lambda: None)
+            await world.logs.directories.disk_of(world.paths[0]).deletions.run(lambda: None)
             assert len(list(tmp_path.glob("disk0/*-delete"))) == waiting
 
+    run(tmp_path, test, capacity_threshold_percent=threshold)
+
+
+def test_a_recreated_topic_does_not_wait_for_the_removal_of_its_old_files(tmp_path: Path) -> None:
+    appended = threading.Event()
+    was_append_first = []
+
+    async def test(world: World) -> None:
+        world.fs.remove_tree = lambda path: was_append_first.append(appended.wait(30))
+        world.fs.others["disk0"] = 70 * MIB
+        await world.guard.check()
+        world.append(world.log("orders"))
+        world.logs.delete(TopicPartition("orders", 0))
+        world.append(world.log("orders"))
+        appended.set()
+
     run(tmp_path, test)
+    assert was_append_first == [True]
 
 
 def test_producers_are_rejected_at_95_percent_and_not_at_94(tmp_path: Path) -> None:
@@ -396,7 +415,7 @@ def test_files_of_deleted_partitions_go_before_records_do(tmp_path: Path, percen
         world.logs.delete(moved.topic_partition)
         world.fs.others["disk0"] = percent * MIB - world.in_files("disk0")
         await world.guard.check()
-        await world.logs.directories.disk_of(world.paths[0]).ordered.run(lambda: None)
+        await world.logs.directories.disk_of(world.paths[0]).deletions.run(lambda: None)
         assert not any(tmp_path.glob("disk0/*-delete")) and not world.guard.deleted_segments
 
     run(tmp_path, test, capacity_policy="time_base")
