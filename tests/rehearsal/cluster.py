@@ -239,11 +239,15 @@ class Cluster(Site):
 
     def start(self, *machines: Machine) -> None:
         """Start machines with the current settings, and wait until the cluster is in sync."""
+        self.launch(*machines)
+        self.await_in_sync()
+
+    def launch(self, *machines: Machine) -> None:
+        """Start machines with the current settings, without waiting."""
         for machine in machines:
             self._write_config(machine)
             with machine.log.open("a") as log:
                 machine.process = machine.program.serve(machine.config, log)
-        self.await_in_sync()
 
     def assert_in_sync(self) -> None:
         for machine in self.machines:

@@ -27,6 +27,9 @@ EVERY_STEP = {
         last="fewer-brokers",
     ),
     "disks": Plan(7, ["all"], ["add-disk", "retire-disk"]),
+    "old-addresses": Plan(
+        8, ["only", "previous-release", "security", "public-access"], ["upgrade", "replace-machine"]
+    ),
     "interrupted": Plan(
         6, ["all"], ["retire-key!", "recover-lost-zookeeper!", "recover-outdated-zookeeper!"]
     ),

@@ -1,7 +1,10 @@
 """Procedures that restart, add and remove machines, brokers and disks."""
 
+import re
+
 from tests.rehearsal.cluster import Cluster, Machine, wipe
 from tests.rehearsal.instance import BROKERS_MAX
+from tests.rehearsal.site import eventually
 from tests.rehearsal.step import by_hand, has, replicated, standalone, step
 from tests.rehearsal.steps.partitions import execute, move_all_to, replicate_all, spread
 
@@ -71,8 +74,21 @@ def replace_machine(site, load):
     site.stop(old)
     site.machines.remove(old)
     new = site.add_machine(site.program, old.broker_count, old.id)
-    site.start(new)
+    site.launch(new)
+    if commands := eventually(lambda: _commands_against_old_addresses(new)):
+        site.stop(new)
+        for command in commands:
+            site.local(f"{command} --config {new.config}")
+        site.launch(new)
+    site.await_in_sync()
     site.equip()
+
+
+def _commands_against_old_addresses(machine: Machine) -> list[str]:
+    """Return the commands that a machine's brokers have advised, once all have started."""
+    log = machine.log.read_text()
+    assert log.count("Broker registered") >= machine.broker_count, log[-1000:]
+    return re.findall(r"kavka (overrides delete \S+ listeners .*)--config FILE", log)
 
 
 @step("cluster.md#failures", by_hand, replicated)
