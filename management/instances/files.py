@@ -15,7 +15,8 @@ from kavka.management.instances import managed, security, zookeeper
 from kavka.management.instances.edits import with_edits
 from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.home import os_user_name
-from kavka.management.instances.instance import BYTES, LOOPBACK, Instance, Node, Size
+from kavka.management.instances.instance import LOOPBACK, Instance, Node, Size
+from kavka.management.instances.limits import limit_settings
 from kavka.management.instances.process_supervisor import Program
 from kavka.runtime.atomic_file import PRIVATE, write_file
 from kavka.runtime.texts import tr
@@ -26,20 +27,6 @@ INSTANCE_ENV: Final = "KAVKA_INSTANCE"
 
 _READY: Final = b"kavka is ready"
 _READY_BYTES_MAX: Final = 4096
-
-
-def limit_settings(instance: Instance, size: Size) -> dict[str, str]:
-    """Return the dynamic broker settings that enforce an instance's size class and storage
-    limit.
-    """
-    budget = 0  # unlimited
-    if size.space is not None:
-        brokers = sum(1 + len(node.further) for node in size.nodes)
-        budget = max(1, round(size.space.usable * BYTES[instance.unit]) // brokers)
-    return {
-        "instance.flavour": size.flavour,
-        "capacity.budget.bytes": str(budget),
-    }
 
 
 def member_settings(
@@ -95,7 +82,7 @@ def broker_settings(folder: Path, instance: Instance, node: Node, size: Size) ->
     first = instance.nodes[0]
     if node == first:
         return generated
-    edited = _read_settings(folder / f"{first.name}.properties")
+    edited = read_settings(folder, first)
     for name in limit_settings(instance, size).keys() - instance.settings.keys():
         edited.pop(name, None)  # they follow the instance's size
     # A standalone broker's file gets the settings of a cluster before any broker is added.
@@ -103,7 +90,9 @@ def broker_settings(folder: Path, instance: Instance, node: Node, size: Size) ->
     return with_edits(generated, edited, originals)
 
 
-def _read_settings(path: Path) -> dict[str, str]:
+def read_settings(folder: Path, node: Node) -> dict[str, str]:
+    """Return the settings in a broker's file. Raises InstanceError."""
+    path = folder / f"{node.name}.properties"
     try:
         return {each.name: each.value for each in parse(decode(path.read_bytes()))}
     except (OSError, PropertiesError) as error:
@@ -168,7 +157,7 @@ def write_membership(folder: Path, instance: Instance, node: Node, size: Size) -
 
 def names_machine(folder: Path, node: Node) -> bool:
     """Return whether a node's file makes it a machine of its own. Raises InstanceError."""
-    return _read_settings(folder / f"{node.name}.properties").get("broker.machine") == node.name
+    return read_settings(folder, node).get("broker.machine") == node.name
 
 
 def is_standalone(folder: Path, node: Node) -> bool:

@@ -9,7 +9,6 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from kavka.management.instances import files
 from kavka.management.instances.instance import Instance, PendingOperation, Size
 from kavka.management.instances.runtime import InstanceRuntime
 from kavka.management.instances.states import Operation
@@ -54,7 +53,6 @@ def steps_of(runtime: InstanceRuntime, instance: Instance, work: PendingOperatio
         case Operation.EXTEND | Operation.RETRY:
             before, size = _sizes(work)
             new = [node for node in size.nodes if node not in before.nodes]
-            caps = files.limit_settings(instance, size)
             first = []
             if work.zookeeper is not None:
                 migrate = partial(runtime.migrate_to_zookeeper, port=work.zookeeper)
@@ -65,18 +63,17 @@ def steps_of(runtime: InstanceRuntime, instance: Instance, work: PendingOperatio
                     Step(tr("add %(name)s", name=node.name), partial(runtime.add, node=node))
                     for node in new
                 ),
-                Step(tr("raise limits"), partial(runtime.configure, settings=caps)),
+                Step(tr("raise limits"), partial(runtime.raise_limits, before=before, size=size)),
             ]
         case Operation.UNDO:
             before, size = _sizes(work)
             new = [node for node in size.nodes if node not in before.nodes]
-            caps = files.limit_settings(instance, before)
             return [
                 *(
                     Step(tr("remove %(name)s", name=n.name), partial(runtime.remove, node=n))
                     for n in new
                 ),
-                Step(tr("lower limits"), partial(runtime.configure, settings=caps)),
+                Step(tr("lower limits"), partial(runtime.lower_limits, before=before, size=size)),
             ]
         case Operation.CONFIGURE:
             return [
