@@ -15,8 +15,7 @@ from kavka.management.instances import managed, security, zookeeper
 from kavka.management.instances.edits import with_edits
 from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.home import os_user_name
-from kavka.management.instances.instance import LOOPBACK, Instance, Node, Size
-from kavka.management.instances.limits import limit_settings
+from kavka.management.instances.instance import BYTES, LOOPBACK, Instance, Node, Size
 from kavka.management.instances.process_supervisor import Program
 from kavka.runtime.atomic_file import PRIVATE, write_file
 from kavka.runtime.texts import tr
@@ -27,6 +26,20 @@ INSTANCE_ENV: Final = "KAVKA_INSTANCE"
 
 _READY: Final = b"kavka is ready"
 _READY_BYTES_MAX: Final = 4096
+
+
+def limit_settings(instance: Instance, size: Size) -> dict[str, str]:
+    """Return the dynamic broker settings that enforce an instance's size class and storage
+    limit.
+    """
+    budget = 0  # unlimited
+    if size.space is not None:
+        brokers = sum(1 + len(node.further) for node in size.nodes)
+        budget = max(1, round(size.space.usable * BYTES[instance.unit]) // brokers)
+    return {
+        "instance.flavour": size.flavour,
+        "capacity.budget.bytes": str(budget),
+    }
 
 
 def member_settings(
@@ -68,7 +81,9 @@ def write_broker(folder: Path, instance: Instance, node: Node, size: Size) -> No
     path = folder / f"{node.name}.properties"
     if path.exists():
         return
-    settings = {**limit_settings(instance, size), **broker_settings(folder, instance, node, size)}
+    settings = broker_settings(folder, instance, node, size)
+    if node == instance.nodes[0]:  # the others inherit its limits, which the user may have edited
+        settings = limit_settings(instance, size) | settings
     write_file(path, render(settings).encode(), PRIVATE)
 
 
@@ -83,8 +98,6 @@ def broker_settings(folder: Path, instance: Instance, node: Node, size: Size) ->
     if node == first:
         return generated
     edited = read_settings(folder, first)
-    for name in limit_settings(instance, size).keys() - instance.settings.keys():
-        edited.pop(name, None)  # they follow the instance's size
     # A standalone broker's file gets the settings of a cluster before any broker is added.
     originals = [_generated(folder, instance, first, count) for count in (brokers, 2)]
     return with_edits(generated, edited, originals)
@@ -138,13 +151,14 @@ def _membership(instance: Instance, node: Node, brokers: int) -> dict[str, str]:
 def write_membership(folder: Path, instance: Instance, node: Node, size: Size) -> None:
     """Append the settings for joining a cluster to a standalone broker's properties file.
 
-    If the user has edited one of these settings, the user's value is kept.
+    If the user has set or edited one of these settings, the user's value is kept.
     """
     path = folder / f"{node.name}.properties"
     text = decode(path.read_bytes())
     found = {each.name: each.value for each in parse(text)}
     standalone = _membership(replace(instance, zookeeper=None), node, 1)
     clustered = _membership(instance, node, len(size.nodes))
+    clustered = {name: value for name, value in clustered.items() if name not in instance.settings}
     changed = {
         name: value
         for name, value in clustered.items()

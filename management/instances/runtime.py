@@ -13,13 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kavka.client.admin.addresses import PublicAccess, plan_public_access, read_configs
-from kavka.client.admin.configs import (
-    Change,
-    ConfigResource,
-    Operation,
-    alter_configs,
-    describe_configs,
-)
+from kavka.client.admin.configs import Change, ConfigResource, Operation, alter_configs
 from kavka.client.admin.topics import list_topics
 from kavka.config.profiles import PUBLIC_SASL_SSL
 from kavka.management.instances import files, limits, managed, ports, security
@@ -31,7 +25,6 @@ from kavka.management.instances.process_supervisor import ProcessSupervisor, Pro
 from kavka.management.instances.restart_safety import hosted_partitions, restart_blocker
 from kavka.management.instances.states import State
 from kavka.management.instances.zookeeper import ZooKeeperMissing
-from kavka.protocol.errors import KafkaError
 from kavka.runtime.texts import join, tr
 
 _POLL_SECONDS: Final = 0.5
@@ -304,23 +297,12 @@ class InstanceRuntime:
         )
 
     async def raise_limits(self, instance: Instance, before: Size, size: Size) -> None:
-        """Set the flavour and the budget of an instance that grows from ``before`` to ``size``."""
-        defaults = await self._cluster_defaults(instance)
-        brokers = [files.read_settings(self.folder.path, node) | defaults for node in before.nodes]
-        await self.configure(instance, limits.raised_limits(instance, before, size, brokers))
-
-    async def lower_limits(self, instance: Instance, before: Size, size: Size) -> None:
-        """Undo :meth:`raise_limits`, if it took effect."""
-        defaults = await self._cluster_defaults(instance)
-        if restored := limits.restored_limits(instance, before, size, defaults):
-            await self.configure(instance, restored)
-
-    async def _cluster_defaults(self, instance: Instance) -> dict[str, str]:
+        """Raise the flavour or the budget of an instance that grows from ``before`` to ``size``."""
+        in_files = [files.read_settings(self.folder.path, node) for node in before.nodes]
         async with connect_to_instance(self.folder.path, instance) as cluster:
-            found = (await describe_configs(cluster, ConfigResource.BROKER, [""]))[""]
-        if isinstance(found, KafkaError):
-            raise found
-        return {each.name: each.value for each in found if each.value is not None}
+            raised = await limits.raised_limits(cluster, instance, before, size, in_files)
+        if raised:
+            await self.configure(instance, raised)
 
     async def configure(self, instance: Instance, settings: Mapping[str, str]) -> None:
         """Apply ``settings`` to all brokers as cluster-wide dynamic defaults."""

@@ -68,12 +68,10 @@ def steps_of(runtime: InstanceRuntime, instance: Instance, work: PendingOperatio
         case Operation.UNDO:
             before, size = _sizes(work)
             new = [node for node in size.nodes if node not in before.nodes]
+            # The limits need no undo, because raising them is the last step.
             return [
-                *(
-                    Step(tr("remove %(name)s", name=n.name), partial(runtime.remove, node=n))
-                    for n in new
-                ),
-                Step(tr("lower limits"), partial(runtime.lower_limits, before=before, size=size)),
+                Step(tr("remove %(name)s", name=node.name), partial(runtime.remove, node=node))
+                for node in new
             ]
         case Operation.CONFIGURE:
             return [

@@ -8,11 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from kavka.management.instances import operations, supervisor_status
-from kavka.management.instances.home import Folder, Home
+from kavka.management.instances.home import Folder
 from kavka.management.instances.instance import Instance
 from kavka.management.instances.states import State
-from tests.instances.conftest import created, finish
-from tests.support import cli
+from tests.instances.conftest import finish
 from tests.support.broker_process import free_port, wait_for
 from tests.support.browser import Browser, HttpResponse
 from tests.support.console_api import INSTANCES, results
@@ -186,20 +185,6 @@ def test_storage_can_be_expanded_at_most_twenty_times(browser: Browser, instance
 
     instance.change(aged)
     assert "20 times" in grow({"storage": 2000}).json["error"]["message"]
-
-
-def test_scaling_keeps_higher_limits_in_the_file_and_for_the_cluster(home: Home) -> None:
-    folder = created(home, "edited", brokers=1)
-    with (folder.path / "broker-1.properties").open("a") as file:
-        file.write("instance.flavour=600\n")
-    line = "configs alter --entity-type brokers --entity-default"
-    line += " --add-config capacity.budget.bytes=9000000000"
-    assert cli.run(*line.split(), "--bootstrap-server", folder.read().addresses).returncode == 0
-    operations.extend(folder, "me", storage=700)
-    finish(folder)
-    browser = Browser(folder.read().consoles[0])
-    assert setting(browser, "capacity.budget.bytes") == "9000000000"
-    assert setting(browser, "instance.flavour") == "600"
 
 
 def test_instance_lifecycle_from_creation_to_deletion(browser: Browser, instance: Folder) -> None:

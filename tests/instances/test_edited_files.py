@@ -40,7 +40,19 @@ def test_edits_are_inherited_except_ids_addresses_racks_and_directories(tmp_path
     assert shared.items() <= found.items() and not own.items() & found.items()
     assert "log.retention.hours" not in found
     assert (found["broker.id"], found["default.replication.factor"]) == ("3", "3")
-    assert files.limit_settings(LARGE, LARGE.size).items() <= found.items()
+    assert found["instance.flavour"] == "100"
+
+
+@pytest.mark.parametrize("budget", ["9000000000", None])
+def test_a_new_broker_starts_with_the_first_brokers_budget(tmp_path, budget):
+    found = extended(tmp_path, {"capacity.budget.bytes": budget})
+    assert found.get("capacity.budget.bytes") == budget
+
+
+def test_an_expansion_keeps_what_was_set_at_creation(tmp_path, monkeypatch):
+    monkeypatch.setitem(LARGE.settings, "min.insync.replicas", "1")
+    assert extended(tmp_path, {}, brokers=1)["min.insync.replicas"] == "1"
+    assert values(tmp_path / "broker-1.properties")["min.insync.replicas"] == "1"
 
 
 def test_a_listener_that_was_secured_is_secured_on_the_new_broker(tmp_path):

@@ -1,40 +1,65 @@
-"""Scaling an instance respects a flavour and a budget that the user has set."""
+"""Scaling an instance respects its records, and a flavour and a budget that the user has set."""
 
 import pytest
-from msgspec.structs import replace
+from confluent_kafka import Producer
 
-from kavka.management.instances.limits import limit_settings, raised_limits, restored_limits
-from kavka.management.instances.states import State
-from tests.instances.samples import instance
+from kavka.management.instances.limits import highest
+from tests.instances.conftest import free_ports
+from tests.support import cli
+from tests.support.browser import Browser
 
 FLAVOUR, BUDGET = "instance.flavour", "capacity.budget.bytes"
-INSTANCE = instance(State.RUNNING)
-BEFORE = replace(INSTANCE.size, storage=400, nodes=INSTANCE.nodes[:2])
-SIZES = {
-    "brokers": INSTANCE.size,
-    "storage": replace(BEFORE, storage=800),
-    "flavour": replace(BEFORE, flavour="300"),
-}
-ORIGINAL = limit_settings(INSTANCE, BEFORE)
 
 
-@pytest.mark.parametrize("scaled", SIZES)
+def command(home, line):
+    return cli.run("instance", *line.split(), "--home", str(home.path))
+
+
+def create(home, options):
+    done = command(home, f"create shop --brokers 1 --unit MB --port {free_ports()} {options}")
+    assert done.returncode == 0, done.stderr
+    return home.folder("shop")
+
+
+def limits_after(home, options):
+    done = command(home, f"extend shop {options}")
+    assert done.returncode == 0, done.stderr
+    browser = Browser(home.folder("shop").read().consoles[0])
+    settings = browser.get("/api/v1/brokers/1/configs").json["settings"]
+    values = {each["name"]: each["value"] for each in settings}
+    return values[FLAVOUR], values[BUDGET]
+
+
+def test_scaling_keeps_higher_limits(home):
+    folder = create(home, f"--set {BUDGET}=900000000")
+    with (folder.path / "broker-1.properties").open("a") as file:  # without a restart
+        file.write(f"{FLAVOUR}=600\n{BUDGET}=5\n")
+    assert limits_after(home, "--storage 700") == ("100", "900000000")
+    assert limits_after(home, "--flavour 300") == ("600", "900000000")
+    assert limits_after(home, "--storage 800") == ("600", "900000000")
+    assert limits_after(home, "--storage 2000") == ("600", "1867000000")
+
+
+def test_a_first_budget_must_hold_the_records(home):
+    folder = create(home, "--flavour none --set auto.create.topics.enable=true")
+    producer = Producer({"bootstrap.servers": folder.read().addresses})
+    for _ in range(20):
+        producer.produce("orders", bytes(500_000))
+    assert producer.flush(60) == 0
+    refused = command(home, "extend shop --storage 45")
+    assert refused.returncode and "choose a larger size" in refused.stderr
+    assert limits_after(home, "--undo") == ("none", "0")
+    assert limits_after(home, "--storage 50") == ("none", "14500000")
+
+
 @pytest.mark.parametrize(
-    "edit", [{}, {BUDGET: "9000000000"}, {BUDGET: "0"}, {FLAVOUR: "1200"}, {FLAVOUR: "none"}]
+    ("name", "values"),
+    [
+        (BUDGET, ["9", "9GB", "${file:/a:b}", "10"]),
+        (BUDGET, ["9", "0"]),
+        (FLAVOUR, ["300", "9000", "1200"]),
+        (FLAVOUR, ["1200", "none"]),
+    ],
 )
-def test_a_higher_limit_of_any_broker_stays(scaled, edit):
-    found = raised_limits(INSTANCE, BEFORE, SIZES[scaled], [ORIGINAL, ORIGINAL | edit])
-    assert found == limit_settings(INSTANCE, SIZES[scaled]) | edit
-
-
-@pytest.mark.parametrize(
-    ("scaled", "budget"), [("brokers", "5"), ("flavour", "5"), ("storage", "347000000")]
-)
-def test_a_lower_budget_stays_until_storage_is_added(scaled, budget):
-    found = raised_limits(INSTANCE, BEFORE, SIZES[scaled], [ORIGINAL | {BUDGET: "5"}])
-    assert found[BUDGET] == budget
-
-
-def test_an_undo_takes_back_only_what_the_scaling_set():
-    defaults = {FLAVOUR: "300", BUDGET: "9000000000"}
-    assert restored_limits(INSTANCE, BEFORE, SIZES["flavour"], defaults) == {FLAVOUR: "100"}
+def test_the_highest_valid_value_wins(name, values):
+    assert highest(name, values) == values[-1]
