@@ -24,6 +24,8 @@ ZOOKEEPER: Final = "zookeeper"
 INSTANCE_ENV: Final = "KAVKA_INSTANCE"
 """The environment variable that tells a broker's web console where its instance's directory is."""
 
+BUDGET: Final = "capacity.budget.bytes"
+
 _READY: Final = b"kavka is ready"
 _READY_BYTES_MAX: Final = 4096
 
@@ -38,7 +40,7 @@ def limit_settings(instance: Instance, size: Size) -> dict[str, str]:
         budget = max(1, round(size.space.usable * BYTES[instance.unit]) // brokers)
     return {
         "instance.flavour": size.flavour,
-        "capacity.budget.bytes": str(budget),
+        BUDGET: str(budget),
     }
 
 
@@ -98,6 +100,8 @@ def broker_settings(folder: Path, instance: Instance, node: Node, size: Size) ->
     if node == first:
         return generated
     edited = read_settings(folder, first)
+    if instance.extended:  # the file's budget is outdated, and the cluster's overrides it
+        edited[BUDGET] = limit_settings(instance, size)[BUDGET]
     # A standalone broker's file gets the settings of a cluster before any broker is added.
     originals = [_generated(folder, instance, first, count) for count in (brokers, 2)]
     return with_edits(generated, edited, originals)

@@ -13,15 +13,15 @@ from kavka.client.admin.disk_space import capacity_reports
 from kavka.client.connection import ClusterClient
 from kavka.config.flavours import FLAVOURS
 from kavka.management.instances.errors import InstanceError
-from kavka.management.instances.files import limit_settings
+from kavka.management.instances.files import BUDGET, limit_settings
 from kavka.management.instances.instance import Instance, Size
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.texts import tr
 
 _FLAVOUR: Final = "instance.flavour"
-_BUDGET: Final = "capacity.budget.bytes"
 _THRESHOLD: Final = "capacity.threshold.percent"
-_UNLIMITED: Final = {_FLAVOUR: "none", _BUDGET: "0"}
+_OWN_OVERRIDE: Final = "DYNAMIC_BROKER_CONFIG"  # stays in effect, whatever the cluster's value
+_UNLIMITED: Final = {_FLAVOUR: "none", BUDGET: "0"}
 
 
 async def raised_limits(
@@ -39,12 +39,12 @@ async def raised_limits(
     if size.flavour != before.flavour:
         name = _FLAVOUR
     elif len(size.nodes) == len(before.nodes):
-        name = _BUDGET
+        name = BUDGET
     else:
         return {}  # each new broker brings its own share of storage
     brokers = [each for node in before.nodes for each in node.of_all_brokers(node.id)]
     present = await _present_values(cluster, name, brokers, files)
-    is_first_budget = name == _BUDGET and before.space is None
+    is_first_budget = name == BUDGET and before.space is None
     if is_first_budget:
         present = [each for each in present if each != _UNLIMITED[name]]
     limit = highest(name, [limit_settings(instance, size)[name], *present])
@@ -74,16 +74,19 @@ async def _present_values(
         for synonym in setting.synonyms:
             if synonym.source == "DYNAMIC_DEFAULT_BROKER_CONFIG":
                 return [str(synonym.value).strip()]
-            if synonym.source != "DYNAMIC_BROKER_CONFIG":  # which stays in effect
+            if synonym.source != _OWN_OVERRIDE:
                 values.append(str(synonym.value).strip())
                 break
     return values
 
 
 async def _require_room(cluster: ClusterClient, brokers: list[int], budget: int) -> None:
+    budgets = await _describe(cluster, BUDGET, brokers)
     thresholds = await _describe(cluster, _THRESHOLD, brokers)
     reports = await capacity_reports(cluster, brokers)
     for broker in brokers:
+        if broker in budgets and budgets[broker].source == _OWN_OVERRIDE:
+            continue
         if broker not in thresholds or broker not in reports:
             raise InstanceError(tr("Cannot measure the records of broker %(id)s", id=broker))
         used = reports[broker].budget.used

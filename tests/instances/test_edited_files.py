@@ -49,6 +49,13 @@ def test_a_new_broker_starts_with_the_first_brokers_budget(tmp_path, budget):
     assert found.get("capacity.budget.bytes") == budget
 
 
+def test_a_new_broker_does_not_inherit_a_budget_from_before_a_storage_extension(tmp_path):
+    files.write_broker(tmp_path, LARGE, LARGE.nodes[0], LARGE.size)
+    grown = replace(LARGE, storage=6000, extended=1)
+    files.write_broker(tmp_path, grown, grown.nodes[1], grown.size)
+    assert values(tmp_path / "broker-2.properties")["capacity.budget.bytes"] == "1867000000"
+
+
 def test_an_expansion_keeps_what_was_set_at_creation(tmp_path, monkeypatch):
     monkeypatch.setitem(LARGE.settings, "min.insync.replicas", "1")
     assert extended(tmp_path, {}, brokers=1)["min.insync.replicas"] == "1"

@@ -40,7 +40,8 @@ def test_scaling_keeps_higher_limits(home):
     assert limits_after(home, "--storage 2000") == ("600", "1867000000")
 
 
-def test_a_first_budget_must_hold_the_records(home):
+@pytest.mark.parametrize("has_own_budget", [False, True])
+def test_a_first_budget_must_hold_the_records(home, has_own_budget):
     folder = create(home, "--flavour none --set auto.create.topics.enable=true")
     producer = Producer({"bootstrap.servers": folder.read().addresses})
     for _ in range(20):
@@ -49,7 +50,12 @@ def test_a_first_budget_must_hold_the_records(home):
     refused = command(home, "extend shop --storage 45")
     assert refused.returncode and "choose a larger size" in refused.stderr
     assert limits_after(home, "--undo") == ("none", "0")
-    assert limits_after(home, "--storage 50") == ("none", "14500000")
+    if has_own_budget:
+        line = f"configs alter --broker 1 --add-config {BUDGET}=90000000"
+        assert cli.run(*line.split(), "--bootstrap-server", folder.read().addresses).returncode == 0
+        assert limits_after(home, "--storage 45") == ("none", "90000000")
+    else:
+        assert limits_after(home, "--storage 50") == ("none", "14500000")
 
 
 @pytest.mark.parametrize(
