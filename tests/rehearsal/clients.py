@@ -49,6 +49,13 @@ def _logging_to(path: Path) -> Iterator[dict[str, object]]:
             logger.disabled = True  # a late line would open the file again
 
 
+def unmasked(error: BaseException) -> BaseException:
+    """Return the client's own error. One that is pending while it logs becomes a SystemError."""
+    while isinstance(error, SystemError) and error.__cause__:
+        error = error.__cause__
+    return error
+
+
 class Sender:
     """An idempotent producer that keeps a topic's history."""
 
@@ -130,7 +137,7 @@ class Application:
                 try:
                     self.run(settings | logged)
                 except Exception as error:  # any error would otherwise end the thread unreported
-                    self.report(str(error))
+                    self.report(str(unmasked(error)))
                     self.stopping.wait(2)
 
     def report(self, text: str) -> None:
