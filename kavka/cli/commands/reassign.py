@@ -425,20 +425,24 @@ async def _verify(
 
     plan = file.plan
     line = ProgressLine()
-    statuses = await progress(cluster, plan)
-    while wait and any(each.moving for each in statuses):
-        copied, total = sum(each.copied for each in statuses), sum(each.total for each in statuses)
-        moving = sum(each.moving for each in statuses)
-        line.update(f"Reassigning {moving} partitions: {copied} of {total} bytes copied")
-        await asyncio.sleep(_POLL_SECONDS)
+    while True:
         statuses = await progress(cluster, plan)
+        log_dir_lines, moving_log_dirs = _log_dir_move_status(
+            file.directories, await find_replicas(cluster, plan) if file.directories else {}
+        )
+        moving = sum(each.moving for each in statuses)
+        if not wait or not (moving or moving_log_dirs):
+            break
+        copied, total = sum(each.copied for each in statuses), sum(each.total for each in statuses)
+        if moving:
+            line.update(f"Reassigning {moving} partitions: {copied} of {total} bytes copied")
+        else:
+            line.update("Moving replicas between log directories")
+        await asyncio.sleep(_POLL_SECONDS)
     line.end()
     click.echo("Status of partition reassignment:")
     for each in statuses:
         click.echo(_state(each))
-    log_dir_lines, moving_log_dirs = _log_dir_move_status(
-        file.directories, await find_replicas(cluster, plan) if file.directories else {}
-    )
     click.echo("\n".join(log_dir_lines))
     if not preserve and not moving_log_dirs and not await list_reassignments(cluster):
         await _clear_throttles(cluster, plan)

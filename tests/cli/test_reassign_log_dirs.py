@@ -1,0 +1,28 @@
+"""``kavka reassign`` with moves between a broker's log directories."""
+
+import json
+
+from tests.process.disk_load import send
+from tests.support import cli
+from tests.support.broker_process import running_broker
+from tests.support.confluent import create
+
+
+def test_verify_waits_until_a_replica_has_left_its_disk(tmp_path):
+    disks = [tmp_path / "a", tmp_path / "b"]
+    with running_broker(tmp_path, {"log.dirs": f"{disks[0]},{disks[1]}"}) as broker:
+        create(broker, "orders")
+        assert not send(broker, "orders", 400).errors
+        target, source = sorted(disks, key=lambda disk: (disk / "orders-0").exists())
+        move = {"topic": "orders", "partition": 0, "replicas": [1], "log_dirs": [str(target)]}
+        plan = tmp_path / "plan.json"
+        plan.write_text(json.dumps({"version": 1, "partitions": [move]}))
+        line = f"reassign --reassignment-json-file {plan} --bootstrap-server {broker.bootstrap}"
+
+        throttle = "--replica-alter-log-dirs-throttle=2000000"
+        assert cli.run(*line.split(), "--execute", throttle).returncode == 0
+        printed = cli.run(*line.split(), "--verify", "--wait").stdout
+
+        assert "completed successfully" in printed
+        assert "Clearing broker-level throttles" in printed
+        assert (target / "orders-0").exists() and not (source / "orders-0").exists()
