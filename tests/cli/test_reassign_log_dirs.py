@@ -19,10 +19,15 @@ def test_verify_waits_until_a_replica_has_left_its_disk(tmp_path):
         plan.write_text(json.dumps({"version": 1, "partitions": [move]}))
         line = f"reassign --reassignment-json-file {plan} --bootstrap-server {broker.bootstrap}"
 
+        assert cli.run(*line.split(), "--verify").returncode == 0  # as Kafka's tool does
+        unmoved = cli.run(*line.split(), "--verify", "--wait")
+        assert unmoved.returncode == 1 and "orders-0-1" in unmoved.stderr
+
         throttle = "--replica-alter-log-dirs-throttle=2000000"
         assert cli.run(*line.split(), "--execute", throttle).returncode == 0
-        printed = cli.run(*line.split(), "--verify", "--wait").stdout
+        done = cli.run(*line.split(), "--verify", "--wait")
 
-        assert "completed successfully" in printed
-        assert "Clearing broker-level throttles" in printed
+        assert done.returncode == 0
+        assert "completed successfully" in done.stdout
+        assert "Clearing broker-level throttles" in done.stdout
         assert (target / "orders-0").exists() and not (source / "orders-0").exists()

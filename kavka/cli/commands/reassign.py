@@ -1,6 +1,7 @@
 """The ``kavka reassign`` command, a replacement for kafka-reassign-partitions.sh."""
 
 import asyncio
+import os
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -427,9 +428,8 @@ async def _verify(
     line = ProgressLine()
     while True:
         statuses = await progress(cluster, plan)
-        log_dir_lines, moving_log_dirs = _log_dir_move_status(
-            file.directories, await find_replicas(cluster, plan) if file.directories else {}
-        )
+        locations = await find_replicas(cluster, plan) if file.directories else {}
+        log_dir_lines, moving_log_dirs = _log_dir_move_status(file.directories, locations)
         moving = sum(each.moving for each in statuses)
         if not wait or not (moving or moving_log_dirs):
             break
@@ -447,6 +447,8 @@ async def _verify(
     if not preserve and not moving_log_dirs and not await list_reassignments(cluster):
         await _clear_throttles(cluster, plan)
     await _require_partitions(cluster, plan)
+    if wait:
+        _require_log_dirs(file.directories, locations)
     return 0
 
 
@@ -560,6 +562,23 @@ async def _start_log_dir_moves(
                 f"{','.join(map(str, sorted(pending)))}"
             )
         await asyncio.sleep(_RETRY_SECONDS if pending else 0)
+
+
+def _require_log_dirs(
+    targets: "Mapping[TopicPartitionReplica, str]",
+    locations: "Mapping[TopicPartitionReplica, ReplicaLogDirs]",
+) -> None:
+    """Fail unless every replica has arrived, because a script may go on to remove the old disk."""
+    missing = [
+        str(replica)
+        for replica, target in sorted(targets.items())
+        if replica not in locations or locations[replica].current != os.path.normpath(target)
+    ]
+    if missing:
+        raise click.ClickException(
+            f"Replicas not found in their target log directories: {','.join(missing)}. "
+            "A broker's restart cancels such moves. Run --execute again"
+        )
 
 
 def _log_dir_move_status(
