@@ -40,7 +40,8 @@ def test_edits_are_inherited_except_ids_addresses_racks_and_directories(tmp_path
     assert shared.items() <= found.items() and not own.items() & found.items()
     assert "log.retention.hours" not in found
     assert (found["broker.id"], found["default.replication.factor"]) == ("3", "3")
-    assert found["instance.flavour"] == "100"
+    first_size = replace(LARGE.size, nodes=LARGE.nodes[:brokers])
+    assert files.limit_settings(LARGE, first_size).items() <= found.items()
 
 
 @pytest.mark.parametrize("budget", ["9000000000", None])
