@@ -20,8 +20,8 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from kavka.config.limits import PARTITIONS_PER_TOPIC_MAX
+from kavka.placement.machines import Units, are_shared, failure_units
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.machines import Units, are_shared, failure_units
 
 
 class CandidateBroker(NamedTuple):

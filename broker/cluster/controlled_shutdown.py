@@ -4,8 +4,8 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING, Final
 
+from kavka.placement.machines import failure_units
 from kavka.protocol.errors import ErrorCode, KafkaError, MalformedFrame
-from kavka.protocol.machines import failure_units
 from kavka.protocol.messages.k07_controlled_shutdown import (
     ControlledShutdownRequest,
     ControlledShutdownResponse,

@@ -17,12 +17,12 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.cluster.inter_broker_client import InterBrokerClient
+from kavka.placement.move_planner import ReplicaMove, forecast
 from kavka.protocol.messages.k30007_describe_health import (
     CapacityReport,
     DescribeHealthRequest,
     DescribeHealthResponse,
 )
-from kavka.protocol.move_planner import ReplicaMove, forecast
 from kavka.protocol.topics import FACTOR_SETTINGS, TopicPartition
 from kavka.replication import znodes
 from kavka.replication.assignment import CandidateBroker

@@ -25,7 +25,7 @@ import contextlib
 from collections.abc import Callable, Set
 from typing import TYPE_CHECKING, Final
 
-from kavka.protocol.machines import Units, failure_units
+from kavka.placement.machines import Units, failure_units
 from kavka.replication import znodes
 from kavka.replication.store.base import (
     Check,

@@ -21,7 +21,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
-from kavka.protocol.machines import failure_units
+from kavka.placement.machines import failure_units
 from kavka.protocol.schema import ZERO_UUID
 from kavka.replication import znodes
 from kavka.replication.controller.channels import BrokerChannel, ControlRequest, ControlResponse

@@ -5,8 +5,8 @@ from itertools import product
 import pytest
 
 from kavka.broker.cluster.isolation import should_be_isolated, should_hand_over
+from kavka.placement.machines import failure_units
 from kavka.protocol.errors import ErrorCode
-from kavka.protocol.machines import failure_units
 from kavka.replication import znodes
 from kavka.replication.stale_disks.rollback import _report_rollback
 from tests.simulator.cluster import Cluster

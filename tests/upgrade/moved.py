@@ -23,6 +23,8 @@ MOVED = {
     "kavka.cli.serving": "kavka.cli.machine.serving",
     "kavka.cli.supervisor": "kavka.cli.machine.supervisor",
     "kavka.cli.vocabulary": "kavka.cli.syntax.vocabulary",
+    "kavka.protocol.machines": "kavka.placement.machines",
+    "kavka.protocol.move_planner": "kavka.placement.move_planner",
     "kavka.replication.controller_inbox": "kavka.replication.inbox.controller_inbox",
     "kavka.replication.copied_logs": "kavka.replication.stale_disks.copied_logs",
     "kavka.replication.delayed_append": "kavka.replication.partitions.delayed_append",

@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 
 from kavka.client.connection import RequestSender
+from kavka.placement.move_planner import ReplicaMove
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k30007_describe_health import (
     ENCRYPTION_KEY,
@@ -13,7 +14,6 @@ from kavka.protocol.messages.k30007_describe_health import (
     DescribeHealthResponse,
     Rule,
 )
-from kavka.protocol.move_planner import ReplicaMove
 from kavka.runtime.texts import tr
 from kavka.wire_client import BrokerUnavailable
 

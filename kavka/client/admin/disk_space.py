@@ -7,13 +7,13 @@ from contextlib import suppress
 import msgspec
 
 from kavka.client.connection import ClusterClient
+from kavka.placement.move_planner import Disk, Forecast
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30007_describe_health import (
     CapacityReport,
     DescribeHealthRequest,
     DescribeHealthResponse,
 )
-from kavka.protocol.move_planner import Disk, Forecast
 from kavka.runtime.texts import byte_size, join, tr
 from kavka.wire_client import BrokerUnavailable
 

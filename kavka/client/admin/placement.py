@@ -9,7 +9,7 @@ verify a plan by hand.
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from kavka.protocol.machines import are_shared, failure_units
+from kavka.placement.machines import are_shared, failure_units
 from kavka.runtime.texts import tr
 
 Replicas = Mapping[int, Sequence[int]]

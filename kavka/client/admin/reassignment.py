@@ -20,6 +20,7 @@ from kavka.client.admin.placement import ReplicaPlacer
 from kavka.client.admin.topics import describe_topics
 from kavka.client.connection import ClusterClient
 from kavka.client.errors import error_or_none, raise_on_error, unwrap
+from kavka.placement.move_planner import Forecast, ReplicaMove, forecast
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k45_alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
@@ -32,7 +33,6 @@ from kavka.protocol.messages.k46_list_partition_reassignments import (
     ListPartitionReassignmentsResponse,
     ListPartitionReassignmentsTopics,
 )
-from kavka.protocol.move_planner import Forecast, ReplicaMove, forecast
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr
 from kavka.wire_client import BrokerUnavailable

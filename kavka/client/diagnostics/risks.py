@@ -11,8 +11,8 @@ from kavka.client.diagnostics.checks import format_list
 from kavka.client.diagnostics.damage import describe_range
 from kavka.client.diagnostics.findings import Finding
 from kavka.client.diagnostics.health_checks import Reports, current_reports
+from kavka.placement.machines import failure_units
 from kavka.protocol.errors import KafkaError
-from kavka.protocol.machines import failure_units
 from kavka.protocol.messages.k03_metadata import MetadataResponse
 from kavka.protocol.topics import FACTOR_SETTINGS
 from kavka.security.tls.expiry import WARN_BEFORE_DAYS, validities

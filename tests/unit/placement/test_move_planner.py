@@ -2,13 +2,13 @@
 
 import random
 
+from kavka.placement.move_planner import ReplicaMove, forecast
 from kavka.protocol.messages.k30007_describe_health import (
     CapacityReport,
     DirectoryCapacity,
     DiskUsage,
     ReplicaSize,
 )
-from kavka.protocol.move_planner import ReplicaMove, forecast
 from kavka.protocol.topics import TopicPartition
 
 GB = 10**9

@@ -1,0 +1,1 @@
+"""Rules for placing replicas on machines and disks, shared by brokers and tools. No I/O."""
