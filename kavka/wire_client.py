@@ -7,6 +7,10 @@ version.
 If the connection breaks or a response times out, all in-flight requests fail and the client is
 closed. The broker may nevertheless have applied those requests. Reconnecting is up to the caller.
 
+A request that sends or fetches records is a *transfer*, which on a narrow link can take longer than
+any timeout. Its bytes earn more time, for it and the requests behind it, so it times out only if it
+stalls or trickles. A caller that needs a fixed deadline for a transfer uses ``asyncio.timeout``.
+
 SASL authentication uses SaslHandshake and SaslAuthenticate before any other request, with the
 mechanisms of :mod:`kavka.protocol.sasl.client`.
 """
@@ -18,10 +22,15 @@ from collections.abc import Awaitable, Callable
 from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, cast
 
-from kavka.config.limits import IN_FLIGHT_REQUESTS_MAX, RESPONSE_BYTES_MAX
+from kavka.config.limits import (
+    FRAME_BYTES_PER_SECOND_MIN,
+    IN_FLIGHT_REQUESTS_MAX,
+    RESPONSE_BYTES_MAX,
+)
 from kavka.protocol import codec
 from kavka.protocol.errors import ErrorCode, MalformedFrame
 from kavka.protocol.headers import encode_request, parse_response_header
+from kavka.protocol.keys import APPEND_COPY
 from kavka.protocol.messages.k17_sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
 from kavka.protocol.messages.k36_sasl_authenticate import (
     SaslAuthenticateRequest,
@@ -47,10 +56,15 @@ _MIN_RESPONSE_SIZE: Final = 4  # a correlation id
 _BUFFER: Final = 1 << 16
 _KEPT_BUFFER_MAX: Final = 12 << 20  # a larger buffer is freed after its response is handled
 _LAST_CORRELATION_ID: Final = 2**31 - 1
+_TRANSFERS: Final = frozenset({0, 1, 78, APPEND_COPY})  # with Produce, Fetch and ShareFetch
 
 
 class BrokerUnavailable(Exception):
     """A broker was unreachable, closed the connection or timed out. The call can be retried."""
+
+
+class RequestTimedOut(BrokerUnavailable):
+    """The connection was closed because a response did not arrive in time."""
 
 
 class BrokerAddress(NamedTuple):
@@ -86,13 +100,14 @@ OnFailure = Callable[[Exception], None]
 class _Call:
     """An in-flight request."""
 
-    __slots__ = ("correlation_id", "deadline", "key", "on_body", "on_failure", "version")
+    __slots__ = ("correlation_id", "deadline", "key", "on_body", "on_failure", "timeout", "version")
 
     def __init__(
         self,
         key: int,
         version: int,
         correlation_id: int,
+        timeout: float,
         deadline: float,
         on_body: OnBody,
         on_failure: OnFailure,
@@ -100,6 +115,7 @@ class _Call:
         self.key = key
         self.version = version
         self.correlation_id = correlation_id
+        self.timeout = timeout
         self.deadline = deadline
         self.on_body = on_body
         self.on_failure = on_failure
@@ -124,6 +140,10 @@ class BrokerClient(asyncio.BufferedProtocol):
         self._calls: deque[_Call] = deque()
         self._correlation_id = 0
         self._timer: asyncio.TimerHandle | None = None
+        self._extended_until = 0.0  # the deadline that transfers have earned
+        self._unsent: deque[memoryview] = deque()
+        self._is_writing_paused = False
+        self._written = 0  # bytes since the transport last drained
         self._buffer = bytearray(_BUFFER)
         self._view = memoryview(self._buffer)
         self._start = 0  # start of the received bytes that are not yet handled
@@ -157,6 +177,8 @@ class BrokerClient(asyncio.BufferedProtocol):
             except asyncio.CancelledError:
                 resolver.abort_cancelled(protocol._transport)
                 raise
+            if tls and protocol._transport is not None and not protocol.closed:
+                protocol._transport.set_write_buffer_limits(_BUFFER)  # as without TLS
             return protocol
 
         client: BrokerClient | None = None
@@ -244,11 +266,21 @@ class BrokerClient(asyncio.BufferedProtocol):
         number = self._correlation_id
         self._correlation_id = 0 if number == _LAST_CORRELATION_ID else number + 1
         frame = encode_request(key, version, number, self._client_id, request)
-        deadline = self._loop.time() + (self._timeout if timeout is None else timeout)
-        self._calls.append(_Call(key, version, number, deadline, on_body, on_failure))
+        if timeout is None:
+            timeout = self._timeout
+        deadline = self._loop.time() + timeout
+        if not self._calls:
+            self._extended_until = 0.0
+        self._calls.append(_Call(key, version, number, timeout, deadline, on_body, on_failure))
         if self._timer is None:
             self._timer = self._loop.call_at(deadline, self._on_timer)
-        self._transport.write(frame)
+        is_upload = key in _TRANSFERS and len(frame) > _BUFFER
+        if is_upload or self._unsent or self._is_writing_paused:
+            self._unsent.append(memoryview(frame))
+            self._write()
+        else:
+            self._written += len(frame)
+            self._transport.write(frame)
 
     def when_closed(self, callback: Callable[[], object]) -> None:
         """Call ``callback`` when either side closes the connection.
@@ -269,11 +301,21 @@ class BrokerClient(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
 
+    def pause_writing(self) -> None:
+        self._is_writing_paused = True
+
+    def resume_writing(self) -> None:
+        self._is_writing_paused = False
+        self._extend_deadline(self._written)
+        self._written = 0
+        self._loop.call_soon(self._write)  # the transport is in the middle of its own write
+
     def get_buffer(self, sizehint: int) -> memoryview:
         return self._view[self._end :]
 
     def buffer_updated(self, nbytes: int) -> None:
         self._end += nbytes
+        self._extend_deadline(nbytes)
         try:
             self._deliver()
         except MalformedFrame as error:
@@ -292,6 +334,25 @@ class BrokerClient(asyncio.BufferedProtocol):
         self._finish(BrokerUnavailable(f"broker {self.address}: {why}"))
 
     # -- internals --------------------------------------------------------------------------
+
+    def _write(self) -> None:
+        """Pass requests to the transport in chunks, so that its flow control shows progress."""
+        transport, unsent = self._transport, self._unsent
+        assert transport is not None
+        while unsent and not self._is_writing_paused and not transport.is_closing():
+            data = unsent.popleft()
+            if len(data) > _BUFFER:
+                unsent.appendleft(data[_BUFFER:])
+                data = data[:_BUFFER]
+            self._written += len(data)
+            transport.write(data)
+
+    def _extend_deadline(self, size: int) -> None:
+        """Give a transfer the time that ``size`` bytes may take, up to one timeout from now."""
+        if not self._calls or (call := self._calls[0]).key not in _TRANSFERS:
+            return
+        earned = max(call.deadline, self._extended_until) + size / FRAME_BYTES_PER_SECOND_MIN
+        self._extended_until = min(earned, self._loop.time() + call.timeout)
 
     def _deliver(self) -> None:
         while not self.closed:
@@ -349,10 +410,14 @@ class BrokerClient(asyncio.BufferedProtocol):
         if not self._calls:
             return
         call = self._calls[0]
-        if call.deadline > self._loop.time():
-            self._timer = self._loop.call_at(call.deadline, self._on_timer)
+        deadline = max(call.deadline, self._extended_until)
+        if deadline > self._loop.time():
+            self._timer = self._loop.call_at(deadline, self._on_timer)
             return
-        self.close(f"request with API key {call.key} timed out")
+        reason = f"request with API key {call.key} timed out"
+        if received := self._end - self._start:
+            reason += f" after {received} bytes of its response"
+        self._finish(RequestTimedOut(f"broker {self.address}: {reason}"))
 
     def _finish(self, error: Exception) -> None:
         if self.closed:
@@ -363,6 +428,7 @@ class BrokerClient(asyncio.BufferedProtocol):
             self._timer = None
         if self._transport is not None:
             self._transport.abort()
+        self._unsent.clear()
         calls, self._calls = self._calls, deque()
         for call in calls:
             call.on_failure(error)

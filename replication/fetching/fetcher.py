@@ -30,7 +30,7 @@ from kavka.runtime.backoff import backoff
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import report, start_restarting
 from kavka.runtime.time_slicing import SlicedWork, run_slice
-from kavka.wire_client import BrokerUnavailable
+from kavka.wire_client import BrokerUnavailable, RequestTimedOut
 
 log = get_logger("kavka.replication.fetching")
 
@@ -166,6 +166,13 @@ class Fetcher:
         connection.when_closed(partial(self._on_disconnect, connection))
         self._wake()
 
+    def _on_failure(self, connection: LeaderConnection, error: Exception) -> None:
+        if self._connection is connection and isinstance(error, RequestTimedOut):
+            log.warning(
+                "A replica fetch timed out error=%s partitions=%d", error, len(self.partitions)
+            )
+        self._on_disconnect(connection)
+
     def _on_disconnect(self, connection: LeaderConnection) -> None:
         if self._connection is not connection:
             return
@@ -185,9 +192,7 @@ class Fetcher:
             if self._connection is connection:
                 self._continue_handling(connection, handle(body))
 
-        connection.exchange(
-            request, version, on_response, lambda _: self._on_disconnect(connection)
-        )
+        connection.exchange(request, version, on_response, partial(self._on_failure, connection))
 
     def _continue_handling(self, connection: LeaderConnection, work: SlicedWork[None]) -> None:
         """Do a little of ``work``, the handling of a response, and schedule the rest for later.
@@ -224,7 +229,7 @@ class Fetcher:
             ),
             FETCH_VERSION,
             partial(self._fetched, connection, number, request.generation),
-            lambda _: self._on_disconnect(connection),
+            partial(self._on_failure, connection),
         )
 
     def _fetched(
