@@ -61,6 +61,7 @@ def make_job(
         ),
         first_dirty=found.first_dirty,
         first_uncleanable=end,
+        last_stable_offset=cleaned.last_stable_offset,
         aborted=b"".join(each.txn_index.encoded() for each in segments),
         producers=PackedLastBatches(cleaned.producers.rows()),
         now_ms=expiry_time_ms(cleaned.clock),

@@ -82,6 +82,7 @@ class CleaningJob(NamedTuple):
     segments: tuple[SourceSegment, ...]  # all segments below first_uncleanable, ascending
     first_dirty: int  # first offset that has not been cleaned yet
     first_uncleanable: int  # base offset of a segment
+    last_stable_offset: int  # the record before it stays, even an expired tombstone
     aborted: bytes  # all transaction indexes, from memory, because only startup checks their files
     producers: Iterable[ProducerLastBatch]
     now_ms: int  # existing delete horizons are compared with it, and new ones count from it

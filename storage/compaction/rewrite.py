@@ -15,6 +15,8 @@ Differences from Kafka's ``Cleaner``:
 * A marker that must be retained, as an active producer's last entry or as the last batch of the
   pass, is kept intact. Kafka empties it, after which a log replay no longer restores the producer's
   epoch.
+* The log's last record stays until another follows, even if it is an expired tombstone or has no
+  key. An empty batch does not advance librdkafka's position, which would never reach the end.
 * A batch gets its delete horizon only when the offset map covers the whole batch. Until then, the
   values that its tombstones delete may still be in the log.
 * Markers are never looked up in the offset map.
@@ -459,7 +461,9 @@ class Rewriter:
         return bytes(marks)
 
     def _keep(self, offset: int, key: bytes | None, has_value: bool) -> bool:
-        if offset >= self._end:
+        # Not the log end offset: later records may be truncated, or wait in an open transaction.
+        is_last_record = offset + 1 == self._job.last_stable_offset
+        if offset >= self._end or is_last_record:
             return True
         if key is None:
             self._keyless += 1

@@ -84,7 +84,7 @@ class ReferencePass:
         kept = []
         for record in records:
             is_latest = record.offset >= self.latest.get(record.key, -1)
-            if record.offset >= self.end:
+            if record.offset >= self.end or record.offset == self.job.last_stable_offset - 1:
                 kept.append(record)
             elif record.key is None:
                 self.keyless += 1

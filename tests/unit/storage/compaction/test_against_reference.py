@@ -133,6 +133,7 @@ class RandomLog:
             segments=tuple(sources),
             first_dirty=self.first_dirty,
             first_uncleanable=end,
+            last_stable_offset=self.end,
             aborted=b"".join(aborted),
             producers=tuple(self.producers.values()),
             now_ms=self.now_ms,

@@ -251,7 +251,7 @@ def test_a_moved_log_keeps_its_cleaner_checkpoint(tmp_path: Path, ends_early: bo
         log = make(manager, disks, A)
         fill(log)
         if ends_early:
-            put(log, (None, b"a last record that compaction takes away"))
+            put(log, (None, b"a record that compaction takes away"), last_offset=1)
             log.roll()
         end = log.log_end_offset
         await until(lambda: is_clean(manager, A))

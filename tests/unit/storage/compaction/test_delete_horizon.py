@@ -16,6 +16,7 @@ from tests.unit.storage.cleaner_support import (
     contents,
     end_transaction,
     headers,
+    keyed_batch,
     put,
     raw,
 )
@@ -193,13 +194,41 @@ def test_a_marker_stays_for_the_retention_after_its_records_are_gone(tmp_path, c
     assert markers(cleaning.log) == []
 
 
-def test_the_last_batch_of_a_cleaning_stays_so_that_consumers_reach_the_end(tmp_path):
+def test_the_last_batch_of_a_cleaning_stays_so_that_consumers_reach_the_next_segment(tmp_path):
     cleaning = new_cleaning(tmp_path, delete_retention_ms=0)
     put(cleaning.log, (b"a", b"1"))
     put(cleaning.log, (b"b", None), delete_horizon=5)  # as a follower receives it
     cleaning.log.roll()
+    put(cleaning.log, (b"c", b"1"))
     assert cleaning.clean()
-    last = headers(raw(cleaning.log))[-1]
-    assert (last.next_offset, last.records_count) == (cleaning.log.log_end_offset, 0)
+    assert [header.records_count for header in headers(raw(cleaning.log))] == [1, 0, 1]
     clean_after(cleaning, 0)
-    assert [header.base_offset for header in headers(raw(cleaning.log))] == [0, 2]
+    assert [header.base_offset for header in headers(raw(cleaning.log))] == [0, 2, 3]
+
+
+@pytest.mark.parametrize("last", [(b"a", None), (None, b"no key")])
+def test_the_last_record_stays_until_another_follows(tmp_path, last):
+    cleaning = new_cleaning(tmp_path, max_compaction_lag_ms=1)
+    put(cleaning.log, (b"a", b"1"), (b"b", b"1"))
+    put(cleaning.log, (b"a", None), (b"b", None), last, delete_horizon=5)
+    cleaning.log.roll()
+    assert cleaning.clean()
+    assert contents(cleaning.log) == {4: last}
+    assert cleaning.log.bounds.value.purged_to == 4, "a follower at offset 4 has missed nothing"
+    assert not cleaning.clean(), "no further pass is due"
+    clean_after(cleaning, 0)
+    assert [*contents(cleaning.log)] == [5]
+
+
+@pytest.mark.parametrize("later", ["unreplicated", "uncommitted"])
+def test_a_record_that_consumers_cannot_read_yet_does_not_free_the_last_tombstone(tmp_path, later):
+    cleaning = new_cleaning(tmp_path)
+    put(cleaning.log, (b"a", None), delete_horizon=5)
+    cleaning.log.roll()
+    if later == "unreplicated":
+        cleaning.log.append_as_leader([keyed_batch((b"b", b"1"))], 0)
+    else:
+        producer = {"producer_id": 7, "producer_epoch": 0, "base_sequence": 0}
+        put(cleaning.log, (b"b", b"1"), transactional=True, **producer)
+    assert cleaning.clean()
+    assert contents(cleaning.log)[0] == (b"a", None)
