@@ -4,12 +4,14 @@ Both are deterministic pure functions. They take each member's subscription and 
 assignment, and the partition count of each topic. Subscribed topics that do not exist are ignored.
 """
 
+from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from itertools import islice
 from typing import Final, NamedTuple
 
 from kavka.broker.groups.consumer.loads import MemberLoads, MemberSet
 from kavka.broker.groups.consumer.member import NO_PARTITIONS, PartitionSet, TopicIdPartition
+from kavka.broker.groups.consumer.spread import PARTITION_COST, UNASSIGNED, TopicShares, spread
 from kavka.broker.groups.consumer.steps import Steps
 
 
@@ -32,9 +34,6 @@ Subscriptions = Mapping[str, MemberSubscription]
 Topics = Mapping[str, AssignableTopic]
 Targets = dict[str, PartitionSet]
 
-_UNASSIGNED: Final = -1
-_PARTITION_COST: Final = 3
-
 
 def assign_range(subscriptions: Subscriptions, topics: Topics) -> Steps[Targets]:
     """Split each topic into one contiguous range per subscriber (Kafka's ``RangeAssignor``).
@@ -49,7 +48,7 @@ def assign_range(subscriptions: Subscriptions, topics: Topics) -> Steps[Targets]
     )
     members = [(member_id, subscriptions[member_id].topics) for member_id in in_order]
     for name, topic in topics.items():
-        yield (1 + topic.partitions) * _PARTITION_COST
+        yield (1 + topic.partitions) * PARTITION_COST
         all_subscribers = (member_id for member_id, names in members if name in names)
         subscribers = list(islice(all_subscribers, topic.partitions))  # any others get nothing
         if not subscribers:
@@ -72,70 +71,45 @@ def assign_uniform(subscriptions: Subscriptions, topics: Topics) -> Steps[Target
 
     If subscriptions differ, equal partition counts may be impossible. Partitions are then moved
     until no member can take a partition from a member that has at least two partitions more.
+
+    Topics with the same subscribers form a *pool*. Balancing decides how many of a pool's
+    partitions each member gets, and :func:`spread` decides which.
     """
-    if not subscriptions:
-        return {}
-    if len({subscription.topics for subscription in subscriptions.values()}) == 1:
-        return (yield from _assign_homogeneous(subscriptions, topics))
-    return (yield from _assign_heterogeneous(subscriptions, topics))
-
-
-def _assign_homogeneous(subscriptions: Subscriptions, topics: Topics) -> Steps[Targets]:
-    """Assign partitions to members that all have the same subscription.
-
-    Each member gets an equal share of the partitions. Any left over go first to members that
-    already own more than that share.
-    """
-    subscribed = next(iter(subscriptions.values())).topics
-    unassigned = {
-        TopicIdPartition(topic.topic_id, partition)
-        for name, topic in topics.items()
-        if name in subscribed
-        for partition in range(topic.partitions)
-    }
-    yield len(unassigned)
-    quota, remainder = divmod(len(unassigned), len(subscriptions))
-    targets: dict[str, set[TopicIdPartition]] = {}
-    short: list[str] = []
-    for member_id in sorted(
-        subscriptions, key=lambda m: (-len(subscriptions[m].before & unassigned), m)
-    ):
-        kept = sorted(subscriptions[member_id].before & unassigned)
-        may_keep = quota + 1 if remainder and len(kept) > quota else quota
-        if may_keep > quota:
-            remainder -= 1
-        targets[member_id] = set(kept[:may_keep])
-        unassigned -= targets[member_id]
-        if len(targets[member_id]) < quota or (remainder and len(targets[member_id]) == quota):
-            short.append(member_id)
-        yield len(kept) * _PARTITION_COST
-    # Sort by partition number first, so that each topic is spread over the members.
-    free = iter(
-        sorted(
-            unassigned,
-            key=lambda topic_partition: (topic_partition.partition, topic_partition.topic_id),
-        )
-    )
-    for member_id in short:
-        while len(targets[member_id]) < quota:
-            targets[member_id].add(next(free))
-    for member_id, topic_partition in zip(
-        (m for m in short if len(targets[m]) == quota), free, strict=False
-    ):
-        targets[member_id].add(topic_partition)
-    return {member_id: frozenset(targets[member_id]) for member_id in subscriptions}
+    member_ids = sorted(subscriptions)
+    members = [subscriptions[member_id] for member_id in member_ids]
+    plans = yield from _empty_plans(members, topics)
+    loads = yield from _keep_valid(members, plans)
+    pools: dict[MemberSet, dict[bytes, TopicShares]] = {}
+    for plan in plans:
+        pools.setdefault(plan.subscribers, {})[plan.topic_id] = TopicShares(plan.owners)
+        yield plan.cost
+    everyone = (1 << len(members)) - 1
+    if pools.keys() == {everyone}:
+        quotas = {everyone: _equal_quotas(plans, loads)}
+    else:
+        quotas = yield from _balanced_quotas(plans, loads)
+    targets: dict[str, list[TopicIdPartition]] = {member_id: [] for member_id in subscriptions}
+    for subscribers, pool in pools.items():
+        yield from spread(list(pool.values()), quotas[subscribers])
+        for topic_id, shares in pool.items():
+            for member, partitions in shares.held.items():
+                target = targets[member_ids[member]]
+                for partition in partitions:
+                    target.append(TopicIdPartition(topic_id, partition))
+            yield shares.size * PARTITION_COST
+    return {member_id: frozenset(partitions) for member_id, partitions in targets.items()}
 
 
 class _TopicPlan:
-    """The assignment of one topic while it is computed. Members are numbered in order of id."""
+    """A trial assignment of one topic, for balancing. Members are numbered in order of id."""
 
     __slots__ = ("cost", "holders", "owners", "subscribers", "topic_id")
 
     def __init__(self, topic: AssignableTopic, subscribers: MemberSet) -> None:
         self.topic_id = topic.topic_id
-        self.cost = topic.partitions * _PARTITION_COST  # of one pass over the topic
+        self.cost = topic.partitions * PARTITION_COST  # of one pass over the topic
         self.subscribers = subscribers
-        self.owners = [_UNASSIGNED] * topic.partitions  # by partition
+        self.owners = [UNASSIGNED] * topic.partitions  # by partition
         self.holders: MemberSet = 0  # the members in ``owners``
 
     def give(self, partition: int, member: int) -> None:
@@ -145,7 +119,7 @@ class _TopicPlan:
     def assign_rest(self, loads: MemberLoads) -> None:
         """Give each unassigned partition to the least loaded subscriber."""
         for partition, owner in enumerate(self.owners):
-            if owner == _UNASSIGNED:
+            if owner == UNASSIGNED:
                 taker = loads.least_loaded(self.subscribers)
                 self.give(partition, taker)
                 loads.add(taker, 1)
@@ -162,7 +136,7 @@ class _TopicPlan:
             taker = loads.least_loaded(self.subscribers)
             if loads.counts[giver] - loads.counts[taker] < 2:
                 return bool(held)
-            held = held or self._partitions_by_owner()
+            held = held or TopicShares(self.owners).held
             # A taker never gets far enough ahead to become a giver, so its list needs no update.
             self.give(held[giver].pop(), taker)
             if not held[giver]:
@@ -170,22 +144,19 @@ class _TopicPlan:
             loads.add(giver, -1)
             loads.add(taker, 1)
 
-    def _partitions_by_owner(self) -> dict[int, list[int]]:
-        held: dict[int, list[int]] = {}
-        for partition, owner in enumerate(self.owners):
-            held.setdefault(owner, []).append(partition)
-        return held
+
+def _equal_quotas(plans: Sequence[_TopicPlan], loads: MemberLoads) -> Counter[int]:
+    """Return equal partition counts. The remainder goes to the members that already own most."""
+    owned = loads.counts
+    quota, remainder = divmod(sum(len(plan.owners) for plan in plans), len(owned))
+    by_load = sorted(range(len(owned)), key=lambda member: -owned[member])
+    return Counter({member: quota + (rank < remainder) for rank, member in enumerate(by_load)})
 
 
-def _assign_heterogeneous(subscriptions: Subscriptions, topics: Topics) -> Steps[Targets]:
-    """Assign partitions to members whose subscriptions differ.
-
-    Valid assignments are kept, the remaining partitions are assigned, and the result is balanced.
-    """
-    member_ids = sorted(subscriptions)
-    members = [subscriptions[member_id] for member_id in member_ids]
-    plans = yield from _empty_plans(members, topics)
-    loads = yield from _keep_valid(members, plans)
+def _balanced_quotas(
+    plans: Sequence[_TopicPlan], loads: MemberLoads
+) -> Steps[dict[MemberSet, Counter[int]]]:
+    """Complete and balance the plans, and return the members' partition counts in each pool."""
     # Assign the topics with the fewest subscribers first, because they leave the least choice.
     for plan in sorted(plans, key=lambda plan: plan.subscribers.bit_count()):
         plan.assign_rest(loads)
@@ -196,12 +167,11 @@ def _assign_heterogeneous(subscriptions: Subscriptions, topics: Topics) -> Steps
         for plan in plans:
             moved |= plan.balance(loads)
             yield plan.cost
-    targets: dict[str, list[TopicIdPartition]] = {member_id: [] for member_id in subscriptions}
+    quotas: dict[MemberSet, Counter[int]] = defaultdict(Counter)
     for plan in plans:
-        for partition, owner in enumerate(plan.owners):
-            targets[member_ids[owner]].append(TopicIdPartition(plan.topic_id, partition))
-        yield plan.cost
-    return {member_id: frozenset(partitions) for member_id, partitions in targets.items()}
+        quotas[plan.subscribers].update(plan.owners)
+        yield len(plan.owners)
+    return quotas
 
 
 def _empty_plans(members: Sequence[MemberSubscription], topics: Topics) -> Steps[list[_TopicPlan]]:
@@ -234,7 +204,7 @@ def _keep_valid(
             if plan is None or not 0 <= partition < len(plan.owners):
                 continue
             is_subscribed = plan.subscribers >> number & 1
-            if is_subscribed and plan.owners[partition] == _UNASSIGNED:
+            if is_subscribed and plan.owners[partition] == UNASSIGNED:
                 plan.give(partition, number)
                 counts[number] += 1
         yield len(member.before)

@@ -1,6 +1,9 @@
 """Properties that every assignment must have, and the extra guarantees of each assignor."""
 
+from collections import Counter
 from itertools import combinations
+from math import ceil
+from random import Random
 
 import pytest
 from hypothesis import given, settings
@@ -115,6 +118,51 @@ def test_new_member_takes_only_its_share() -> None:
     assert sizes(after) == [3, 3, 3]
     assert after["x"] < before["x"]
     assert after["y"] < before["y"]
+
+
+def rebalance(
+    members: dict[str, MemberSubscription], partitions: dict[str, int]
+) -> dict[str, Counter[str]]:
+    """Update the members' assignments, and return how much of each topic each member has."""
+    topics = {name: AssignableTopic(name.encode(), count) for name, count in partitions.items()}
+    shares = {}
+    for name, target in at_once(assign_uniform(members, topics)).items():
+        before = members[name].before
+        assert target <= before or target >= before, "no member trades partitions"
+        members[name] = members[name]._replace(before=target)
+        shares[name] = Counter(each.topic_id.decode() for each in target)
+    return shares
+
+
+def test_each_topic_stays_spread_while_members_join_and_leave() -> None:
+    for seed in range(50):
+        rng = Random(seed)
+        partitions = {name: rng.choice([1, 2, 6, 12, 30]) for name in NAMES}
+        members: dict[str, MemberSubscription] = {}
+        for number in rng.sample(range(100), 15):
+            if len(members) > 1 and rng.random() < 0.4:
+                del members[rng.choice(list(members))]
+            else:
+                members[str(number)] = MemberSubscription(frozenset(NAMES))
+            for share in rebalance(members, partitions).values():
+                for name, count in share.items():
+                    assert count <= ceil(partitions[name] / len(members)) + 1, seed
+
+
+def test_members_that_each_give_up_one_partition_choose_different_topics() -> None:
+    partitions = dict.fromkeys(NAMES, 4)
+    members = dict.fromkeys("mnop", MemberSubscription(frozenset(NAMES)))
+    rebalance(members, partitions)
+    members["new"] = MemberSubscription(frozenset(NAMES))
+    assert list(rebalance(members, partitions)["new"].values()) == [1, 1, 1]
+
+
+def test_shared_topics_are_spread_although_subscriptions_differ() -> None:
+    partitions = {"a": 6, "b": 6, "c": 4}
+    members = {"old": MemberSubscription(frozenset("ab"))}
+    rebalance(members, partitions)
+    members["new"] = MemberSubscription(frozenset("abc"))
+    assert rebalance(members, partitions)["new"] == {"a": 2, "b": 2, "c": 4}
 
 
 def test_range_assignor_co_partitions_topics() -> None:

@@ -106,13 +106,27 @@ def plain_shared(members, topics):
 
 @pytest.mark.parametrize(
     ("assign", "plain"),
-    [(assign_uniform, plain_uniform), (assign_range, plain_range), (assign_shared, plain_shared)],
+    [(assign_range, plain_range), (assign_shared, plain_shared)],
 )
 def test_assignors_agree_with_plain_scans(assign, plain):
     for seed in range(200):
         members, topics = random_group(Random(seed))
         targets = at_once(assign(members, topics))
         assert list(targets.items()) == list(plain(members, topics).items()), seed
+
+
+def test_uniform_assignor_has_the_loads_of_a_plain_scan_and_moves_no_more():
+    for seed in range(200):
+        members, topics = random_group(Random(seed))
+        taken = set()
+        for name, member in members.items():  # a partition with two owners always moves
+            members[name] = member._replace(before=member.before - taken)
+            taken |= member.before
+        targets = at_once(assign_uniform(members, topics))
+        for name, plain in plain_uniform(members, topics).items():
+            before = members[name].before
+            assert len(targets[name]) == len(plain), seed
+            assert len(before - targets[name]) <= len(before - plain), seed
 
 
 @pytest.mark.parametrize("assign", [assign_uniform, assign_range])
