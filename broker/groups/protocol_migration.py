@@ -3,11 +3,12 @@
 During a rolling restart, the first member that uses the consumer protocol upgrades the group. The
 other members continue with JoinGroup, SyncGroup and Heartbeat (``classic_adapter.py``). When only
 classic members remain, the group is downgraded and rebalances, which gives it a leader. In both
-directions, members keep their partitions until the next assignment. The functions here have no side
-effects.
+directions, members keep their partitions until the next assignment. The functions here change no
+state.
 """
 
 from collections.abc import Callable, Mapping
+from typing import Final
 
 from kavka.broker.groups.classic.group import ClassicGroup
 from kavka.broker.groups.consumer.assignors import ASSIGNORS, AssignableTopic
@@ -34,6 +35,12 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.consumer_protocol import ConsumerProtocolAssignment, TopicPartitions
 from kavka.protocol.records import consumer_protocol as embedded_protocol
 from kavka.protocol.records.consumer_protocol import CONSUMER_PROTOCOL
+from kavka.runtime.loggers import get_logger
+
+log = get_logger("kavka.groups")
+
+# The built-in assignors that may put user data into an assignment. It only lists past partitions.
+_STICKY_ASSIGNORS: Final = frozenset({"sticky", "cooperative-sticky"})
 
 
 def to_consumer(
@@ -56,17 +63,18 @@ def to_consumer(
     data.epoch = data.target_epoch = group.generation
     given: dict[str, PartitionSet] = {}
     subscriptions = {}
+    has_user_data = False
     for classic in group.members:
         try:
             subscription = embedded_protocol.read_subscription(classic.protocols[0][1])
             assignment = embedded_protocol.read_assignment(classic.assignment)
         except KafkaError as error:
             raise _upgrade_error(group, "the embedded consumer protocol is malformed") from error
-        if assignment.user_data:
-            # A server-side assignor cannot supply this user data.
-            raise _upgrade_error(group, "an unsupported custom assignor is in use")
+        has_user_data |= bool(assignment.user_data)
         subscriptions[classic] = subscription
         given[classic.member_id] = partitions_by_id(assignment.assigned_partitions, find_topics)
+    if has_user_data:
+        _reject_custom_assignor(group)
     taken = set().union(*given.values())
     for classic, subscription in subscriptions.items():
         # A cooperative member may still read what it owned when it joined.
@@ -102,7 +110,21 @@ def to_consumer(
     return data
 
 
+def _reject_custom_assignor(group: ClassicGroup) -> None:
+    """Raise KafkaError if the members may need user data, which no server-side assignor sends."""
+    assignor = group.members.choose_protocol()
+    if assignor not in _STICKY_ASSIGNORS:
+        raise _upgrade_error(group, "an unsupported custom assignor is in use")
+
+
 def _upgrade_error(group: ClassicGroup, problem: str) -> KafkaError:
+    """Log why a group cannot be upgraded, which librdkafka does not show, and return the error."""
+    log.warning(
+        "Upgrade to the consumer protocol was rejected because %s group=%s",
+        problem,
+        group.group_id,
+        extra={"source": group.group_id},
+    )
     return KafkaError(
         ErrorCode.GROUP_ID_NOT_FOUND,
         f"Cannot upgrade classic group {group.group_id} to consumer group because {problem}.",

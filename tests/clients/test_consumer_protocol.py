@@ -81,6 +81,17 @@ def test_partitions_are_rebalanced_when_a_member_joins_and_leaves(
         wait_for("all partitions again", lambda: owned(first) == [[*range(6)]])
 
 
+def test_a_second_member_gets_half_of_each_topic(quick: BrokerProcess, topic: str) -> None:
+    names = [topic, f"{topic}-retry"]
+    for name in names:
+        create(quick, name, partitions=6)
+    with member(quick, topic, " ".join(names)) as first:
+        wait_for("all partitions", lambda: len(owned(first)[0]) == 12)
+        with member(quick, topic, " ".join(names)) as second:
+            wait_for("six each", lambda: [len(p) for p in owned(first, second)] == [6, 6])
+            assert sorted(each.topic for each in second.assignment()) == sorted(names * 3)
+
+
 def test_a_regex_subscription_picks_up_new_topics(quick: BrokerProcess, topic: str) -> None:
     create(quick, f"{topic}-a")
     with member(quick, topic, f"^{topic}-.*") as consumer:
@@ -196,10 +207,17 @@ def test_java_consumer_and_groups_tool(quick: BrokerProcess, topic: str) -> None
     assert f"Deletion of requested consumer groups ('{topic}') was successful." in deleted.stdout
 
 
-def test_members_change_their_protocol_one_by_one(quick: BrokerProcess, topic: str) -> None:
+@pytest.mark.parametrize("assignor", ["range,roundrobin", "cooperative-sticky"])
+def test_members_change_their_protocol_one_by_one(
+    quick: BrokerProcess, topic: str, assignor: str
+) -> None:
     """A rolling restart, from the classic to the consumer protocol and back."""
     create(quick, topic, partitions=4)
-    old = {"group.protocol": "classic", "heartbeat.interval.ms": 200}
+    old = {
+        "group.protocol": "classic",
+        "heartbeat.interval.ms": 200,
+        "partition.assignment.strategy": assignor,
+    }
 
     def shared(*consumers: Consumer) -> bool:
         parts = owned(*consumers)
@@ -208,20 +226,32 @@ def test_members_change_their_protocol_one_by_one(quick: BrokerProcess, topic: s
     def join(**config: object) -> Consumer:
         return stack.enter_context(member(quick, topic, topic, **config))
 
+    def commit(consumer: Consumer, offset: int) -> bool:
+        try:
+            consumer.commit(offsets=[TopicPartition(topic, 0, offset)], asynchronous=False)
+        except KafkaException as failure:
+            # Only a cooperative member has partitions while it rejoins.
+            assert assignor == "cooperative-sticky"
+            assert failure.args[0].name() in ("ILLEGAL_GENERATION", "REBALANCE_IN_PROGRESS")
+            return False
+        return True
+
     def committed(consumer: Consumer) -> int:
         (position,) = consumer.committed([TopicPartition(topic, 0)])
         return position.offset
 
     with ExitStack() as stack:
-        first, second = join(**old), join(**old)
+        first = join(**old)
+        wait_for("a first assignment, which a sticky member reports", lambda: shared(first))
+        second = join(**old)
         wait_for("the classic group", lambda: shared(first, second))
-        first.commit(offsets=[TopicPartition(topic, 0, 3)], asynchronous=False)
+        wait_for("a commit", lambda: commit(first, 3))
         third = join()
         wait_for("a new member alongside two old ones", lambda: shared(first, second, third))
         second.close()
         wait_for("one of each", lambda: shared(first, third))
         assert committed(third) == 3
-        first.commit(offsets=[TopicPartition(topic, 0, 5)], asynchronous=False)
+        wait_for("a commit", lambda: commit(first, 5))
         fourth = join()
         first.close()
         wait_for("new members only", lambda: shared(third, fourth))

@@ -306,7 +306,10 @@ def test_leave_group_works_in_a_consumer_group() -> None:
     ],
 )
 def test_rejected_upgrade_leaves_the_group_unchanged(
-    settings: ConsumerGroupSettings, joined: str, user_data: bytes | None
+    settings: ConsumerGroupSettings,
+    joined: str,
+    user_data: bytes | None,
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
     harness = ConsumerHarness()
     harness.groups.consumers.settings = settings
@@ -325,6 +328,8 @@ def test_rejected_upgrade_leaves_the_group_unchanged(
     assert outcome.error is ErrorCode.GROUP_ID_NOT_FOUND
     assert outcome.message is not None
     assert outcome.message.startswith("Cannot upgrade classic group g to consumer group because")
+    reason = outcome.message.partition(" because ")[2].removesuffix(".")
+    assert f"rejected because {reason} group=g" in caplog.text
     assert len(harness.log.records(0)) == before
     assert a.beat() is ErrorCode.NONE
 
