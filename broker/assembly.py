@@ -6,7 +6,7 @@ cluster needs are in ``broker/cluster``. The steps whose order protects data are
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -41,7 +41,7 @@ from kavka.replication.stale_disks.copied_logs import CopiedLogs
 from kavka.replication.store.base import MetadataStore, StoreError
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.stored_metadata import read_topic_nodes
-from kavka.replication.znodes import Registration
+from kavka.replication.znodes import Registration, TopicNode
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 from kavka.storage.directories.capacity_guard import CapacityGuard
@@ -95,8 +95,9 @@ class Assembly:
         monitor, rollback = self._watch_store(store, logs, cluster_id, node_id)
         listeners = self._listener_registration(network, tls, logs, store, metadata, node_id)
         override_store = OverrideStore(SessionRetryingStore(store), self.clock, monitor)
+        topics = await read_topic_nodes(SessionRetryingStore(store))  # before their configs
         quotas = await self._load_overrides(
-            override_store, network, authentication, metadata, node_id
+            override_store, topics, network, authentication, metadata, node_id
         )
         await startup.apply_overrides(store, override_store, node_id)
         authorizer = await open_authorizer(
@@ -105,13 +106,13 @@ class Assembly:
         peers = self._peers(tls, node_id)
         note_change = partial(_note_change, rollback)
         replicas, capacity = await self._load_replicas(
-            node_id, logs, store, metadata, override_store, peers, note_change
+            node_id, logs, store, metadata, override_store, topics, peers, note_change
         )
         # clients must not see a certificate that a dynamic config replaced
         await tls.settled()
         tls.is_serving = True
         fence = FencingChannel(LocalChannel(replicas, metadata), replicas, metadata)
-        inbox = _controller_inbox(fence, rollback, store, metadata, override_store, logs)
+        inbox = _controller_inbox(fence, rollback, store, metadata, override_store, logs, replicas)
         controller = self._controller(node_id, store, metadata, override_store, logs, peers, inbox)
         self._teardown.push_async_callback(authentication.close_tokens)
         await authentication.open_tokens(store, lambda: controller.active)
@@ -265,6 +266,7 @@ class Assembly:
     async def _load_overrides(
         self,
         override_store: OverrideStore,
+        topics: Mapping[str, TopicNode | None],
         network: SocketServer,
         authentication: Authentication,
         metadata: MetadataCache,
@@ -274,7 +276,7 @@ class Assembly:
         quotas = QuotaManager(self.config, self.clock, node_id, metadata, override_store)
         quotas.limit_connections(network.admission)
         authentication.watch_users(override_store, network.manager.connections)
-        await override_store.start()
+        await override_store.start({name: node.topic_id for name, node in topics.items() if node})
         self._teardown.push_async_callback(override_store.stop)
         return quotas
 
@@ -295,12 +297,12 @@ class Assembly:
         store: MetadataStore,
         metadata: MetadataCache,
         override_store: OverrideStore,
+        topics: Mapping[str, TopicNode | None],
         peers: "Peers | None",
         note_change: Callable[..., None],
     ) -> tuple[ReplicaManager, CapacityGuard]:
         config, clock, loop = self.config, self.clock, asyncio.get_running_loop()
         topic_configs = TopicConfigs(config, override_store)
-        topics = await read_topic_nodes(SessionRetryingStore(store))
         await logs.start(topic_configs.get)
         topic_configs.protect_unknown(logs, topics)  # before the tasks of ``logs`` first run
         purgatory = Purgatory(clock, loop)
@@ -435,11 +437,15 @@ def _controller_inbox(
     metadata: MetadataCache,
     override_store: OverrideStore,
     logs: LogManager,
+    replicas: ReplicaManager,
 ) -> DeletionSyncChannel:
+    def is_hosted(topic: str) -> bool:
+        return bool(replicas.partitions_of(topic)) and override_store.is_topic_cached(topic)
+
     counts = PinnedCounts(SessionRetryingStore(store), metadata)
     guarded = fence if rollback is None else rollback.watching(fence)
     return DeletionSyncChannel(
-        ConfigLoadingChannel(guarded, override_store, counts),
+        ConfigLoadingChannel(guarded, override_store, counts, is_hosted),
         logs.directories.sync_directories,
         has_deadline=rollback is not None,  # in a cluster
     )

@@ -1,6 +1,6 @@
 """The effective configs of topics, and the application of their changes to open logs."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.coordination import internal_topics
@@ -12,7 +12,6 @@ from kavka.runtime.loggers import get_logger
 if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
     from kavka.config.topic import TopicConfig
-    from kavka.protocol.topics import TopicPartition
     from kavka.replication.controller.override_store import OverrideStore
     from kavka.replication.metadata import MetadataCache
     from kavka.replication.replicas.replica_manager import ReplicaManager
@@ -81,14 +80,9 @@ class TopicConfigs:
             replicas.update_topic_config(topic, self.get(topic))
 
         def defaults_changed(names: frozenset[str]) -> None:
-            for topic in metadata.topics:
+            for topic in filter(self._store.is_topic_cached, metadata.topics):
                 replicas.update_topic_config(topic, self.get(topic))
 
-        def partitions_deleted(deleted: "Sequence[TopicPartition]") -> None:
-            # A topic that is recreated with the same name must not inherit the old configs.
-            for topic in {each.topic for each in deleted} - metadata.topics.keys():
-                self._store.forget_topic(topic)
-
         self._store.subscribe("topics", topic_changed)
-        metadata.on_partitions_deleted(partitions_deleted)
+        metadata.on_topic_deleted(self._store.forget_topic)
         self._config.on_change(topic_settings.BROKER_KEYS, defaults_changed)

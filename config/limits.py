@@ -355,6 +355,12 @@ INSTANCE_LOG_BYTES_MAX: Final = 64 * MIB
 
 # -- the metadata store --------------------------------------------------------------------
 
+DELETED_TOPIC_IDS_KEPT: Final = 10_000
+"""Number of the most recently deleted topics whose ids a cluster remembers.
+
+Older ids are removed together, once they amount to a tenth of this number.
+"""
+
 STORE_CHILDREN_MAX: Final = 100_000
 """Maximum nodes that clients can create under one parent in the metadata store.
 

@@ -5,9 +5,11 @@ lookups are served from it. Entries are replaced, never modified, so the holder 
 ``TopicMetadata`` can detect a change by comparing identity.
 """
 
+from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kavka.config import limits
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.partitions.isr import isr_without_elr
@@ -97,8 +99,10 @@ class MetadataCache:
         self.brokers_version = 0
         self._names: dict[bytes, str] = {}
         self._retired_ids: set[bytes] = set()  # see retire_ids
+        self._deleted_ids: OrderedDict[bytes, None] = OrderedDict()  # see is_deleted
         self._changed = Signal()
         self._deletion_watchers: list[Callable[[Sequence[TopicPartition]], None]] = []
+        self._topic_watchers: list[Callable[[str, bytes], None]] = []
         self._broker_watchers: list[Callable[[], None]] = []
 
     def topic_name(self, topic_id: bytes) -> str | None:
@@ -109,6 +113,22 @@ class MetadataCache:
         """Return the id of the topic with this name, or None if there is none."""
         topic = self.topics.get(name)
         return topic.topic_id if topic is not None else None
+
+    def is_deleted(self, topic_id: bytes) -> bool:
+        """Return whether a controller has reported this topic's deletion, and it has not returned.
+
+        An id that is merely unknown does not count; see ``deleted_topics.py``.
+        """
+        return topic_id in self._deleted_ids and topic_id not in self._names
+
+    def _note_deleted(self, topic_id: bytes) -> None:
+        if topic_id == ZERO_UUID:
+            return
+        self._deleted_ids[topic_id] = None
+        self._deleted_ids.move_to_end(topic_id)
+        # The controller's list is unordered and can exceed its limit a little. All of it must fit.
+        if len(self._deleted_ids) > 2 * limits.DELETED_TOPIC_IDS_KEPT:
+            self._deleted_ids.popitem(last=False)
 
     def partition(self, name: str, index: int) -> PartitionState | None:
         """Return a partition's state, or None if there is no such partition."""
@@ -145,6 +165,10 @@ class MetadataCache:
         """Register a callback that receives the partitions of deleted topics."""
         self._deletion_watchers.append(watcher)
 
+    def on_topic_deleted(self, watcher: Callable[[str, bytes], None]) -> None:
+        """Register a callback that receives the name and the id of each deleted topic."""
+        self._topic_watchers.append(watcher)
+
     def on_brokers_changed(self, watcher: Callable[[], None]) -> None:
         """Register a callback for changes of the live brokers or the controller."""
         self._broker_watchers.append(watcher)
@@ -169,8 +193,12 @@ class MetadataCache:
         }
         self._set_brokers(brokers, request.controller_id)
         deleted: list[TopicPartition] = []
-        if request.topic_states:
+        if request.topic_states or request.deleted_topic_ids:
             topics = dict(self.topics)
+            for topic_id in request.deleted_topic_ids:
+                self._note_deleted(topic_id)
+                if topic_id in self._names:
+                    deleted += self._drop(topics, self._names[topic_id])
             for state in request.topic_states:
                 known = topics.get(state.topic_name)
                 # Old controllers send no topic ids, so gaining an id does not make a new topic.
@@ -181,8 +209,7 @@ class MetadataCache:
                     if topic_id in self._retired_ids:
                         continue
                     # The topic was deleted and recreated, and this broker missed the deletion.
-                    deleted.extend(TopicPartition(known.name, index) for index in known.partitions)
-                    self._names.pop(known.topic_id, None)
+                    deleted += self._drop(topics, known.name)
                     known = None
                 partitions = dict(known.partitions) if known is not None else {}
                 for partition in state.partition_states:
@@ -207,10 +234,19 @@ class MetadataCache:
                     if topic_id != ZERO_UUID:
                         self._names[topic_id] = state.topic_name
                 else:
-                    topics.pop(state.topic_name, None)
-                    self._names.pop(topic_id, None)
+                    self._note_deleted(topic_id)
+                    if known is not None:
+                        self._drop(topics, known.name)
             self.topics = topics
         self._announce(deleted)
+
+    def _drop(self, topics: dict[str, TopicMetadata], name: str) -> list[TopicPartition]:
+        """Remove a topic from ``topics``, which will become the cache. Return its partitions."""
+        topic = topics.pop(name)
+        self._names.pop(topic.topic_id, None)
+        for watcher in self._topic_watchers:
+            watcher(name, topic.topic_id)
+        return [TopicPartition(name, index) for index in topic.partitions]
 
     def _set_brokers(self, brokers: Mapping[int, BrokerInfo], controller_id: int) -> None:
         if brokers != self.brokers or controller_id != self.controller_id:
@@ -245,13 +281,15 @@ class MetadataCache:
             and state.leader != partition.node_id
         )
 
-    def retire_ids(self, stored: Iterable[TopicMetadata]) -> None:
-        """Remember the cached topic ids that are not among the metadata store's topics.
+    def retire_ids(
+        self, stored: Iterable[TopicMetadata], deleted_ids: Iterable[bytes] = ()
+    ) -> None:
+        """Remember the cached and the deleted ids that are not among the metadata store's topics.
 
         The controller's backlog for this broker may still name them. That must not count as the
         deletion of a newer topic of the same name, which would lose its committed offsets.
         """
-        self._retired_ids |= self._names.keys() - {topic.topic_id for topic in stored}
+        self._retired_ids |= {*self._names, *deleted_ids} - {topic.topic_id for topic in stored}
 
     def forget_retired_ids(self) -> None:
         """Accept every id again. A lost registration ends the backlog, and may mean a restore."""
@@ -293,9 +331,7 @@ class MetadataCache:
         deleted: list[TopicPartition] = []
         for topic in missed:
             if self.topic_id(topic.name) == topic.topic_id:
-                partitions = topics.pop(topic.name).partitions
-                deleted.extend(TopicPartition(topic.name, index) for index in partitions)
-                self._names.pop(topic.topic_id, None)
+                deleted += self._drop(topics, topic.name)
         self.topics = topics
         self._announce(deleted)
 

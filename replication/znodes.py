@@ -33,6 +33,7 @@ CONFIG_CHANGES: Final = "/config/changes"
 PRODUCER_ID_BLOCK: Final = "/latest_producer_id_block"
 KNOWN_BROKERS: Final = "/kavka/brokers"  # Kafka has nothing under /kavka
 STALE_REPLICAS: Final = "/kavka/stale_replicas"
+DELETED_TOPICS: Final = "/kavka/deleted_topics"
 PINNED_COUNTS: Final = "/kavka/pinned_counts"
 LOG_DIRS: Final = "/kavka/log_dirs"
 LIVENESS: Final = "/kavka/liveness"
@@ -65,6 +66,7 @@ PERSISTENT_PATHS: Final = (
     "/config/ips",
     KNOWN_BROKERS,
     STALE_REPLICAS,
+    DELETED_TOPICS,
     LOG_DIRS,
     CHANGE_COUNTS,
 )
@@ -83,6 +85,10 @@ def broker_path(broker_id: int) -> str:
 
 def known_broker_path(broker_id: int) -> str:
     return f"{KNOWN_BROKERS}/{broker_id}"
+
+
+def deleted_topic_path(topic_id: bytes) -> str:
+    return f"{DELETED_TOPICS}/{encode_uuid(topic_id)}"
 
 
 def stale_replicas_path(broker_id: int, topic: str) -> str:

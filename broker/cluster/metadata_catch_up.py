@@ -21,9 +21,10 @@ from typing import TYPE_CHECKING, Final
 from kavka.protocol.errors import ErrorCode, MalformedFrame
 from kavka.protocol.messages.k03_metadata import MetadataRequest, MetadataResponse
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
-from kavka.replication import stored_metadata, znodes
+from kavka.replication import deleted_topics, stored_metadata, znodes
 from kavka.replication.metadata import BrokerInfo, PartitionState, TopicMetadata, is_same_topic
-from kavka.replication.store.base import ANY_VERSION, Check, MultiFailed, StoreError
+from kavka.replication.store.base import StoreError
+from kavka.replication.store.sync import sync
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 from kavka.wire_client import BrokerClient, BrokerUnavailable
@@ -112,12 +113,13 @@ class MetadataCatchUp:
 
     async def _read_store(self) -> None:
         store, version = self._store, self._metadata.version
-        await self._sync_store()
+        await sync(store, znodes.TOPICS)  # the server may lag behind what the cache already shows
         topics = await stored_metadata.read_topics(store, self._metadata)
+        deleted_ids = await deleted_topics.read_ids(store)
         brokers = await stored_metadata.read_brokers(store)
         controller_id = await stored_metadata.read_controller_id(store)
         if version == self._metadata.version:  # otherwise the controller may have sent newer state
-            self._metadata.retire_ids(topics.values())
+            self._metadata.retire_ids(topics.values(), deleted_ids)
             self._adopt(brokers, controller_id, topics)
 
     async def drop_recreated_topics(self) -> None:
@@ -129,21 +131,13 @@ class MetadataCatchUp:
         if self._peers.fixed_versions is None:
             return
         cached = self._metadata.topics
-        await self._sync_store()
+        await sync(self._store, znodes.TOPICS)
         stored = await stored_metadata.read_topic_nodes(self._store)
         self._metadata.remove(
             topic
             for name, topic in cached.items()
             if (node := stored.get(name)) and not is_same_topic(topic.topic_id, node.topic_id)
         )
-
-    async def _sync_store(self) -> None:
-        # A ZooKeeper server may lag behind what the cache already shows. It responds to a
-        # transaction only when it has caught up.
-        try:
-            await self._store.multi([Check(znodes.BROKER_IDS, ANY_VERSION)])
-        except MultiFailed as failure:
-            raise failure.error from None
 
     async def _poll_peer(self, peer: int) -> None:
         while True:

@@ -18,11 +18,13 @@ from kavka.protocol.records.batch import (
     NO_SEQUENCE,
     build_batch,
 )
-from kavka.protocol.records.record import Record
+from kavka.protocol.records.record import Header, Record
 from kavka.runtime.clock import Clock
 
 KeyValue: TypeAlias = tuple[bytes, bytes | None]
 """A record's key and value. A null value is a tombstone."""
+
+KeyValueHeaders: TypeAlias = tuple[bytes, bytes | None, tuple[Header, ...]]
 
 
 class TransactionalProducer(NamedTuple):
@@ -49,7 +51,7 @@ class Journal:
     def write(
         self,
         partition: int,
-        records: Sequence[KeyValue],
+        records: Sequence[KeyValue | KeyValueHeaders],
         respond: Callable[[ErrorCode], None],
         *,
         subject: str,
@@ -108,12 +110,12 @@ class Journal:
             respond(error.code)
 
     def _batch(
-        self, records: Sequence[KeyValue], producer: TransactionalProducer | None
+        self, records: Sequence[KeyValue | KeyValueHeaders], producer: TransactionalProducer | None
     ) -> bytearray:
         now_ms = self._clock.wall_ms()
         return bytearray(
             build_batch(
-                [Record(index, now_ms, key, value) for index, (key, value) in enumerate(records)],
+                [Record(index, now_ms, *record) for index, record in enumerate(records)],
                 base_offset=0,
                 codec=self._codec,
                 producer_id=NO_PRODUCER_ID if producer is None else producer.producer_id,

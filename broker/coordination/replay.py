@@ -29,9 +29,11 @@ from kavka.protocol.records.control import ControlType, read_end_txn_marker
 from kavka.protocol.records.record import long_varint
 
 _MAGIC_V2: Final = 2
+_NO_HEADERS: Final = b"\0"
 
-_Latest: TypeAlias = dict[bytes, tuple[int, bytes | None]]
-"""The latest offset and value of each record key, in the order in which the records took effect."""
+_Record: TypeAlias = tuple[int, bytes | None, bytes]  # offset, value and encoded headers
+_Latest: TypeAlias = dict[bytes, _Record]
+"""The latest record of each key, in the order in which the records took effect."""
 
 
 class StateReplay(ABC):
@@ -46,14 +48,17 @@ class StateReplay(ABC):
         self.unknown_records = 0  # count of unreadable records and unknown record types
         self._latest: _Latest = {}
         self._open: dict[int, _Latest] = {}  # transactions without a marker, by producer id
-        self._decoding: Iterator[tuple[bytes, tuple[int, bytes | None]]] = iter(())
+        self._decoding: Iterator[tuple[bytes, _Record]] = iter(())
         self._left = 0  # records in _decoding
 
     @abstractmethod
-    def _apply(self, key: bytes, value: bytes | None, offset: int, producer_id: int | None) -> None:
+    def _apply(
+        self, key: bytes, value: bytes | None, headers: bytes, offset: int, producer_id: int | None
+    ) -> None:
         """Decode one record and apply it to the state. Raises KafkaError if it is unreadable.
 
-        ``producer_id`` is set if the record belongs to a transaction that is still open.
+        ``headers`` are still encoded. ``producer_id`` is set if the record belongs to a transaction
+        that is still open.
         """
 
     # -- compacting ---------------------------------------------------------------------------
@@ -93,8 +98,8 @@ class StateReplay(ABC):
     def _feed_records(self, data: bytes, header: BatchHeader) -> None:
         """Store the keys and values of one batch. Raises KafkaError or IndexError on a bad record.
 
-        This method runs for every record in the log, so it parses the records itself, skipping
-        timestamps and headers. That is four times as fast as using ``iter_records``.
+        This method runs for every record in the log, so it parses the records itself, without
+        decoding timestamps and headers. That is four times as fast as using ``iter_records``.
         """
         latest = self._latest
         if header.attributes & TRANSACTIONAL_MASK:
@@ -135,7 +140,7 @@ class StateReplay(ABC):
                 self._delete(key, base_offset + (delta >> 1))
             else:
                 latest.pop(key, None)
-                latest[key] = (base_offset + (delta >> 1), data[at:value_end])
+                latest[key] = (base_offset + (delta >> 1), data[at:value_end], data[value_end:end])
 
     def _feed_legacy(self, data: memoryview, position: int, size: int, magic: int) -> int:
         """Collect the records of a message from before Kafka 0.11; return the next offset."""
@@ -151,12 +156,14 @@ class StateReplay(ABC):
             next_offset = record.offset + 1
         return next_offset
 
-    def _set(self, key: bytes, offset: int, value: bytes | None) -> None:
+    def _set(
+        self, key: bytes, offset: int, value: bytes | None, headers: bytes = _NO_HEADERS
+    ) -> None:
         """Store a record as its key's latest, unless the key has a record with a higher offset."""
         known = self._latest.get(key)
         if known is None or known[0] <= offset:
             self._latest.pop(key, None)
-            self._latest[key] = (offset, value)
+            self._latest[key] = (offset, value, headers)
 
     def _delete(self, key: bytes, offset: int) -> None:
         """Apply a tombstone to ``key``, and drop the key's records in open transactions."""
@@ -169,8 +176,8 @@ class StateReplay(ABC):
         if marker is not None:
             pending = self._open.pop(header.producer_id)
             if marker.type is ControlType.COMMIT:
-                for key, (offset, value) in pending.items():
-                    self._set(key, offset, value)
+                for key, (offset, value, headers) in pending.items():
+                    self._set(key, offset, value, headers)
 
     # -- decoding -----------------------------------------------------------------------------
 
@@ -184,8 +191,8 @@ class StateReplay(ABC):
         if not self._left:
             self._decoding, self._left = iter(self._latest.items()), len(self._latest)
             self._latest = {}
-        for key, (offset, value) in islice(self._decoding, count):
-            self._try_to_apply(key, value, offset, None)
+        for key, (offset, value, headers) in islice(self._decoding, count):
+            self._try_to_apply(key, value, headers, offset, None)
         self._left = max(self._left - count, 0)
 
     def finish(self) -> None:
@@ -196,14 +203,14 @@ class StateReplay(ABC):
         while self.undecoded:
             self.decode(self.undecoded)
         for producer_id, pending in self._open.items():
-            for key, (offset, value) in pending.items():
-                self._try_to_apply(key, value, offset, producer_id)
+            for key, (offset, value, headers) in pending.items():
+                self._try_to_apply(key, value, headers, offset, producer_id)
         self._open.clear()
 
     def _try_to_apply(
-        self, key: bytes, value: bytes | None, offset: int, producer_id: int | None
+        self, key: bytes, value: bytes | None, headers: bytes, offset: int, producer_id: int | None
     ) -> None:
         try:
-            self._apply(key, value, offset, producer_id)
+            self._apply(key, value, headers, offset, producer_id)
         except KafkaError:
             self.unknown_records += 1

@@ -258,7 +258,7 @@ class GroupCoordinator:
                 self.run(group, group.rebalance(now, "protocol switched to classic", None))
         if replay.share_groups:
             self.shares.restore(owned, replay.share_groups)
-        replay.deletion_markers.add_to(owned.deletions)
+        replay.deletion_markers.add_to(owned.deletions, self._topics.is_deleted)
         self.cleanup.on_loaded(owned)
         if owned.strays:
             log.warning(

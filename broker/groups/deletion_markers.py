@@ -10,9 +10,12 @@ it, and compaction removes it. Its key has these fields:
 * topic: ``deleted:`` and comma-separated names. No topic has a colon in its name, so deleting a
   client's offset never writes a marker;
 * partition: the number of partitions that each of those topics had.
+
+A coordinator that misses a deletion writes no marker. An offset with the id of a deleted topic
+therefore counts as one too, for its partition, and includes itself.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from kavka.broker.coordination.journal import KeyValue
@@ -43,26 +46,37 @@ def batches(deleted: Iterable[TopicPartition]) -> list[list[KeyValue]]:
 
 
 class MarkerReader:
-    """A collector of the markers in one log, and of the partitions that they may concern."""
+    """A collector of the markers in one log, and of the offsets that they may concern."""
 
     def __init__(self) -> None:
         self._positions: dict[str, dict[int, int]] = {}  # by topic name and partition count
-        self._with_offsets: set[TopicPartition] = set()
+        # the position of the last offset record, by partition and topic id
+        self._last_offsets: dict[tuple[TopicPartition, bytes], int] = {}
 
-    def read(self, key: OffsetKey, value: bytes | None, position: int) -> None:
-        """Take note of an offset record or a tombstone. Tombstones must come in log order."""
+    def read_offset(self, partition: TopicPartition, topic_id: bytes, position: int) -> None:
+        """Take note of an offset record."""
+        key = partition, topic_id
+        if position > self._last_offsets.get(key, -1):
+            self._last_offsets[key] = position
+
+    def read_tombstone(self, key: OffsetKey, position: int) -> None:
+        """Take note of a tombstone, which may be a marker. Tombstones must come in log order."""
         listed, count = key.partition
-        if value is not None:
-            self._with_offsets.add(key.partition)
-        elif key.group == GROUP_ID and listed.startswith(_PREFIX):
+        if key.group == GROUP_ID and listed.startswith(_PREFIX):
             for name in listed.removeprefix(_PREFIX).split(","):
                 self._positions.setdefault(name, {})[count] = position
 
-    def add_to(self, deletions: dict[TopicPartition, int]) -> None:
-        """Enter the position of the latest deletion for each partition that still has offsets."""
-        if not self._positions:
-            return
-        for partition in self._with_offsets:
-            for count, position in self._positions.get(partition.topic, {}).items():
-                if partition.partition < count:
-                    deletions[partition] = max(deletions.get(partition, 0), position)
+    def add_to(
+        self, deletions: dict[TopicPartition, int], is_deleted: Callable[[bytes], bool]
+    ) -> None:
+        """Enter the position of the latest deletion for each partition that still has offsets.
+
+        ``is_deleted`` says whether a topic id is known to have been deleted.
+        """
+        for (partition, topic_id), last in self._last_offsets.items():
+            markers = self._positions.get(partition.topic, {})
+            positions = [at for count, at in markers.items() if partition.partition < count]
+            if is_deleted(topic_id):
+                positions.append(last + 1)
+            if positions:
+                deletions[partition] = max(deletions.get(partition, 0), *positions)

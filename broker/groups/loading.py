@@ -64,7 +64,9 @@ class GroupReplay(StateReplay):
         self.finish()
         return self._share_groups
 
-    def _apply(self, key: bytes, value: bytes | None, offset: int, producer_id: int | None) -> None:
+    def _apply(
+        self, key: bytes, value: bytes | None, headers: bytes, offset: int, producer_id: int | None
+    ) -> None:
         subject = records.read_key(key)
         if subject is None:
             self._apply_consumer(key, value)
@@ -73,13 +75,16 @@ class GroupReplay(StateReplay):
         if isinstance(subject, records.GroupKey):
             group.image = None if value is None else records.read_group(value)
             return
-        self.deletion_markers.read(subject, value, offset)
         if value is None:
+            self.deletion_markers.read_tombstone(subject, offset)
             group.offsets.remove(subject.partition)
-        elif producer_id is None:
-            group.offsets.put(subject.partition, records.read_offset(value), offset)
+            return
+        committed = records.read_offset(value)
+        topic_id = records.read_topic_id(committed, headers)
+        self.deletion_markers.read_offset(subject.partition, topic_id, offset)
+        if producer_id is None:
+            group.offsets.put(subject.partition, committed, offset)
         else:
-            committed = records.read_offset(value)
             group.offsets.put_transactional(producer_id, subject.partition, committed, offset)
 
     def _apply_consumer(self, key: bytes, value: bytes | None) -> None:

@@ -158,7 +158,11 @@ class OffsetManager:
         if owned.deletions and any(partition in owned.deletions for partition, _ in offsets):
             self._purge_group(owned, group)
         batch = [
-            (records.offset_key(group.group_id, partition), records.offset_value(value))
+            (
+                records.offset_key(group.group_id, partition),
+                records.offset_value(value),
+                records.offset_headers(value, self._topics.id_of(partition.topic)),
+            )
             for partition, value in offsets
         ]
         placed: list[tuple[TopicPartition, CommittedOffset, int]] = []

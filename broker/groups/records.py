@@ -4,10 +4,14 @@ from typing import NamedTuple
 
 from kavka.broker.groups.model import GroupImage, MemberImage
 from kavka.broker.groups.offsets.committed import CommittedOffset
+from kavka.protocol.errors import KafkaError
 from kavka.protocol.records import internal_topics as stored
+from kavka.protocol.records.record import Header, parse_headers
+from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
 
 _NO_TIMESTAMP = -1
+_TOPIC_ID_HEADER = "topic_id"
 
 
 class OffsetKey(NamedTuple):
@@ -64,6 +68,28 @@ def read_offset(data: bytes) -> CommittedOffset:
         value.expire_timestamp,
         value.topic_id,
     )
+
+
+def offset_headers(value: CommittedOffset, topic_id: bytes) -> tuple[Header, ...]:
+    """Return the headers that hold the topic id of an offset whose value has none.
+
+    Only version 4 of the value has that field, and Kafka 2.3 and some lag monitors cannot read it.
+    """
+    if value.topic_id != ZERO_UUID or topic_id == ZERO_UUID:
+        return ()
+    return ((_TOPIC_ID_HEADER, topic_id),)
+
+
+def read_topic_id(value: CommittedOffset, headers: bytes) -> bytes:
+    """Return the topic id of an offset record, which is zero if it has none."""
+    return value.topic_id if value.topic_id != ZERO_UUID else _topic_id_in(headers)
+
+
+def _topic_id_in(headers: bytes) -> bytes:
+    try:
+        return dict(parse_headers(headers)).get(_TOPIC_ID_HEADER) or ZERO_UUID
+    except (KafkaError, IndexError):
+        return ZERO_UUID  # the offset itself is still valid
 
 
 # -- groups -----------------------------------------------------------------------------------

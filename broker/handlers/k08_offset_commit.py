@@ -14,8 +14,8 @@ Versions:
 * v9: Can return the errors of the consumer protocol (KIP-848).
 * v10: Identifies topics by id instead of by name.
 
-Only v10 stores the topic id with an offset. Commits in older versions are therefore stored in a
-format that Kafka 2.3 can read.
+Only v10 stores the topic id in the record's value. Older versions store it in a header, so that
+Kafka 2.3 can read their commits.
 
 A commit of up to 1,000 partitions is atomic, even across a crash. Larger commits are written in
 chunks of that size so that they do not block the event loop.

@@ -17,7 +17,9 @@ class TransactionReplay(StateReplay):
         super().__init__()
         self.transactions = TransactionTable()  # complete once loading has finished
 
-    def _apply(self, key: bytes, value: bytes | None, offset: int, producer_id: int | None) -> None:
+    def _apply(
+        self, key: bytes, value: bytes | None, headers: bytes, offset: int, producer_id: int | None
+    ) -> None:
         transactional_id = records.read_key(key)
         if transactional_id is None:
             self.unknown_records += 1

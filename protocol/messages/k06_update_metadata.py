@@ -11,8 +11,9 @@ Versions:
 * v7: Adds topic ids.
 * v8: Says whether the sender is a KRaft controller (KIP-866).
 
-The field ``zk_version`` holds what Kafka later named the partition epoch. The tagged field 966 is a
-Kavka extension: it lists the members of ``isr`` that are only eligible leader replicas (ELR).
+The field ``zk_version`` holds what Kafka later named the partition epoch. Two tagged fields are
+Kavka extensions. Field 966 lists the members of ``isr`` that are only eligible leader replicas
+(ELR). Field 516 accompanies the full metadata, and lists the ids of recently deleted topics.
 """
 
 from kavka.protocol.schema import (
@@ -74,6 +75,7 @@ class UpdateMetadataRequest(Message, key=6, versions=(0, 8), flexible=6):
     )
     topic_states: list[UpdateMetadataTopicState] = array(UpdateMetadataTopicState, since=5)
     live_brokers: list[UpdateMetadataBroker] = array(UpdateMetadataBroker)
+    deleted_topic_ids: list[bytes] = array(uuid, since=7, tag=516)
 
 
 class UpdateMetadataResponse(Message, key=6, versions=(0, 8), flexible=6):

@@ -97,6 +97,14 @@ def _parse_headers(data: bytes, at: int, end: int, count: int) -> tuple[tuple[He
     return tuple(headers), at
 
 
+def parse_headers(data: bytes) -> tuple[Header, ...]:
+    """Parse the end of a record, from its header count on. Raises KafkaError or IndexError."""
+    raw, at = data[0], 1
+    if raw >= 0x80:
+        raw, at = long_varint(data, at, raw, 5)
+    return _parse_headers(data, at, len(data), raw >> 1)[0]
+
+
 def parse_record(
     data: bytes, at: int, end: int, base_offset: int, first_timestamp: int
 ) -> tuple[Record, int]:

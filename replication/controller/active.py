@@ -412,12 +412,12 @@ class ActiveController:
         """
         if self.config.has_fixed_protocol:
             return dict.fromkeys(topics, 0)
-        names = list(topics)
-        await self.override_store.load_topics(names)
+        ids = {topic: self.cluster.topics[topic].topic_id for topic in topics}
+        await self.override_store.load_topics(ids)
         name = "min.insync.replicas"
         default = self.config.get_int(name)
         found: dict[str, int] = {}
-        for topic in names:
+        for topic in ids:
             text = self.override_store.topic_overrides(topic).get(name, "").strip()
             found[topic] = int(text) if text.isdecimal() else default
         return found

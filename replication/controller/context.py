@@ -109,6 +109,7 @@ class ControllerContext:
     * ``shutting_down``: brokers in controlled shutdown, which are alive but must not be elected.
     * ``isolated``: brokers that are cut off from the others, and must not be elected either.
     * ``deleting``: topics marked for deletion.
+    * ``deleted_ids``: the ids of recently deleted topics; see ``deleted_topics.py``.
     * ``failed``: replicas whose broker is alive but cannot open their log.
     * ``stale``: partitions whose old log has yet to be deleted, by broker and topic.
     * ``lost_heads``: the first offsets of replicas whose oldest segments were deleted by hand.
@@ -121,6 +122,7 @@ class ControllerContext:
         self.isolated: set[int] = set()
         self.topics: dict[str, ControllerTopic] = {}
         self.deleting: set[str] = set()
+        self.deleted_ids: set[bytes] = set()
         self.failed: set[Replica] = set()
         self.stale: dict[int, dict[str, frozenset[int]]] = {}
         self.lost_heads: dict[Replica, int] = {}

@@ -5,29 +5,38 @@ last, so that a new controller can resume the deletion. The deletion does not wa
 are down, so the topic name can be reused immediately. The replicas on such a broker are deleted
 when the broker returns; see ``stale_replicas.py``.
 
+A live broker without a replica may coordinate the topic's groups. The name therefore becomes free
+only when every such broker has removed the topic from its metadata, or after a timeout.
+
 Unlike in Kafka, a deletion does not wait for a reassignment to finish, because the reassignment
 would only produce one more replica to delete.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from typing import Final
 
+from kavka.config import limits
 from kavka.protocol.errors import ErrorCode, error_name
 from kavka.protocol.messages.k05_stop_replica import StopReplicaRequest, StopReplicaResponse
+from kavka.protocol.messages.k06_update_metadata import UpdateMetadataRequest
 from kavka.protocol.topics import TopicPartition
-from kavka.replication import znodes
+from kavka.replication import deleted_topics, znodes
 from kavka.replication.controller.active import ActiveController
 from kavka.replication.controller.context import Replica
 from kavka.replication.controller.request_batch import RequestBatch
 from kavka.replication.controller.stale_replicas import StaleReplicas
+from kavka.replication.metadata import LEADER_DURING_DELETE
+from kavka.replication.store.base import StoreError
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.supervision import start_restarting
 from kavka.runtime.time_slicing import iterate_timed
 
 logger = get_logger("kavka.controller")
 
 _FINISH_BATCH_SIZE: Final = 20  # topics
+_METADATA_TIMEOUT_SECONDS: Final = 10.0  # the Java client waits for 30 s, and librdkafka for 60
 
 
 class TopicDeletion:
@@ -46,6 +55,13 @@ class TopicDeletion:
         self._left: dict[str, set[Replica]] = {}  # replicas not known to be deleted, by topic
         # replicas with a StopReplica in flight, stale ones too
         self._in_flight: set[Replica] = set()
+        # brokers whose metadata may still have the topic, by topic id
+        self._unaware: dict[bytes, set[int]] = {}
+        self._pruning: asyncio.Task[None] | None = None
+
+    async def load(self) -> None:
+        """Load the ids of the topics that earlier controllers have deleted. Raises StoreError."""
+        self._cluster.deleted_ids = await deleted_topics.read_ids(self._controller.store)
 
     def blocked(self, topic: str) -> bool:
         """Return whether a deletion is waiting for a dead broker or disk, possibly forever."""
@@ -68,6 +84,7 @@ class TopicDeletion:
         batch = self._controller.batch()
         due = set(self._stale.on_live_brokers())
         clock = self._controller.clock.monotonic
+        begun: dict[bytes, str] = {}
         async for topic in iterate_timed(sorted(self._cluster.deleting), clock):
             partitions = self._cluster.topics[topic].partitions
             if topic not in self._left:
@@ -79,9 +96,15 @@ class TopicDeletion:
                     if partition.state is not None or replica in self._cluster.brokers
                 }
                 batch.add_metadata(TopicPartition(topic, index) for index in partitions)
+                topic_id = self._cluster.topics[topic].topic_id
+                self._unaware[topic_id] = self._cluster.brokers.keys() - self._cluster.isolated
+                begun[topic_id] = topic
             if self._is_done(topic):
                 self._controller.enqueue(partial(self._finish, topic))
             due.update(each for each in self._left[topic] if each[0] in self._cluster.brokers)
+        if begun:
+            loop = asyncio.get_running_loop()
+            loop.call_later(_METADATA_TIMEOUT_SECONDS, self._metadata_timed_out, begun)
         now = sorted(due - self._in_flight)
         # Stop all replicas before deleting any, so that no follower fetches from a leader without a
         # log.
@@ -99,6 +122,8 @@ class TopicDeletion:
         It may return with a restored disk, which has the deleted logs again.
         """
         self._in_flight = {replica for replica in self._in_flight if replica[0] != broker_id}
+        for unaware in self._unaware.values():
+            unaware.discard(broker_id)
         if self._stale.can_defer(broker_id):
             for topic, left in self._left.items():
                 left.update(
@@ -106,6 +131,30 @@ class TopicDeletion:
                     for index, partition in self._cluster.topics[topic].partitions.items()
                     if broker_id in partition.replicas
                 )
+
+    def metadata_applied(self, broker_id: int, request: UpdateMetadataRequest) -> None:
+        """Stop waiting for a broker that has removed deleted topics from its metadata."""
+        if not self._unaware:
+            return
+        done = []
+        for topic in request.topic_states:
+            is_removal = topic.partition_states[0].leader == LEADER_DURING_DELETE
+            if is_removal and topic.topic_id in self._unaware:
+                self._unaware[topic.topic_id].discard(broker_id)
+                if self._is_done(topic.topic_name):
+                    done.append(topic.topic_name)
+        if done:
+            self._controller.enqueue(partial(self._finish_those_done, done))
+
+    def _metadata_timed_out(self, names: Mapping[bytes, str]) -> None:
+        late = {broker for topic_id in names for broker in self._unaware.pop(topic_id, ())}
+        if late and not self._controller.resigned:
+            logger.warning(
+                "Stopped waiting for brokers to remove deleted topics from their metadata "
+                "brokers=%s",
+                sorted(late),
+            )
+            self._controller.enqueue(partial(self._finish_those_done, names.values()))
 
     async def replicas_stopped(
         self, broker_id: int, request: StopReplicaRequest, response: StopReplicaResponse
@@ -144,14 +193,19 @@ class TopicDeletion:
             left = self._left.get(tp.topic)
             if left is not None:
                 left.discard((broker_id, tp))
-        done = [topic for topic in sorted({tp.topic for tp in deleted}) if self._is_done(topic)]
+        await self._finish_those_done({tp.topic for tp in deleted})
+        return cleared
+
+    async def _finish_those_done(self, topics: Iterable[str]) -> None:
+        done = [topic for topic in sorted(topics) if self._is_done(topic)]
         for start in range(0, len(done), _FINISH_BATCH_SIZE):
             await asyncio.gather(*map(self._finish, done[start : start + _FINISH_BATCH_SIZE]))
-        return cleared
 
     def _is_done(self, topic: str) -> bool:
         left = self._left.get(topic)
-        return left is not None and all(self._stale.can_defer(broker) for broker, _ in left)
+        if left is None or self._unaware.get(self._cluster.topics[topic].topic_id):
+            return False
+        return all(self._stale.can_defer(broker) for broker, _ in left)
 
     async def _finish(self, topic: str) -> None:
         """Remove a topic from the store once no live broker has a replica of it."""
@@ -162,11 +216,30 @@ class TopicDeletion:
             znodes.config_path("topics", topic),
             znodes.delete_topic_path(topic),
         )
+        topic_id = self._cluster.topics[topic].topic_id
+        if topic_id not in self._cluster.deleted_ids:  # an earlier controller may have listed it
+            deletion.insert(0, deleted_topics.add_id(topic_id))
         await self._stale.add(self._left[topic], along=deletion)
-        self._controller.override_store.forget_topic(topic)
+        self._cluster.deleted_ids.add(topic_id)
+        self._controller.override_store.forget_topic(topic, topic_id)
         self._left.pop(topic, None)
         self._cluster.forget(topic)
         logger.info("Topic deleted topic=%s", topic)
+        if self._pruning is None and self._has_too_many_ids():
+            self._pruning = start_restarting(self._prune_ids)
+
+    def _has_too_many_ids(self) -> bool:
+        return len(self._cluster.deleted_ids) > 1.1 * limits.DELETED_TOPIC_IDS_KEPT
+
+    async def _prune_ids(self) -> None:
+        """Forget the oldest deleted topics. As a controller event, this would delay failovers."""
+        store, ids = self._controller.store, self._cluster.deleted_ids
+        try:
+            while self._has_too_many_ids():
+                await deleted_topics.remove_oldest(store, ids, limits.DELETED_TOPIC_IDS_KEPT)
+        except StoreError as error:  # the next deletion tries again
+            logger.warning("Failed to remove the ids of deleted topics error=%s", error)
+        self._pruning = None
 
     def forget(self, topic: str) -> None:
         """Forget a topic that was removed from the store externally."""

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from kavka.protocol.errors import ErrorCode, KafkaError, error_name
 from kavka.protocol.messages.k04_leader_and_isr import LeaderAndIsrRequest, LeaderAndIsrResponse
 from kavka.protocol.messages.k05_stop_replica import StopReplicaRequest, StopReplicaResponse
+from kavka.protocol.messages.k06_update_metadata import UpdateMetadataRequest
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
@@ -87,13 +88,14 @@ class EventHandlers:
         await self._add_topics(names)
         await self._controller.read_states([tp for tp, _ in cluster.partitions()])
         await self._stale.load()
+        await self.deletion.load()
         await self._isolated.load()
         await self._read_lost_heads()
         await self._mark_deletions()
         batch = self._controller.batch()
         # Full metadata goes first. Followers need their leaders' addresses, and a broker that has
         # just started must not report that there are no topics.
-        batch.add_metadata(tp for tp, _ in cluster.partitions())
+        batch.add_full_metadata()
         await self._send(batch)
         alive = [tp for tp, _ in cluster.partitions() if tp.topic not in cluster.deleting]
         for tp in alive:
@@ -244,12 +246,12 @@ class EventHandlers:
         await self._record_brokers(self.cluster.brokers.values())
         batch.add_metadata((), others)
         await self._send(batch)
-        everything = [tp for tp, _ in self.cluster.partitions()]
-        batch.add_metadata(everything, [broker.id for broker in brokers])
+        batch.add_full_metadata(broker.id for broker in brokers)
         await self._send(batch)  # metadata must arrive before LeaderAndIsr
         for broker in brokers:
             for tp in self._in_use(self.cluster.on_broker(broker.id)):
                 batch.add_leader_and_isr([broker.id], tp)
+        everything = [tp for tp, _ in self.cluster.partitions()]
         await self.leadership.elect_missing_leaders(self._in_use(everything), batch)
         await self._send(batch)
         await self.deletion.resume()
@@ -410,6 +412,8 @@ class EventHandlers:
                 self._controller.enqueue(lambda: self.leaders_applied(broker_id, request, response))
                 if reported := self.leadership.log_ends.note(broker_id, request, response):
                     self._controller.enqueue(lambda: self.log_ends_reported(reported))
+            case UpdateMetadataRequest(), _ if response.error_code == ErrorCode.NONE:
+                self.deletion.metadata_applied(broker_id, request)
             case StopReplicaRequest(), StopReplicaResponse():
                 self._controller.enqueue(
                     lambda: self.replicas_stopped(broker_id, request, response)

@@ -4,6 +4,9 @@ A change is written to the entity's znode, together with a sequential notificati
 ``/config/changes``. Every broker watches the notifications and rereads the entity. The overrides
 are also cached in memory, for opening logs, serving groups, and describing configs while ZooKeeper
 is unreachable.
+
+Creating a topic sends no notification. A topic's cached overrides therefore count only for the
+topic id for which they were read.
 """
 
 import asyncio
@@ -12,7 +15,9 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from itertools import chain
 from typing import TYPE_CHECKING, Final, get_args
 
+from kavka.protocol.schema import ZERO_UUID
 from kavka.replication import znodes
+from kavka.replication.metadata import is_same_topic
 from kavka.replication.store.base import (
     ANY_VERSION,
     BadVersion,
@@ -31,6 +36,7 @@ from kavka.replication.store.base import (
 from kavka.replication.store.notifications import NotificationReader
 from kavka.replication.store.retrying import across_sessions
 from kavka.replication.store.sizes import check_child_limit
+from kavka.replication.store.sync import sync
 from kavka.replication.znodes import BadNode, EntityType
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
@@ -45,7 +51,6 @@ logger = get_logger("kavka.configs")
 Subscriber = Callable[[str, Mapping[str, str]], None]
 
 _CHANGE_PREFIX: Final = "config_change_"
-_TOPICS_PER_BATCH: Final = 50  # concurrent reads; starting thousands would block the event loop
 _ENTITIES_PER_STEP: Final = 200
 _NO_OVERRIDES: Final[Mapping[str, str]] = {}
 _NO_NODE: Final = -2  # the version of a znode that does not exist
@@ -66,6 +71,7 @@ class OverrideStore:
         self._monitor = monitor
         self._cache: dict[str, dict[str, Mapping[str, str]]] = {kind: {} for kind in _ENTITY_TYPES}
         self._topics = self._cache["topics"]  # the only type that also caches empty overrides
+        self._topic_ids: dict[str, bytes] = {}  # for which the overrides in _topics were read
         self.groups: dict[str, Mapping[str, str]] = {}
         """The overrides by group id, for the groups that have any. Read-only for callers."""
         self._subscribers: dict[str, list[Subscriber]] = {}
@@ -83,15 +89,18 @@ class OverrideStore:
         A watch ends with its session, so ``resume`` must be called in every later session.
         """
 
-    async def start(self) -> None:
+    async def start(self, topic_ids: Mapping[str, bytes] | None = None) -> None:
         """Load all overrides and watch for changes.
 
-        Existing subscribers are called for every loaded entity. Raises StoreError.
+        ``topic_ids`` has the topics that the caller has just found in the store, which
+        :meth:`load_topics` then need not read again. Existing subscribers are called for every
+        loaded entity. Raises StoreError.
         """
         await across_sessions(lambda: self._changes.skip_existing(self._on_change))
         self.first_session = self._store.session_id
         async with self._loading:
             await self._load()
+        self._topic_ids.update(topic_ids or {})
 
     async def _load(self) -> None:
         loaded = await asyncio.gather(*(self.read_all(kind) for kind in _ENTITY_TYPES))
@@ -132,23 +141,35 @@ class OverrideStore:
 
     def is_topic_cached(self, topic: str) -> bool:
         """Return whether a topic's overrides are cached. Those of hosted topics always are."""
-        return topic in self._topics
+        return topic in self._topic_ids
 
-    async def load_topics(self, topics: "list[str]") -> None:
-        """Read and cache the config overrides of those ``topics`` that are not cached yet.
+    async def load_topics(self, topic_ids: Mapping[str, bytes]) -> None:
+        """Read and cache the overrides of these topics, unless they were read for the same id.
 
-        The broker calls this before opening the topics' logs.
+        The broker calls this before opening the topics' logs. Raises StoreError.
         """
-        unknown = [topic for topic in topics if topic not in self._topics]
-        # Each batch is cached at once. Waiting for later batches could overwrite a newer change.
-        for start in range(0, len(unknown), _TOPICS_PER_BATCH):
-            batch = unknown[start : start + _TOPICS_PER_BATCH]
-            loaded = await asyncio.gather(*(self._read("topics", topic) for topic in batch))
-            self._topics.update(zip(batch, loaded, strict=True))
+        names = [
+            name
+            for name, topic_id in topic_ids.items()
+            if topic_id == ZERO_UUID or topic_id != self._topic_ids.get(name)
+        ]
 
-    def forget_topic(self, topic: str) -> None:
-        """Drop the cached overrides of a deleted topic."""
-        self._topics.pop(topic, None)
+        async def load(name: str) -> None:
+            # Cached at once, because waiting for the other topics could overwrite a newer change.
+            overrides = await self._read("topics", name)
+            self._topic_ids[name] = topic_ids[name]
+            self._topics.setdefault(name, overrides)  # the first overrides are no change
+            self._apply("topics", name, overrides)
+
+        if names and self._monitor is not None:
+            await sync(self._store, znodes.TOPICS)  # the controller may use another server
+        await map_in_batches(load, names)
+
+    def forget_topic(self, topic: str, topic_id: bytes) -> None:
+        """Drop the cached overrides of a deleted topic, unless they are already its successor's."""
+        if is_same_topic(topic_id, self._topic_ids.get(topic, ZERO_UUID)):
+            self._topics.pop(topic, None)
+            self._topic_ids.pop(topic, None)
 
     async def read(self, entity_type: EntityType, name: str) -> dict[str, str]:
         """Read an entity's overrides from the store; empty if it has none. Raises StoreError."""
@@ -205,7 +226,7 @@ class OverrideStore:
 
         if self._monitor is None:
             return await fresh()
-        if entity_type == "topics" and name not in self._topics:
+        if entity_type == "topics" and not self.is_topic_cached(name):
             if not self._monitor.is_connected:
                 raise StoreUnavailable("ZooKeeper is unreachable")
             return await fresh()

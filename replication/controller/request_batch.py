@@ -56,6 +56,7 @@ class RequestBatch:
         self._leader_and_isr: dict[int, dict[TopicPartition, bool]] = {}
         self._metadata_brokers: dict[int, None] = {}
         self._metadata_partitions: dict[TopicPartition, None] = {}
+        self._deleted_ids: list[bytes] = []
         self._stop: dict[int, dict[TopicPartition, bool]] = {}
 
     def add_leader_and_isr(
@@ -81,6 +82,13 @@ class RequestBatch:
             self._metadata_brokers[broker] = None
         for partition in partitions:
             self._metadata_partitions[partition] = None
+
+    def add_full_metadata(self, brokers: Iterable[int] | None = None) -> None:
+        """Add an UpdateMetadata with all partitions, and the deletions that brokers may lack."""
+        cluster = self._cluster
+        self.add_metadata((tp for tp, _ in cluster.partitions()), brokers)
+        existing = {topic.topic_id for topic in cluster.topics.values()}
+        self._deleted_ids = sorted(cluster.deleted_ids - existing)
 
     def add_stop_replica(
         self, brokers: Iterable[int], partition: TopicPartition, *, delete: bool
@@ -112,6 +120,7 @@ class RequestBatch:
                                 broker_epoch=brokers[broker_id].epoch,
                                 topic_states=topics,
                                 live_brokers=live,
+                                deleted_topic_ids=self._deleted_ids,
                             ),
                         )
                     )
@@ -122,6 +131,7 @@ class RequestBatch:
         self._leader_and_isr = {}
         self._metadata_brokers = {}
         self._metadata_partitions = {}
+        self._deleted_ids = []
         self._stop = {}
         for broker_id, message in outgoing:
             channel = channels.get(broker_id)

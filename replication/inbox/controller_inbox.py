@@ -25,7 +25,6 @@ from kavka.replication.controller.channels import (
     ControlResponse,
 )
 from kavka.replication.inbox.request_parts import is_large, send_in_parts
-from kavka.replication.store.base import StoreError
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_essential
 
@@ -50,6 +49,9 @@ class ConfigLoadingChannel:
     topic, it also loads the partition count that is used to map keys to partitions. A request with
     many partitions is passed on in several parts. Requests reach the wrapped channel in their
     original order.
+
+    A request whose configs cannot be read fails, and the controller repeats it. With other configs,
+    a log could delete records or store them in the clear.
     """
 
     def __init__(
@@ -57,7 +59,9 @@ class ConfigLoadingChannel:
         channel: BrokerChannel,
         override_store: "OverrideStore",
         counts: "PinnedCounts | None" = None,
+        is_hosted: Callable[[str], bool] = lambda topic: False,
     ) -> None:
+        self._is_hosted = is_hosted
         self._counts = counts
         self._channel = channel
         self._override_store = override_store
@@ -94,7 +98,7 @@ class ConfigLoadingChannel:
             request, _ = self._queue[0]
             try:
                 await self._load(request)
-            except Exception:  # a bug must not block all later requests
+            except Exception:  # a failure must not block all later requests
                 log.exception("Failed to prepare a controller request")
                 _, on_response = self._queue.popleft()
                 on_response(error_response(request, ErrorCode.UNKNOWN_SERVER_ERROR))
@@ -108,12 +112,13 @@ class ConfigLoadingChannel:
 
     async def _load(self, request: ControlRequest) -> None:
         if isinstance(request, LeaderAndIsrRequest):
-            topics = [topic.topic_name for topic in request.topic_states]
-            try:
-                await self._override_store.load_topics(topics)
-            except StoreError as error:
-                # A log with the broker's defaults is better than an offline partition.
-                log.error("Failed to read topic config overrides error=%s", error)
+            # A topic without an id is new unless this broker already has a replica of it.
+            topic_ids = {
+                topic.topic_name: topic.topic_id
+                for topic in request.topic_states
+                if topic.topic_id != ZERO_UUID or not self._is_hosted(topic.topic_name)
+            }
+            await self._override_store.load_topics(topic_ids)
         if self._counts is not None:
             await self._counts.load(request)
 

@@ -149,7 +149,9 @@ class IsrManager:
             list(change.isr),
             list(change.eligible),
         )
-        write = self._writer.write(partition.topic_partition, self._node_id, change)
+        write = self._writer.write(
+            partition.topic_partition, partition.topic_id, self._node_id, change
+        )
         self._writes[partition] = write
         write.add_done_callback(partial(self._on_written, partition, change))
 

@@ -13,9 +13,9 @@ from functools import partial
 from typing import Final, NamedTuple, Protocol
 
 from kavka.protocol.topics import TopicPartition
-from kavka.replication import znodes
+from kavka.replication import deleted_topics, znodes
 from kavka.replication.partitions.isr import IsrChange, StoredState
-from kavka.replication.store.base import BadVersion, MetadataStore, NoNode, StoreError
+from kavka.replication.store.base import BadVersion, MetadataStore, NoNode, SetData, StoreError
 from kavka.replication.znodes import BadNode, StateNode
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
@@ -59,7 +59,7 @@ class IsrWriter(Protocol):
     """The interface through which a leader writes ISR changes to the metadata store."""
 
     def write(
-        self, topic_partition: TopicPartition, leader: int, change: IsrChange
+        self, topic_partition: TopicPartition, topic_id: bytes, leader: int, change: IsrChange
     ) -> "Future[IsrWriteResult]":
         """Write an ISR change to the store, retrying until it succeeds or can no longer succeed.
 
@@ -80,7 +80,6 @@ class StoreIsrWriter:
     ) -> None:
         self._store = store
         self._on_written = on_written
-        self._first_session = store.session_id
         self._clock = clock
         self._loop = loop
         self._changed: set[TopicPartition] = set()
@@ -92,31 +91,34 @@ class StoreIsrWriter:
         self._stopped = False
 
     def write(
-        self, topic_partition: TopicPartition, leader: int, change: IsrChange
+        self, topic_partition: TopicPartition, topic_id: bytes, leader: int, change: IsrChange
     ) -> "Future[IsrWriteResult]":
-        task = start_restarting(partial(self._write, topic_partition, leader, change), self._loop)
+        work = partial(self._write, topic_partition, topic_id, leader, change)
+        task = start_restarting(work, self._loop)
         self._writes.add(task)
         task.add_done_callback(self._writes.discard)
         return task
 
     async def _write(
-        self, topic_partition: TopicPartition, leader: int, change: IsrChange
+        self, topic_partition: TopicPartition, topic_id: bytes, leader: int, change: IsrChange
     ) -> IsrWriteResult:
         path = znodes.state_path(*topic_partition)
         state = StateNode(
             leader, change.leader_epoch, change.isr, change.controller_epoch, change.eligible
         )
-        data = znodes.encode_state(state)
+        update = SetData(path, znodes.encode_state(state), change.partition_epoch)
         while True:
             try:
                 if await self._is_stale(topic_partition, leader):
                     return IsrWriteResult(None)
                 try:
-                    stat = await self._store.set(path, data, change.partition_epoch)
+                    await deleted_topics.write_to_topic(
+                        self._store, topic_partition.topic, topic_id, [update]
+                    )
                 except BadVersion:
                     outcome = await self._resolve_conflict(path, state, change.partition_epoch)
                 else:
-                    outcome = IsrWriteResult(stat.version)
+                    outcome = IsrWriteResult(change.partition_epoch + 1)
             except NoNode:
                 return IsrWriteResult(None)
             except StoreError as error:
@@ -135,14 +137,10 @@ class StoreIsrWriter:
             return outcome
 
     async def _is_stale(self, topic_partition: TopicPartition, broker_id: int) -> bool:
-        """Return whether the controller deleted this replica while the broker was disconnected.
+        """Return whether the controller deleted this replica while the broker was not registered.
 
-        This can happen while the broker has no ZooKeeper session. The ISR of such a replica must
-        not be written: the state znode may now belong to a new topic with the same name, and could
-        by chance have the expected version.
+        This is the only sign of a deletion by a controller that does not list deleted topics' ids.
         """
-        if self._store.session_id == self._first_session:
-            return False
         path = znodes.stale_replicas_path(broker_id, topic_partition.topic)
         try:
             data, _ = await self._store.get(path)

@@ -101,9 +101,17 @@ class CoordinatorClient(Client):
 
 
 class GroupClient(CoordinatorClient):
-    """A client that fetches a group's committed offsets."""
+    """A client that commits and fetches a group's offsets."""
 
     name = "group"
+
+    async def commit(self, tp: TopicPartition, offset: int) -> None:
+        partition = OffsetCommitRequestPartition(
+            partition_index=tp.partition, committed_offset=offset, committed_metadata=""
+        )
+        topics = [OffsetCommitRequestTopic(name=tp.topic, partitions=[partition])]
+        request = OffsetCommitRequest(group_id=self.name, topics=topics)
+        await self.call(request, OffsetCommitResponse, 7)
 
     async def fetch(self, tp: TopicPartition) -> int:
         """Return the stable committed offset, waiting for pending transactional commits."""
@@ -135,14 +143,7 @@ class Committer(GroupClient):
                 await self._commit()
 
     async def _commit(self) -> None:
-        offset = OffsetCommitRequestPartition(
-            partition_index=self.tp.partition,
-            committed_offset=self.committed + 1,
-            committed_metadata="",
-        )
-        topics = [OffsetCommitRequestTopic(name=self.tp.topic, partitions=[offset])]
-        request = OffsetCommitRequest(group_id=self.name, topics=topics)
-        await self.call(request, OffsetCommitResponse, 7)
+        await self.commit(self.tp, self.committed + 1)
         self.committed += 1
         self.sent += 1
 

@@ -128,6 +128,12 @@ class Plan(NamedTuple):
         return plan._replace(silent_host=True, lost_zookeeper=True, lost_peers=True)
 
     @classmethod
+    def with_recreations(cls, seed: int) -> "Plan":
+        """Return a plan that recreates a topic. One in two also cuts off brokers."""
+        plan = cls.cutting_off(seed // 2) if seed % 2 else cls.of(seed)
+        return plan._replace(recreating=True)
+
+    @classmethod
     def restoring(cls, seed: int) -> "Plan":
         """Return a plan that restores disks and ZooKeeper. One in three also has random traits."""
         plan = cls.of(seed) if seed % 3 == 2 else cls.plain(seed)
@@ -267,8 +273,6 @@ class Simulation:
         self.writers.append(AcksOneProducer(100, self.tps[0], self.history, *clients))
         if self.plan.trimmed:
             RecordDeleter(150, self.tps[0], self.history, *clients)
-        if self.plan.recreating or self.plan.snapshots:
-            self.writers.append(Recreator(151, RECREATED, self.history, *clients))
         if self.plan.coordinated:
             self._coordinate(
                 Committer(200, *clients),
@@ -277,7 +281,19 @@ class Simulation:
             )
         if self.plan.queued:
             self._start_share_group(share_groups.ShareGroup(300, *clients))
+        if self.plan.recreating or self.plan.snapshots:
+            self._start_recreator(Recreator(151, RECREATED, self.history, *clients))
         self.invariants.watch(self.outside)
+
+    def _start_recreator(self, recreator: Recreator) -> None:
+        self.writers.append(recreator)
+        if not self.plan.recreating:
+            return
+        recreator.group = GroupClient(152, self.world, self.network, self.nodes)
+        recreator.group.name = "group of the recreated topic"
+        self._until("the recreated topic's group works", 30, lambda: recreator.sent > 0)
+        if (offsets := TopicPartition(GROUP_METADATA_TOPIC, 0)) not in self.tps:
+            self.tps.append(offsets)
 
     def _start_share_group(self, group: share_groups.ShareGroup) -> None:
         self.share_group = group

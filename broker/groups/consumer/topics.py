@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from kavka.broker.groups.consumer.assignors import AssignableTopic
 from kavka.broker.groups.consumer.regex_cache import RegexCache
+from kavka.protocol.schema import ZERO_UUID
 
 if TYPE_CHECKING:
     from kavka.replication.metadata import MetadataCache
@@ -23,6 +24,12 @@ class TopicSource(Protocol):
     def name_of(self, topic_id: bytes) -> str | None:
         """Return the name of the topic with this id, or None if there is none."""
 
+    def id_of(self, name: str) -> bytes:
+        """Return the id of the topic with this name, which is zero if it is not known."""
+
+    def is_deleted(self, topic_id: bytes) -> bool:
+        """Return whether the topic with this id is known to have been deleted."""
+
     def matching(self, regex: str) -> frozenset[str]:
         """Return the topics whose whole name matches. Raises INVALID_REGULAR_EXPRESSION."""
 
@@ -37,6 +44,12 @@ class NoTopics:
 
     def name_of(self, topic_id: bytes) -> str | None:
         return None
+
+    def id_of(self, name: str) -> bytes:
+        return ZERO_UUID
+
+    def is_deleted(self, topic_id: bytes) -> bool:
+        return False
 
     def matching(self, regex: str) -> frozenset[str]:
         return frozenset()
@@ -63,6 +76,12 @@ class MetadataTopics:
 
     def name_of(self, topic_id: bytes) -> str | None:
         return self._metadata.topic_name(topic_id)
+
+    def id_of(self, name: str) -> bytes:
+        return self._metadata.topic_id(name) or ZERO_UUID
+
+    def is_deleted(self, topic_id: bytes) -> bool:
+        return self._metadata.is_deleted(topic_id)
 
     def matching(self, regex: str) -> frozenset[str]:
         """Return the topics whose whole name matches ``regex``, which has RE2 syntax as in Kafka.

@@ -147,7 +147,9 @@ class ShareStateReplay(StateReplay):
                 continue
             self._set(key, record.offset, record.value)
 
-    def _apply(self, key: bytes, value: bytes | None, offset: int, producer_id: int | None) -> None:
+    def _apply(
+        self, key: bytes, value: bytes | None, headers: bytes, offset: int, producer_id: int | None
+    ) -> None:
         is_update = key.startswith(UPDATE)
         fields = formats.decode_key(key[:-8] if is_update else key)
         name = SharePartitionKey(fields.group_id, fields.topic_id, fields.partition)

@@ -49,7 +49,7 @@ class Recorder:
         self.gate = asyncio.Event()
         self.gate.set()
 
-    async def load_topics(self, topics: list[str]) -> None:
+    async def load_topics(self, topics: dict[str, bytes]) -> None:
         await self.gate.wait()
         if self.failing:
             raise StoreUnavailable("no disk")
@@ -113,6 +113,8 @@ def test_a_failing_store_does_not_stop_the_controller() -> None:
         channel.send(lead("a"), responses.append)
         await channel.settled()
         assert len(responses) == 1
+        assert responses[0].error_code != ErrorCode.NONE
+        assert recorder.events == []  # no log is opened with the wrong configs
 
     asyncio.run(run())
 

@@ -48,7 +48,7 @@ def test_overrides_of_every_type_are_described_from_the_cache() -> None:
         monitor = StoreMonitor(store)
         overrides = OverrideStore(store, SystemClock(), monitor)
         await overrides.start()
-        await overrides.load_topics(["plain"])
+        await overrides.load_topics({"plain": b"i" * 16})
         await overrides.alter("clients", "app", {"b": "2"})
         await overrides.alter("clients", "removed", {"b": "2"})
         await overrides.alter("clients", "removed", {})

@@ -193,7 +193,7 @@ def test_load_topics_reads_the_overrides_of_new_topics(tmp_path: Path) -> None:
         await harness.store.create("/config/topics/t", znodes.encode_config({"a": "1"}))
         await harness.store.create("/config/topics/broken", b"{")
         assert harness.override_store.topic_overrides("t") == {}
-        await harness.override_store.load_topics(["t", "u", "broken"])
+        await harness.override_store.load_topics(dict.fromkeys(["t", "u", "broken"], b"i" * 16))
         assert harness.override_store.topic_overrides("t") == {"a": "1"}
         assert harness.override_store.topic_overrides("broken") == {}
 

@@ -6,6 +6,7 @@ from kavka.broker.groups.consumer.assignors import AssignableTopic
 from kavka.broker.groups.consumer.group import ConsumerGroup
 from kavka.broker.groups.consumer.member import JOIN_EPOCH, NO_PARTITIONS, TopicIdPartition
 from kavka.broker.groups.consumer.messages import HeartbeatOutcome, HeartbeatParams, HeartbeatResult
+from kavka.broker.groups.consumer.topics import NoTopics
 from kavka.broker.groups.coordinator import GroupCoordinator
 from kavka.broker.groups.settings import ConsumerGroupSettings, GroupSettings
 from kavka.protocol.errors import ErrorCode
@@ -15,7 +16,7 @@ TOPIC_ID = b"t" * 16
 EVERYTHING = frozenset(TopicIdPartition(TOPIC_ID, partition) for partition in range(4))
 
 
-class OneTopic:
+class OneTopic(NoTopics):
     """Topic metadata with a single topic ``t`` of four partitions."""
 
     version = 1

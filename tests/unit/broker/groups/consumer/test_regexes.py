@@ -7,7 +7,7 @@ import pytest
 from kavka.broker.groups.consumer.assignors import AssignableTopic
 from kavka.broker.groups.consumer.member import NO_PARTITIONS
 from kavka.broker.groups.consumer.messages import HeartbeatParams
-from kavka.broker.groups.consumer.topics import MetadataTopics
+from kavka.broker.groups.consumer.topics import MetadataTopics, NoTopics
 from kavka.protocol.errors import KafkaError
 from kavka.replication.metadata import MetadataCache
 from kavka.runtime.regexes import TooSlow
@@ -15,7 +15,7 @@ from tests.unit.broker.groups.consumer.driver import topic_id
 from tests.unit.broker.groups.consumer.harness import ConsumerHarness
 
 
-class Topics:
+class Topics(NoTopics):
     """Metadata to which topics can be added."""
 
     def __init__(self):

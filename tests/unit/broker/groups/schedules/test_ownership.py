@@ -15,6 +15,7 @@ from kavka.broker.groups.consumer.assignors import ASSIGNORS, AssignableTopic, M
 from kavka.broker.groups.consumer.group import ConsumerGroup
 from kavka.broker.groups.consumer.member import TopicIdPartition
 from kavka.broker.groups.consumer.steps import at_once
+from kavka.broker.groups.consumer.topics import NoTopics
 from kavka.broker.groups.model import GroupState
 from kavka.broker.groups.settings import ConsumerGroupSettings, GroupSettings
 from kavka.protocol.errors import ErrorCode
@@ -32,7 +33,7 @@ SUBSCRIPTIONS = ("t", "t", "tu", "tu", "u")
 SETTLING_SECONDS = 240  # several session and rebalance timeouts
 
 
-class Topics:
+class Topics(NoTopics):
     def __init__(self):
         self.version = 0
         self._counts = {"t": 6, "u": 3}

@@ -11,6 +11,7 @@ from kavka.broker.groups import member_budget
 from kavka.broker.groups.consumer.assignors import AssignableTopic
 from kavka.broker.groups.consumer.member import TopicIdPartition
 from kavka.broker.groups.consumer.messages import HeartbeatParams
+from kavka.broker.groups.consumer.topics import NoTopics
 from kavka.broker.groups.coordinator import GroupCoordinator
 from kavka.broker.groups.model import LeavingMember
 from kavka.broker.groups.share.group import ShareHeartbeat
@@ -40,7 +41,7 @@ async def settle():
         await asyncio.sleep(0)
 
 
-class Topics:
+class Topics(NoTopics):
     def __init__(self):
         self.version = 0
         self.topics = {"t": AssignableTopic(T, 2)}

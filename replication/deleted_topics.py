@@ -1,0 +1,77 @@
+"""The ids of recently deleted topics, with one znode each.
+
+They tell a broker that has missed a deletion which of its state is void. An id that is merely
+unknown proves nothing, because a topic can get a new id when lost metadata is rebuilt. Conversely,
+a recovery can bring a listed id back, so a topic that exists always overrides the list.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from kavka.replication import znodes
+from kavka.replication.metadata import is_same_topic
+from kavka.replication.store.base import (
+    Create,
+    Delete,
+    MetadataStore,
+    MultiFailed,
+    NoNode,
+    Operation,
+)
+from kavka.runtime.time_slicing import map_in_batches
+
+
+async def read_ids(store: MetadataStore) -> set[bytes]:
+    """Return the listed ids. Raises StoreError."""
+    ids = set()
+    for name in await store.children(znodes.DELETED_TOPICS):
+        with suppress(ValueError):  # a foreign znode names no topic
+            ids.add(znodes.decode_uuid(name))
+    return ids
+
+
+def add_id(topic_id: bytes) -> Operation:
+    """Return the operation that lists an id."""
+    return Create(znodes.deleted_topic_path(topic_id))
+
+
+async def write_to_topic(
+    store: MetadataStore, name: str, topic_id: bytes, operations: Sequence[Operation]
+) -> None:
+    """Change a topic's znodes in one transaction, unless that topic has been deleted.
+
+    A version check is not enough: a new topic of the same name has the same paths, and its versions
+    start at zero again. Raises NoNode for a deleted topic, or the error of the failed operation.
+    """
+    # ZooKeeper has no other way to make a transaction depend on the absence of a znode.
+    require_unlisted = [add_id(topic_id), Delete(znodes.deleted_topic_path(topic_id))]
+    try:
+        await store.multi([*require_unlisted, *operations])
+        return
+    except MultiFailed as failure:
+        if failure.index >= len(require_unlisted):
+            raise failure.error from None
+    path = znodes.topic_path(name)
+    data, _ = await store.get(path)
+    if not is_same_topic(topic_id, znodes.decode_topic(path, data).topic_id):
+        raise NoNode(path)
+    try:
+        await store.multi(operations)
+    except MultiFailed as failure:
+        raise failure.error from None
+
+
+async def remove_oldest(store: MetadataStore, ids: set[bytes], keep: int) -> None:
+    """Remove all but the newest ``keep`` ids from the store and from ``ids``. Raises StoreError."""
+
+    async def with_zxid(topic_id: bytes) -> tuple[int, bytes]:
+        stat = await store.exists(znodes.deleted_topic_path(topic_id))
+        return stat.czxid if stat else 0, topic_id
+
+    async def remove(topic_id: bytes) -> None:
+        with suppress(NoNode):  # resent after a lost response
+            await store.delete(znodes.deleted_topic_path(topic_id))
+        ids.discard(topic_id)
+
+    newest_first = sorted(await map_in_batches(with_zxid, sorted(ids)), reverse=True)
+    await map_in_batches(remove, [topic_id for _, topic_id in newest_first[keep:]])
