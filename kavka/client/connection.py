@@ -185,6 +185,8 @@ class ClusterClient:
         self._controller = -1
         self.leaders: dict[TopicPartition, int] = {}
         """Leader cache; cleared by :meth:`invalidate_metadata`."""
+        self.prefetched_coordinators: dict[tuple[int, str], int] = {}
+        """Coordinators by key type and key. Each entry replaces one lookup."""
         # Until the first metadata arrives, connection errors are final: the address may be wrong.
         self._has_metadata = False
 
@@ -224,6 +226,7 @@ class ClusterClient:
     def invalidate_metadata(self) -> None:
         """Discard the cached brokers, controller and leaders, so that they are looked up again."""
         self.leaders.clear()
+        self.prefetched_coordinators.clear()
         self._brokers = {}
         self._controller = -1
 

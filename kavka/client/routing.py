@@ -19,6 +19,7 @@ from kavka.client.connection import (
     NoBrokersAvailable,
 )
 from kavka.client.errors import error_for_code
+from kavka.client.pipelining import pipelined, read_in_pages
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k03_metadata import (
     MetadataRequest,
@@ -230,17 +231,25 @@ async def send_to_coordinators(
     """
 
     async def locate(pending: Sequence[str]) -> dict[str, int | KafkaError]:
-        if (await cluster.version(FindCoordinatorRequest) or 0) >= _BATCHED_KEYS_SINCE:
-            steps = range(0, len(pending), _KEYS_PER_REQUEST)
-            pages = [
-                _find_coordinators(cluster, pending[at : at + _KEYS_PER_REQUEST], kind)
-                for at in steps
-            ]
-        else:
-            pages = [_find_coordinator(cluster, name, kind) for name in pending]
-        return {name: node for page in await asyncio.gather(*pages) for name, node in page.items()}
+        prefetched = cluster.prefetched_coordinators
+        known: dict[str, int | KafkaError]
+        known = {
+            name: prefetched.pop((kind, name)) for name in pending if (kind, name) in prefetched
+        }
+        unknown = [name for name in pending if name not in known]
+        return known | await _look_up_coordinators(cluster, unknown, kind)
 
     return await scatter_gather(cluster, names, locate, send)
+
+
+async def _look_up_coordinators(
+    cluster: ClusterClient, names: Sequence[str], kind: int
+) -> dict[str, int | KafkaError]:
+    if (await cluster.version(FindCoordinatorRequest) or 0) >= _BATCHED_KEYS_SINCE:
+        find = partial(_find_coordinators, cluster, kind=kind)
+        return await read_in_pages(find, names, _KEYS_PER_REQUEST)
+    found = pipelined(partial(_find_coordinator, cluster, kind=kind), names)
+    return {name: node async for name, node in found}
 
 
 async def _find_coordinators(
@@ -256,11 +265,9 @@ async def _find_coordinators(
     }
 
 
-async def _find_coordinator(
-    cluster: ClusterClient, name: str, kind: int
-) -> dict[str, int | KafkaError]:
+async def _find_coordinator(cluster: ClusterClient, name: str, kind: int) -> int | KafkaError:
     request = FindCoordinatorRequest(key=name, key_type=kind)
     response = await cluster.send(request, FindCoordinatorResponse)
     if response.error_code:
-        return {name: error_for_code(response.error_code, response.error_message)}
-    return {name: response.node_id}
+        return error_for_code(response.error_code, response.error_message)
+    return response.node_id

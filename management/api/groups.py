@@ -23,6 +23,7 @@ from kavka.client.admin.offset_resets import (
     delete_offsets,
     partitions_of,
     plan_reset,
+    prepare_resets,
     reset_offsets,
 )
 from kavka.client.admin.share_offsets import delete_share_offsets
@@ -207,7 +208,8 @@ async def reset(
     partitions = None if body.topics is None else await partitions_of(call.cluster, body.topics)
     moves = await plan_reset(call.cluster, group, body.to, partitions, share=body.share)
     if not dry_run:
-        raise_first_error(await reset_offsets(call.cluster, group, moves, share=body.share))
+        share = body.share or group in await prepare_resets(call.cluster, [group])
+        raise_first_error(await reset_offsets(call.cluster, group, moves, share=share))
     return OffsetResetResult(moves, not dry_run)
 
 

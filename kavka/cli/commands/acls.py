@@ -338,13 +338,10 @@ def _acls_by_resource(
 async def _list(
     cluster: "ClusterClient", resources: "list[_Resource]", principals: Sequence[str], as_json: bool
 ) -> int:
-    from kavka.client.admin.acls import AclFilter, list_acls
+    from kavka.client.admin.acls import AclFilter, list_matching_acls
 
     filters = [AclFilter(each.kind, each.name, each.pattern) for each in resources]
-    bindings: list[Acl] = []
-    for acl_filter in filters or [AclFilter()]:
-        bindings += await list_acls(cluster, acl_filter)
-    bindings = list(dict.fromkeys(bindings))
+    bindings = await list_matching_acls(cluster, filters or [AclFilter()])
     if as_json:
         print_json([acl for acl in bindings if not principals or acl.principal in principals])
         return 0
@@ -372,9 +369,16 @@ def _lines(entries: Iterable[_Entry]) -> str:
 
 
 async def _add(cluster: "ClusterClient", rules: _AclsByResource) -> int:
+    from kavka.client.admin.acls import AclFilter, list_acls
+    from kavka.client.pipelining import pipelined
+
+    async def acls_of(resource: _Resource) -> "set[Acl]":
+        acl_filter = AclFilter(resource.kind, resource.name, resource.pattern)
+        return set(await list_acls(cluster, acl_filter))
+
     with listed_on_failure("These ACLs were added") as added:
-        for resource, entries in rules.items():
-            results = await _add_to_resource(cluster, resource, entries)
+        async for resource, existing in pipelined(acls_of, rules):
+            results = await _add_to_resource(cluster, resource, rules[resource], existing)
             added.extend(f"{resource} {entry}" for entry, error in results.items() if error is None)
             for error in results.values():
                 if error is not None:
@@ -383,14 +387,12 @@ async def _add(cluster: "ClusterClient", rules: _AclsByResource) -> int:
 
 
 async def _add_to_resource(
-    cluster: "ClusterClient", resource: _Resource, entries: list[_Entry]
+    cluster: "ClusterClient", resource: _Resource, entries: list[_Entry], existing: "set[Acl]"
 ) -> "dict[_Entry, KafkaError | None]":
     """Create the ACLs that a resource lacks, and return the result of each."""
     from kavka.client.admin.acl_presets import wildcard_hint
-    from kavka.client.admin.acls import Acl, AclFilter, create_acls, list_acls
+    from kavka.client.admin.acls import Acl, create_acls
 
-    acl_filter = AclFilter(resource.kind, resource.name, resource.pattern)
-    existing = set(await list_acls(cluster, acl_filter))
     requested = {
         Acl(resource.kind, resource.name, *_parts(entry), resource.pattern): entry
         for entry in entries

@@ -180,35 +180,47 @@ async def _plan(
     """Return the new offsets of each group, without the groups that the script skips."""
     from kavka.cli.offset_files import read_offsets
     from kavka.client.admin.offset_resets import plan_reset, require_partitions
+    from kavka.client.pipelining import pipelined
 
-    plans = {}
     from_file = None if options.file is None else read_offsets(options.file, names)
-    for name in names:
+    common = await _target(cluster, options) if names and from_file is None else None
+
+    async def plan(name: str) -> "list[Move] | KafkaError":
         target: Target | Mapping[TopicPartition, int]
         if from_file is not None:
             target, tps = from_file.get(name, {}), None
             await require_partitions(cluster, target)
         else:
-            target, tps = await _target(cluster, options)
+            assert common is not None
+            target, tps = common
         try:
-            plans[name] = await plan_reset(cluster, name, target, tps, share=share)
+            return await plan_reset(cluster, name, target, tps, share=share)
         except KafkaError as error:
             if error.code is not ErrorCode.NON_EMPTY_GROUP or not is_script():
                 raise
             if share:  # Kafka's tool for share groups exits with 1 here
                 raise click.ClickException(str(error)) from None
-            click.echo(f"\nError: {sanitize(str(error))}")
+            return error
+
+    plans = {}
+    async for name, result in pipelined(plan, names):
+        if isinstance(result, KafkaError):
+            click.echo(f"\nError: {sanitize(str(result))}")
+        else:
+            plans[name] = result
     return plans
 
 
 async def _execute(
     cluster: "ClusterClient", plans: "Mapping[str, list[Move]]", share: bool
 ) -> None:
-    from kavka.client.admin.offset_resets import reset_offsets
+    """Reset one group after the other, so that a failure leaves the later ones unchanged."""
+    from kavka.client.admin.offset_resets import prepare_resets, reset_offsets
 
+    share_groups = await prepare_resets(cluster, plans)
     with listed_on_failure("These offsets were reset") as done:
         for name, moves in plans.items():
-            results = await reset_offsets(cluster, name, moves, share=share)
+            results = await reset_offsets(cluster, name, moves, share=share or name in share_groups)
             failed = {tp: error for tp, error in results.items() if error is not None}
             done.extend(f"group {name}: {tp}" for tp in results if tp not in failed)
             if failed:

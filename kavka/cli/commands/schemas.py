@@ -5,6 +5,7 @@ They work with the built-in registry and with any Confluent-compatible one.
 
 import functools
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 from uuid import UUID
 
@@ -25,6 +26,7 @@ T = TypeVar("T")
 _MODES: Final = ("READWRITE", "READONLY", "IMPORT")
 _VERSION: Final = click.IntRange(1, 2**31 - 1)
 _CONCURRENT_REQUESTS: Final = 8
+_PAGE_SIZE: Final = 200  # schemas
 
 
 class _Registry:
@@ -127,8 +129,7 @@ def list_(registry: _Registry, subject: str | None, deleted: bool, as_json: bool
 async def _rows(
     client: "RegistryClient", subject: str | None, deleted: bool
 ) -> list[dict[str, object]]:
-    import asyncio
-
+    from kavka.client.pipelining import pipelined
     from kavka.client.registry.client import LATEST
 
     async def names(deleted: bool) -> list[tuple[str, int | str]]:
@@ -139,17 +140,41 @@ async def _rows(
         )
         return [(subject, each) for each in numbers]
 
-    async def row(name: tuple[str, int | str]) -> dict[str, object]:
-        async with slots:
-            found = await client.version(*name, deleted=name not in live)
-        return {**_summary(found), "deleted": name not in live}
+    async def version(name: tuple[str, int | str]) -> "Registered":
+        return await client.version(*name, deleted=name not in live)
 
-    slots = asyncio.Semaphore(_CONCURRENT_REQUESTS)
     live = dict.fromkeys(await names(False))
     # If all versions of a subject are soft-deleted, only a request that includes deleted versions
     # shows that the subject exists.
     listed = await names(True) if deleted or (subject and not live) else live
-    return await asyncio.gather(*(row(each) for each in listed if deleted or each in live))
+    shown = [each for each in listed if deleted or each in live]
+    summaries = {}
+    if len(live) > _CONCURRENT_REQUESTS:
+        summaries = await _listed_summaries(client, subject, len(live))
+    missing = [each for each in shown if each not in summaries]
+    async for name, found in pipelined(version, missing, _CONCURRENT_REQUESTS):
+        summaries[name] = _summary(found)
+    return [{**summaries[each], "deleted": each not in live} for each in shown]
+
+
+async def _listed_summaries(
+    client: "RegistryClient", subject: str | None, count: int
+) -> dict[tuple[str, int | str], dict[str, object]]:
+    """Read about ``count`` rows in pages. Some registries lack or deny this, and return none."""
+    from kavka.client.registry.client import LATEST
+    from kavka.client.registry.errors import RegistryFailure
+
+    summaries: dict[tuple[str, int | str], dict[str, object]] = {}
+    latest_only = subject is None
+    with suppress(RegistryFailure):
+        for offset in range(0, count, _PAGE_SIZE):
+            page = await client.listing(subject or "", offset, _PAGE_SIZE, latest_only=latest_only)
+            for each in page:
+                name = each.subject, LATEST if latest_only else each.version
+                if name in summaries:  # the registry ignores a parameter
+                    return {}
+                summaries[name] = _summary(each)
+    return summaries
 
 
 def _summary(found: "Registered") -> dict[str, object]:

@@ -331,6 +331,7 @@ async def _alter_topics(
 ) -> int:
     from kavka.cli.commands.config_entities import ConfigChanges, ConfigEntity, alter
     from kavka.client.admin.topics import add_partitions
+    from kavka.client.pipelining import pipelined
 
     counts = {topic.name: partitions for topic in matches if partitions is not None}
     new = None
@@ -342,9 +343,10 @@ async def _alter_topics(
         await _validate_settings(cluster, matches, settings)
         if counts:
             _raise_errors(await add_partitions(cluster, counts, assignments=new, dry_run=True))
-        for topic in matches:
-            entity = ConfigEntity(("topics",), (topic.name,))
-            await alter(cluster, entity, ConfigChanges(settings, ()))
+        changes = ConfigChanges(settings, ())
+        entities = [ConfigEntity(("topics",), (topic.name,)) for topic in matches]
+        async for _ in pipelined(lambda entity: alter(cluster, entity, changes), entities):
+            pass  # each change reports itself, even if one beside it fails
     if not counts:
         return 0
     return _report(await add_partitions(cluster, counts, assignments=new), "changed")

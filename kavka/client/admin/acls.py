@@ -1,12 +1,14 @@
 """ACL administration, with the resource and operation names that Kafka's tools use."""
 
 from collections.abc import Iterable, Sequence
+from functools import partial
 from typing import Final
 
 import msgspec
 
 from kavka.client.connection import ClusterClient
 from kavka.client.errors import error_for_code, error_or_none, raise_on_error
+from kavka.client.pipelining import pipelined
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k29_describe_acls import DescribeAclsRequest, DescribeAclsResponse
 from kavka.protocol.messages.k30_create_acls import (
@@ -137,6 +139,12 @@ async def list_acls(cluster: ClusterClient, acl_filter: AclFilter | None = None)
         for found in response.resources
         for each in found.acls
     )
+
+
+async def list_matching_acls(cluster: ClusterClient, filters: Iterable[AclFilter]) -> list[Acl]:
+    """Return the ACLs that match any of the filters, in the filters' order. Raises KafkaError."""
+    found = pipelined(partial(list_acls, cluster), filters)
+    return list(dict.fromkeys([acl async for _, acls in found for acl in acls]))
 
 
 async def create_acls(

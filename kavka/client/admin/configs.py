@@ -10,6 +10,7 @@ import msgspec
 from kavka.client.connection import ClusterClient
 from kavka.client.errors import error_for_code, error_or_none
 from kavka.client.internal_topics import internal_config_error
+from kavka.client.pipelining import pipelined
 from kavka.config.option import ConfigType
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages import k33_alter_configs as replacing
@@ -117,16 +118,19 @@ async def describe_configs(
     """
     requested = list(dict.fromkeys(names))
     results: dict[str, list[Setting] | KafkaError] = {}
-    # each broker describes only itself
+
+    async def describe_broker(name: str) -> dict[str, list[Setting] | KafkaError]:
+        node = int(name) if name else None  # each broker describes only itself
+        try:
+            return await _describe(cluster, kind, [name], only, documentation, node)
+        except BrokerUnavailable as error:
+            return {name: KafkaError(ErrorCode.BROKER_NOT_AVAILABLE, str(error))}
+        except KafkaError as error:
+            return {name: error}
+
     if kind in (ConfigResource.BROKER, ConfigResource.BROKER_LOGGER):
-        for name in requested:
-            node = int(name) if name else None
-            try:
-                results |= await _describe(cluster, kind, [name], only, documentation, node)
-            except BrokerUnavailable as error:
-                results[name] = KafkaError(ErrorCode.BROKER_NOT_AVAILABLE, str(error))
-            except KafkaError as error:
-                results[name] = error
+        async for _, found in pipelined(describe_broker, requested):
+            results |= found
         return results
     for at in range(0, len(requested), _PER_REQUEST):
         page = requested[at : at + _PER_REQUEST]
@@ -243,15 +247,18 @@ async def alter_configs(
     The changes to one resource are atomic, and settings that are not mentioned keep their values.
     With ``dry_run``, the changes are validated but not applied.
     """
-    results: dict[str, KafkaError | None] = {}
-    for name, requested in changes.items():
-        own = kind in (ConfigResource.BROKER, ConfigResource.BROKER_LOGGER) and name
-        node = int(name) if own else None
+    is_broker = kind in (ConfigResource.BROKER, ConfigResource.BROKER_LOGGER)
+
+    async def alter(name: str) -> KafkaError | None:
+        node = int(name) if is_broker and name else None
         try:
-            results[name] = await _alter(cluster, kind, name, list(requested), dry_run, node)
+            return await _alter(cluster, kind, name, list(changes[name]), dry_run, node)
         except KafkaError as error:
-            results[name] = error
-    return results
+            return error
+
+    if is_broker:  # one at a time, because a change can restart a listener
+        return {name: await alter(name) for name in changes}
+    return {name: error async for name, error in pipelined(alter, changes)}
 
 
 async def apply_on_all_brokers(cluster: ClusterClient, topic: str, change: Change) -> None:

@@ -7,7 +7,7 @@ cluster's current state. Permissions come from the authorized operations that br
 
 from collections.abc import Iterable, Sequence
 
-from kavka.client.admin.acls import OPERATIONS, Acl, AclFilter, list_acls
+from kavka.client.admin.acls import OPERATIONS, Acl, AclFilter, list_matching_acls
 from kavka.client.admin.elections import Election
 from kavka.client.admin.groups import DEAD, SHARE, Group, describe_groups
 from kavka.client.admin.reassignment import list_reassignments
@@ -141,7 +141,7 @@ async def _group_operations(cluster: ClusterClient, group: Group) -> int:
 async def delete_acls(cluster: ClusterClient, filters: Iterable[AclFilter]) -> list[Acl]:
     """Return the ACLs that DeleteAcls would delete. Raises KafkaError."""
     await require_cluster_alter(cluster)
-    return list(dict.fromkeys([acl for each in filters for acl in await list_acls(cluster, each)]))
+    return await list_matching_acls(cluster, filters)
 
 
 async def alter_acls(cluster: ClusterClient) -> None:

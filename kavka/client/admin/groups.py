@@ -8,6 +8,7 @@ offset. For a share group, the lag is not calculated here but reported by the gr
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -16,6 +17,7 @@ from kavka.client.admin.offsets import Offset, end_offsets
 from kavka.client.admin.share_offsets import ShareOffsets, share_offsets
 from kavka.client.connection import BrokerUnresponsive, ClusterClient
 from kavka.client.errors import error_for_code, error_or_none, raise_on_error
+from kavka.client.pipelining import pipelined, read_in_pages
 from kavka.client.routing import send_to_coordinators
 from kavka.protocol import codec
 from kavka.protocol.errors import ErrorCode, KafkaError, MalformedFrame
@@ -327,19 +329,20 @@ async def describe_groups(
 ) -> dict[str, Group | KafkaError]:
     """Return each group's description or error. An unknown group has the state Dead."""
 
-    async def send(node: int, requested: list[str]) -> Mapping[str, Group | KafkaError]:
+    async def describe(node: int, page: list[str]) -> Mapping[str, Group | KafkaError]:
         found: dict[str, Group | KafkaError] = {}
-        for at in range(0, len(requested), _PER_REQUEST):
-            page = requested[at : at + _PER_REQUEST]
-            if await cluster.version(consumer.ConsumerGroupDescribeRequest, node) is not None:
-                found |= await _describe_consumer_groups(cluster, node, page)
-            others = [name for name in page if name not in found]
-            if others:
-                found |= await _describe_classic_groups(cluster, node, others)
-            dead = [n for n in page if isinstance(g := found.get(n), Group) and g.state == DEAD]
-            if dead and await cluster.version(share.ShareGroupDescribeRequest, node) is not None:
-                found |= await _describe_share_groups(cluster, node, dead)
+        if await cluster.version(consumer.ConsumerGroupDescribeRequest, node) is not None:
+            found |= await _describe_consumer_groups(cluster, node, page)
+        others = [name for name in page if name not in found]
+        if others:
+            found |= await _describe_classic_groups(cluster, node, others)
+        dead = [n for n in page if isinstance(g := found.get(n), Group) and g.state == DEAD]
+        if dead and await cluster.version(share.ShareGroupDescribeRequest, node) is not None:
+            found |= await _describe_share_groups(cluster, node, dead)
         return found
+
+    async def send(node: int, requested: list[str]) -> Mapping[str, Group | KafkaError]:
+        return await read_in_pages(partial(describe, node), requested, _PER_REQUEST)
 
     return await send_to_coordinators(cluster, names, send)
 
@@ -433,64 +436,49 @@ async def committed_offsets(
 
     async def send(node: int, requested: list[str]) -> Mapping[str, CommittedOffsets | KafkaError]:
         if (await cluster.version(OffsetFetchRequest, node) or 0) < _BATCHED_FETCH_SINCE:
-            pages = await asyncio.gather(
-                *(_fetch_offsets_of_one(cluster, node, name) for name in requested)
-            )
-        else:
-            # Sequential, because a broker handles pipelined requests without yielding.
-            steps = range(0, len(requested), _OFFSETS_PER_REQUEST)
-            pages = [
-                await _fetch_offsets(cluster, node, requested[at : at + _OFFSETS_PER_REQUEST])
-                for at in steps
-            ]
-        return {name: found for page in pages for name, found in page}
+            found = pipelined(partial(_fetch_offsets_of_one, cluster, node), requested)
+            return {name: offsets async for name, offsets in found}
+        fetch = partial(_fetch_offsets, cluster, node)
+        return await read_in_pages(fetch, requested, _OFFSETS_PER_REQUEST)
 
     return await send_to_coordinators(cluster, names, send)
 
 
 async def _fetch_offsets(
     cluster: ClusterClient, node: int, names: list[str]
-) -> list[tuple[str, CommittedOffsets | KafkaError]]:
+) -> dict[str, CommittedOffsets | KafkaError]:
     groups = [OffsetFetchRequestGroup(group_id=name, topics=None) for name in names]
     response = await cluster.send(OffsetFetchRequest(groups=groups), OffsetFetchResponse, node)
-    return [
-        (
-            each.group_id,
-            error_for_code(each.error_code)
-            if each.error_code
-            else {
-                TopicPartition(topic.name, p.partition_index): _committed(
-                    p.committed_offset, p.committed_leader_epoch, p.metadata
-                )
-                for topic in each.topics
-                for p in topic.partitions
-                if p.committed_offset >= 0
-            },
-        )
+    return {
+        each.group_id: error_for_code(each.error_code)
+        if each.error_code
+        else {
+            TopicPartition(topic.name, p.partition_index): _committed(
+                p.committed_offset, p.committed_leader_epoch, p.metadata
+            )
+            for topic in each.topics
+            for p in topic.partitions
+            if p.committed_offset >= 0
+        }
         for each in response.groups
-    ]
+    }
 
 
 async def _fetch_offsets_of_one(
     cluster: ClusterClient, node: int, name: str
-) -> list[tuple[str, CommittedOffsets | KafkaError]]:
+) -> CommittedOffsets | KafkaError:
     request = OffsetFetchRequest(group_id=name, topics=None)
     response = await cluster.send(request, OffsetFetchResponse, node, min_version=2)
     if response.error_code:
-        return [(name, error_for_code(response.error_code))]
-    return [
-        (
-            name,
-            {
-                TopicPartition(topic.name, p.partition_index): _committed(
-                    p.committed_offset, p.committed_leader_epoch, p.metadata
-                )
-                for topic in response.topics
-                for p in topic.partitions
-                if p.committed_offset >= 0
-            },
+        return error_for_code(response.error_code)
+    return {
+        TopicPartition(topic.name, p.partition_index): _committed(
+            p.committed_offset, p.committed_leader_epoch, p.metadata
         )
-    ]
+        for topic in response.topics
+        for p in topic.partitions
+        if p.committed_offset >= 0
+    }
 
 
 def _committed(offset: int, epoch: int, metadata: str | None) -> CommittedOffset:

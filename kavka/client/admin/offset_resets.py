@@ -20,7 +20,7 @@ from kavka.client.admin.share_offsets import alter_share_offsets, share_offsets
 from kavka.client.admin.topics import describe_topics
 from kavka.client.connection import ClusterClient
 from kavka.client.errors import error_for_code, error_or_none, unwrap
-from kavka.client.routing import send_to_coordinators
+from kavka.client.routing import GROUP, send_to_coordinators
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k08_offset_commit import (
     OffsetCommitRequest,
@@ -200,18 +200,40 @@ async def reset_offsets(
 ) -> dict[TopicPartition, KafkaError | None]:
     """Commit the new offsets that :func:`plan_reset` returned. Return each partition's error.
 
-    If ``share`` is set and the group does not exist, it is created as a share group. Raises
-    KafkaError. If the group has members, the code is NON_EMPTY_GROUP and nothing is changed.
+    ``share`` says that the group is a share group, or is to be created as one. Raises KafkaError.
+    If the group has members, the code is NON_EMPTY_GROUP and nothing is changed.
     """
-    if await _require_inactive(cluster, group, share):
-        offsets = {TopicPartition(move.topic, move.partition): move.after for move in moves}
-        return await alter_share_offsets(cluster, group, offsets)
+    offsets = {TopicPartition(move.topic, move.partition): move.after for move in moves}
+    write = alter_share_offsets if share else _commit
+    try:
+        return await write(cluster, group, offsets)
+    except KafkaError as error:
+        if error.code is ErrorCode.NON_EMPTY_GROUP:
+            await _require_inactive(cluster, group, share)  # its error names the group's state
+        raise
+
+
+async def prepare_resets(cluster: ClusterClient, names: Iterable[str]) -> set[str]:
+    """Look up groups, so that each reset takes one request. Return those that are share groups.
+
+    Raises KafkaError.
+    """
+    described = await describe_groups(cluster, names)
+    groups: list[Group] = [unwrap(described, name) for name in described]
+    cluster.prefetched_coordinators |= {(GROUP, each.name): each.coordinator for each in groups}
+    return {each.name for each in groups if each.type == SHARE}
+
+
+async def _commit(
+    cluster: ClusterClient, group: str, offsets: Mapping[TopicPartition, int]
+) -> dict[TopicPartition, KafkaError | None]:
+    """Commit as a non-member, which a coordinator allows only if the group has no members."""
     topics: defaultdict[str, list[OffsetCommitRequestPartition]] = defaultdict(list)
-    for move in moves:
+    for tp, offset in offsets.items():
         partition = OffsetCommitRequestPartition(
-            partition_index=move.partition, committed_offset=move.after, committed_metadata=""
+            partition_index=tp.partition, committed_offset=offset, committed_metadata=""
         )
-        topics[move.topic].append(partition)
+        topics[tp.topic].append(partition)
 
     async def send(
         node: int, names: list[str]
@@ -237,13 +259,18 @@ _GROUP_ERRORS: Final = (  # errors that apply to the whole request
     ErrorCode.NOT_COORDINATOR,
     ErrorCode.GROUP_AUTHORIZATION_FAILED,
 )
+_MEMBER_ERRORS: Final = (
+    ErrorCode.UNKNOWN_MEMBER_ID,
+    ErrorCode.STALE_MEMBER_EPOCH,
+    ErrorCode.REBALANCE_IN_PROGRESS,
+)
 
 
 def _committed(code: int) -> KafkaError | None:
     if code in _GROUP_ERRORS:
         raise error_for_code(code)
-    if code in (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.STALE_MEMBER_EPOCH):
-        raise KafkaError(  # a member joined after the check
+    if code in _MEMBER_ERRORS:
+        raise KafkaError(  # a member joined after the plan was made
             ErrorCode.NON_EMPTY_GROUP, tr("Assignments can only be reset if the group is inactive.")
         )
     return error_or_none(code)

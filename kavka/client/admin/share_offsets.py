@@ -7,10 +7,12 @@ track the state of each record.
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
+from functools import partial
 from typing import Final, NamedTuple
 
 from kavka.client.connection import ClusterClient
 from kavka.client.errors import error_for_code, error_or_none, raise_on_error, unwrap
+from kavka.client.pipelining import read_in_pages
 from kavka.client.routing import send_to_coordinators
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages import k90_describe_share_group_offsets as describe
@@ -40,23 +42,22 @@ async def share_offsets(
 ) -> dict[str, ShareOffsets | KafkaError]:
     """Return each share group's progress in all its partitions, or the group's error."""
 
+    async def read(node: int, page: list[str]) -> Mapping[str, ShareOffsets | KafkaError]:
+        request = describe.DescribeShareGroupOffsetsRequest(
+            groups=[describe.RequestGroup(group_id=name, topics=None) for name in page]
+        )
+        # The broker waits long for an unavailable share coordinator, which would hold up the
+        # console's pages and all other metrics.
+        response = await cluster.send(
+            request,
+            describe.DescribeShareGroupOffsetsResponse,
+            node,
+            timeout=cluster.retry_timeout,
+        )
+        return {each.group_id: _offsets_of(each) for each in response.groups}
+
     async def send(node: int, requested: list[str]) -> Mapping[str, ShareOffsets | KafkaError]:
-        found: dict[str, ShareOffsets | KafkaError] = {}
-        for at in range(0, len(requested), _GROUPS_PER_REQUEST):
-            page = requested[at : at + _GROUPS_PER_REQUEST]
-            request = describe.DescribeShareGroupOffsetsRequest(
-                groups=[describe.RequestGroup(group_id=name, topics=None) for name in page]
-            )
-            # The broker waits long for an unavailable share coordinator, which would hold up the
-            # console's pages and all other metrics.
-            response = await cluster.send(
-                request,
-                describe.DescribeShareGroupOffsetsResponse,
-                node,
-                timeout=cluster.retry_timeout,
-            )
-            found |= {each.group_id: _offsets_of(each) for each in response.groups}
-        return found
+        return await read_in_pages(partial(read, node), requested, _GROUPS_PER_REQUEST)
 
     return await send_to_coordinators(cluster, names, send)
 

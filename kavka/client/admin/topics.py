@@ -247,8 +247,11 @@ async def create_topics(
     async def attempt(page: list[str]) -> Results:
         node = await cluster.controller()
         version = await cluster.version(CreateTopicsRequest, node) or 0
+        lacks_counts = any(_lacks_counts(topics[name]) for name in page)
+        needs_defaults = lacks_counts and version < _DEFAULTS_SINCE
+        defaults = await _defaults(cluster) if needs_defaults else (-1, -1)
         request = CreateTopicsRequest(
-            topics=[await _creatable(cluster, topics[name], version) for name in page],
+            topics=[_creatable(topics[name], defaults) for name in page],
             timeout_ms=_WAIT_MS,
             validate_only=dry_run,
         )
@@ -258,18 +261,18 @@ async def create_topics(
     return await _in_pages(cluster, topics, attempt, rejected)
 
 
-async def _creatable(cluster: ClusterClient, topic: NewTopic, version: int) -> CreatableTopic:
+def _lacks_counts(topic: NewTopic) -> bool:
+    return topic.assignment is None and None in (topic.partitions, topic.replication_factor)
+
+
+def _creatable(topic: NewTopic, defaults: tuple[int, int]) -> CreatableTopic:
     partitions, factor = topic.partitions, topic.replication_factor
     if topic.assignment is not None:
-        partitions = factor = None
-    elif version < _DEFAULTS_SINCE and (partitions is None or factor is None):
-        defaults = await _defaults(cluster)
-        partitions = defaults[0] if partitions is None else partitions
-        factor = defaults[1] if factor is None else factor
+        partitions = factor = -1
     return CreatableTopic(
         name=topic.name,
-        num_partitions=-1 if partitions is None else partitions,
-        replication_factor=-1 if factor is None else factor,
+        num_partitions=defaults[0] if partitions is None else partitions,
+        replication_factor=defaults[1] if factor is None else factor,
         assignments=[
             CreatableReplicaAssignment(partition_index=index, broker_ids=brokers)
             for index, brokers in enumerate(topic.assignment or ())

@@ -110,6 +110,20 @@ class RegistryClient:
         path = ("subjects", subject, "versions", version)
         return await self._request(Registered, "GET", *path, deleted=deleted)
 
+    async def listing(
+        self, prefix: str, offset: int, limit: int, *, latest_only: bool
+    ) -> list[Registered]:
+        """Return a page of the live versions in the subjects that start with ``prefix``."""
+        return await self._request(
+            list[Registered],
+            "GET",
+            "schemas",
+            subjectPrefix=prefix,
+            latestOnly=latest_only,
+            offset=str(offset),
+            limit=str(limit),
+        )
+
     async def pair(
         self, subject: str, old: int | None, new: int | None
     ) -> tuple[Registered, Registered]:
