@@ -51,6 +51,8 @@ class ConsumerProperties(NamedTuple):
     offset_reset: str
     committed: bool
     check_crcs: bool
+    fetch_bytes: int
+    partition_fetch_bytes: int
     create_topics: bool
     internal_topics: bool
     metadata_max_age: float
@@ -74,6 +76,7 @@ class ProducerProperties(NamedTuple):
     codec: int
     level: int | None
     batch_bytes: int
+    grows_batches: bool  # whether batches may exceed batch_bytes, which is then only a default
     max_request_bytes: int
     round_robin: bool
     ignore_keys: bool
@@ -103,6 +106,8 @@ def consumer_properties(values: Mapping[str, str]) -> ConsumerProperties:
         offset_reset=reset,
         committed=isolation == "read_committed",
         check_crcs=_get(values, "check.crcs", True),
+        fetch_bytes=_get(values, "fetch.max.bytes", 50 << 20, _INT32),
+        partition_fetch_bytes=_get(values, "max.partition.fetch.bytes", 1 << 20, _INT32),
         create_topics=_get(values, "allow.auto.create.topics", False),
         internal_topics=not _get(values, "exclude.internal.topics", True),
         metadata_max_age=_seconds(values, "metadata.max.age.ms", 300_000),
@@ -143,6 +148,7 @@ def producer_properties(values: Mapping[str, str]) -> ProducerProperties:
         codec=CODECS.index(codec),
         level=_get(values, level, 0, _LEVELS.get(codec)) if level in values else None,
         batch_bytes=_get(values, "batch.size", 128 << 10, Range(0)),
+        grows_batches="batch.size" not in values,
         max_request_bytes=_get(values, "max.request.size", INT_MAX, _INT32),
         round_robin=partitioner == "RoundRobinPartitioner",
         ignore_keys=partitioner == "UniformStickyPartitioner"

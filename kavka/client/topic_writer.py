@@ -67,6 +67,8 @@ class TopicWriter:
         self._partitioner: Partitioner | None = None
         self._refresh_at = -math.inf
         self._closes_at = math.inf
+        self.has_split = False
+        """Whether a batch has been too large."""
 
     @property
     def has_found_topic(self) -> bool:
@@ -101,6 +103,7 @@ class TopicWriter:
                 code = result.code if isinstance(result, KafkaError) else None
                 if code in TOO_LARGE_ERRORS and (half := len(queue[0]) // 2):
                     queue[:1] = queue[0][:half], queue[0][half:]
+                    self.has_split = True
                 elif isinstance(result, KafkaError) and code in _REBUILD_ERRORS:
                     stale = result
                 else:

@@ -6,6 +6,8 @@ import os
 import stat
 import sys
 import threading
+import time
+from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import CancelledError
 from contextlib import suppress
@@ -38,6 +40,7 @@ if TYPE_CHECKING:
 
 _CHUNK: Final = 128 << 10
 _CHUNKS_AHEAD: Final = 4
+_BULK_CHUNKS_AHEAD: Final = 10  # enough for a batch of a megabyte
 _RECORD_OVERHEAD: Final = 9  # bytes that even an empty record takes in a batch
 _CODECS: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 _READER: Final = "org.apache.kafka.tools.LineMessageReader"
@@ -165,7 +168,8 @@ class _Delivery(NamedTuple):
     "batch_size",
     type=click.IntRange(min=0),
     metavar="BYTES",
-    help="Send a batch once it reaches this size.",
+    help="Send a batch once it reaches this size. By default, batches grow from 128 KiB to 900 kB "
+    "during a bulk load.",
 )
 @click.option("--sync", is_flag=True, help="Send messages one at a time.")
 @click.option(
@@ -319,6 +323,10 @@ class _ConsoleProducer:
         self._properties = properties
         self._batch_bytes = 1 if sync else properties.batch_bytes
         self._skips_failures = is_script() and not sync
+        # The script skips a rejected batch, so a larger one would lose more messages.
+        self._grows_batches = properties.grows_batches and not sync and not is_script()
+        self._batch: list[ProducerRecord] = []
+        self._size = 0  # of the batch
         self._as_json = as_json
         self._line_number = 0  # number of lines read so far
         self._written = 0
@@ -345,6 +353,7 @@ class _ConsoleProducer:
     ) -> None:
         """Send ``values`` or the input. Raises Abort if Ctrl-C or SIGTERM leaves input unsent."""
         from kavka.cli.signals import stop_event
+        from kavka.client.batch_sizing import BatchSizer
         from kavka.client.producer import partitions_to_write
         from kavka.client.topic_writer import TopicWriter
 
@@ -358,8 +367,10 @@ class _ConsoleProducer:
         self._writer = TopicWriter(
             cluster, self._topic, self._properties, RetryWarnings(), self._partition
         )
+        self._sizer = BatchSizer(cluster, self._batch_bytes, self._grows_batches)
         if values:
-            await self._send([*map(os.fsencode, values)])
+            await self._add([*map(os.fsencode, values)])
+            await self._flush()
             return
         progress = ProgressLine()
         with stop_event() as stopped:
@@ -367,7 +378,9 @@ class _ConsoleProducer:
             stopping.add_done_callback(lambda _: self._writer.stop_retrying(_STOP_SECONDS))
             try:
                 is_complete = await self._send_input(splitter, stopping, progress)
+                await self._flush()
             except TextError as error:
+                await self._flush()
                 raise click.ClickException(
                     f"Cannot read the input after line {self._line_number}: {error} "
                     f"({self._written} messages were sent)"
@@ -389,11 +402,13 @@ class _ConsoleProducer:
         After a signal, the lines that were read ahead are still sent, but not an unfinished one:
         Ctrl-C also ends the program that writes to the pipe, possibly in the middle of a line.
         """
-        chunks: asyncio.Queue[bytes | OSError] = asyncio.Queue(_CHUNKS_AHEAD)
+        has_large_batches = self._grows_batches or self._batch_bytes > _CHUNK
+        chunks = _Chunks(_BULK_CHUNKS_AHEAD if has_large_batches else _CHUNKS_AHEAD)
+        is_file = stat.S_ISREG(os.fstat(0).st_mode)
         prompts = sys.stdin.isatty() and sys.stdout.isatty() and not self._as_json
         shows_progress = not sys.stdin.isatty() and not self._as_json
         _read_in_background(chunks)
-        chunks_left = _CHUNKS_AHEAD + 1
+        chunks_left = chunks.maxsize + 1
         while chunks_left:
             if prompts:
                 click.echo(">", nl=False)
@@ -401,45 +416,53 @@ class _ConsoleProducer:
             await asyncio.wait((reading, stopping), return_when=asyncio.FIRST_COMPLETED)
             if not reading.done():
                 reading.cancel()
-                is_file = stat.S_ISREG(os.fstat(0).st_mode)
                 return not (is_file or splitter.has_unfinished_line)
             chunk = reading.result()
             if isinstance(chunk, OSError):
                 raise TextError(chunk.strerror)
             if not chunk and stopping.done():
                 return not splitter.has_unfinished_line
-            await self._send(splitter.split(chunk))
+            await self._add(splitter.split(chunk))
             if not chunk:
                 return True
+            if chunks.empty() and not is_file:  # more input may be long in coming
+                await self._flush()
             if stopping.done():
                 chunks_left -= 1
             if shows_progress:
                 progress.update(f"{self._written} messages sent")
         return False
 
-    async def _send(self, lines: list[bytes]) -> None:
-        """Parse the lines and send them in batches of limited size."""
-        batch: list[ProducerRecord] = []
-        size = 0
-        parse_error: click.ClickException | None = None
+    async def _add(self, lines: list[bytes]) -> None:
+        """Parse the lines into the batch, and send it whenever it is full."""
         for line in lines:
-            if batch and size + len(line) > self._batch_bytes:  # send a large message alone
-                await self._write(batch)
-                batch, size = [], 0
+            is_large = len(line) > self._batch_bytes  # sent alone, since it may be rejected
+            if is_large or self._size + len(line) > self._sizer.limit:
+                await self._flush()
             self._line_number += 1
             try:
                 message = self._reader.message(line, self._line_number)
-                batch.append(self._encoded(message) if self._encoders else message)
+                self._batch.append(self._encoded(message) if self._encoders else message)
             except click.ClickException as error:
-                parse_error = error  # raised after the preceding lines have been sent
-                break
-            size += len(line) + self._overhead
-        if batch:
-            await self._write(batch)
-        if parse_error is not None:
-            raise click.ClickException(
-                f"{parse_error.message}; the {self._written} messages before it were sent"
-            )
+                await self._flush()
+                raise click.ClickException(
+                    f"{error.message}; the {self._written} messages before it were sent"
+                ) from None
+            self._size += len(line) + self._overhead
+            if is_large:
+                await self._flush()
+
+    async def _flush(self) -> None:
+        """Send the batch, unless it is empty."""
+        if not self._batch:
+            return
+        started = time.monotonic()
+        await self._write(self._batch)
+        if self._writer.has_split:
+            self._sizer.stop_growing()
+        await self._sizer.observe(self._size, time.monotonic() - started)
+        self._batch = []
+        self._size = 0
 
     def _encoded(self, message: "ProducerRecord") -> "ProducerRecord":
         from kavka.client.registry.errors import Rejected
@@ -507,7 +530,20 @@ class _ConsoleProducer:
             sys.stdout = open(os.devnull, "w")  # noqa: SIM115 - for the flush at the end
 
 
-def _read_in_background(chunks: "asyncio.Queue[bytes | OSError]") -> None:
+class _Chunks(asyncio.Queue[bytes | OSError]):
+    """A queue of input that joins short reads, so that a few of them do not fill it."""
+
+    _queue: deque[bytes | OSError]
+
+    def _put(self, item: bytes | OSError) -> None:
+        match self._queue[-1] if self._queue else None, item:
+            case bytes(last), bytes(data) if 0 < len(data) <= _CHUNK - len(last):
+                self._queue[-1] = last + data
+            case _:
+                self._queue.append(item)
+
+
+def _read_in_background(chunks: _Chunks) -> None:
     """Read standard input into the queue ``chunks``.
 
     The last item is ``b""`` at the end of the input, or the OSError if a read fails. Uses a daemon

@@ -110,6 +110,8 @@ class ConsoleConsumer:
             reset=options.properties.offset_reset,
             outcomes=options.outcomes,
             check_crcs=options.properties.check_crcs,
+            broker_bytes=options.properties.fetch_bytes,
+            partition_bytes=options.properties.partition_fetch_bytes,
         )
         self._group = None
         if options.group is not None:

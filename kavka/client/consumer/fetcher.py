@@ -41,6 +41,7 @@ async def fetch(
     keep_aborted: bool = False,
     stops: Mapping[TopicPartition, int] | None = None,
     partition_bytes: int = PARTITION_FETCH_BYTES,
+    broker_bytes: int = FETCH_BYTES,
     retry_policy: RetryPolicy = DEFAULT_RETRIES,
 ) -> FetchResults:
     """Fetch batches, starting at each partition's position, without decoding their records.
@@ -77,7 +78,7 @@ async def fetch(
         request = FetchRequest(
             max_wait_ms=wait_ms,
             min_bytes=1,
-            max_bytes=FETCH_BYTES,
+            max_bytes=broker_bytes,
             isolation_level=int(committed),
             topics=[FetchTopic(topic=t, partitions=p) for t, p in topics.items()],
         )

@@ -12,8 +12,9 @@ from typing import Final
 
 from kavka.client.connection import ClusterClient
 from kavka.client.consumer.batches import Fetched
-from kavka.client.consumer.fetcher import PARTITION_FETCH_BYTES, FetchResults, fetch
+from kavka.client.consumer.fetcher import FETCH_BYTES, PARTITION_FETCH_BYTES, FetchResults, fetch
 from kavka.client.consumer.found import Outcome
+from kavka.client.pipelining import LARGE_RESPONSES_MAX, pipelined
 from kavka.client.routing import DEFAULT_RETRIES, RetryPolicy
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.records.batch import NO_PRODUCER_ID
@@ -30,11 +31,17 @@ async def fetch_with_outcomes(
     committed: bool = False,
     stops: Mapping[TopicPartition, int] | None = None,
     partition_bytes: int = PARTITION_FETCH_BYTES,
+    broker_bytes: int = FETCH_BYTES,
     retry_policy: RetryPolicy = DEFAULT_RETRIES,
 ) -> FetchResults:
     """Fetch batches as :func:`fetch` does, and set the outcome of every transactional one."""
     read = partial(
-        fetch, cluster, stops=stops, partition_bytes=partition_bytes, retry_policy=retry_policy
+        fetch,
+        cluster,
+        stops=stops,
+        partition_bytes=partition_bytes,
+        broker_bytes=broker_bytes,
+        retry_policy=retry_policy,
     )
     results = await read(positions, wait_ms=wait_ms, committed=True, keep_aborted=not committed)
     unstable = {
@@ -43,19 +50,29 @@ async def fetch_with_outcomes(
         if isinstance(each, Fetched) and each.stable_end <= positions[tp] < each.end
     }
     if unstable and not committed:
-        for tp, each in (await read(unstable)).items():
-            if isinstance(each, Fetched):
-                undecided = [
-                    batch
-                    for batch in each.batches
-                    if batch.producer != NO_PRODUCER_ID and batch.outcome is None
-                ]
-                producers = {batch.producer for batch in undecided}
-                outcomes = await _look_ahead(cluster, tp, each, producers)
-                for batch in undecided:
-                    batch.outcome = outcomes[batch.producer]
-            results[tp] = each
+        found = await read(unstable)
+        decided = pipelined(
+            lambda tp: _with_outcomes(cluster, tp, found[tp]), found, LARGE_RESPONSES_MAX
+        )
+        results |= {tp: each async for tp, each in decided}
     return results
+
+
+async def _with_outcomes(
+    cluster: ClusterClient, tp: TopicPartition, result: Fetched | KafkaError
+) -> Fetched | KafkaError:
+    """Set the missing outcomes in the result of a fetch beyond the LSO, and return that result."""
+    if isinstance(result, KafkaError):
+        return result
+    undecided = [
+        batch
+        for batch in result.batches
+        if batch.producer != NO_PRODUCER_ID and batch.outcome is None
+    ]
+    outcomes = await _look_ahead(cluster, tp, result, {batch.producer for batch in undecided})
+    for batch in undecided:
+        batch.outcome = outcomes[batch.producer]
+    return result
 
 
 async def _look_ahead(

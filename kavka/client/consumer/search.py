@@ -42,6 +42,7 @@ from kavka.client.consumer.matching import Matcher
 from kavka.client.consumer.outcomes import fetch_with_outcomes
 from kavka.client.consumer.scan import BackwardScan, ForwardScan, Scan
 from kavka.client.errors import unwrap
+from kavka.client.pipelining import LARGE_RESPONSES_MAX, pipelined
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.record import INT64_MAX
 from kavka.protocol.topics import TopicPartition
@@ -485,18 +486,20 @@ class _Search:
         size = min(self._fetch_bytes, max(FETCH_BYTES // len(scans), _FIRST_BYTES))
         self._fetch_bytes = min(size * _FETCH_GROWTH, PARTITION_FETCH_BYTES)
         results = await self._request(scans, size)
+        # The next batch may be larger than the fetch size. A broker returns such a batch only for
+        # the first partition of a request.
+        stuck = [scan for scan in scans if _is_stuck(scan, results[scan.tp])]
+        alone = pipelined(lambda scan: self._request([scan], size), stuck, LARGE_RESPONSES_MAX)
+        async for _, found in alone:
+            results |= found
         for scan in scans:
             result = results[scan.tp]
-            if isinstance(result, Fetched) and result.next_offset <= scan.position:
-                # The next batch may be larger than the fetch size. A broker returns such a batch
-                # only for the first partition of a request.
-                result = (await self._request([scan], size))[scan.tp]
             if not scan.can_fetch:
                 continue  # it met a corrupt batch in the meantime
             if isinstance(result, KafkaError):
                 self._fail(scan, result)
                 continue
-            if result.next_offset <= scan.position:  # the partition has no more records
+            if _is_stuck(scan, result):  # the partition has no more records
                 result = result._replace(next_offset=scan.high)
             self._fetched_bytes += len(result.data)
             scan.add(result, self._fetch_bytes)
@@ -509,6 +512,10 @@ class _Search:
             committed=self._query.committed,
             partition_bytes=size,
         )
+
+
+def _is_stuck(scan: Scan, result: Fetched | KafkaError) -> bool:
+    return isinstance(result, Fetched) and result.next_offset <= scan.position
 
 
 # -- explaining an empty result -------------------------------------------------------------

@@ -12,12 +12,20 @@ from typing import Final
 from kavka.client.admin.offsets import EARLIEST, LATEST, list_offsets
 from kavka.client.connection import ClusterClient
 from kavka.client.consumer.batches import Batch, Fetched, read_batches
-from kavka.client.consumer.fetcher import FetchResults, discard, epoch_end_offsets, fetch
+from kavka.client.consumer.fetcher import (
+    FETCH_BYTES,
+    PARTITION_FETCH_BYTES,
+    FetchResults,
+    discard,
+    epoch_end_offsets,
+    fetch,
+)
 from kavka.client.consumer.found import FoundRecord
 from kavka.client.consumer.outcomes import fetch_with_outcomes
 from kavka.client.consumer.prefilter import Prefilter
 from kavka.client.consumer.subscription import Subscription
 from kavka.client.errors import error_for_code
+from kavka.client.pipelining import Window
 from kavka.client.routing import NO_RETRIES
 from kavka.client.transient import is_transient, suppress_transient
 from kavka.config.group import duration_ms
@@ -65,6 +73,8 @@ class TailReader:
         reset: str = "latest",
         outcomes: bool = False,
         check_crcs: bool = False,
+        broker_bytes: int = FETCH_BYTES,
+        partition_bytes: int = PARTITION_FETCH_BYTES,
     ) -> None:
         """Create a reader.
 
@@ -75,6 +85,9 @@ class TailReader:
         ``reset`` is ``auto.offset.reset``. ``committed`` selects ``read_committed`` isolation. If
         ``outcomes`` is true, the reader also finds out whether each record's transaction is
         committed, aborted or open.
+
+        Fetches start small, and grow up to ``broker_bytes`` if the link is fast enough. The first
+        records thus arrive soon, and a group's heartbeats do not wait long behind a response.
         """
         self._cluster = cluster
         self._subscription = subscription
@@ -85,6 +98,9 @@ class TailReader:
         self._check_crcs = check_crcs
         self._fetch = fetch_with_outcomes if outcomes else fetch
         self._now = asyncio.get_running_loop().time
+        self._window = Window(PARTITION_FETCH_BYTES, min(broker_bytes, FETCH_BYTES))
+        self._partition_bytes = partition_bytes
+        self._has_read = False
         self._idle = False
         self._states: dict[TopicPartition, _State] = {}
         self._existing: set[TopicPartition] = set()
@@ -138,7 +154,7 @@ class TailReader:
         A partition with a transient error, such as a missing leader, is skipped for a short time,
         so that it does not delay the other partitions. Any other error raises KafkaError.
 
-        If the reader is behind, it starts the next fetch, which runs while the caller decodes.
+        If the reader stays behind, it starts the next fetch, which runs while the caller decodes.
         """
         self._error = None
         with suppress_transient(self.report):
@@ -307,9 +323,11 @@ class TailReader:
                 self._states[tp].last_epoch = _epoch(result.batches[-1])
         records = {tp: each for tp, each in fetched.items() if each.batches}
         self._idle = not records
-        if any(each.next_offset < each.end for each in records.values()):
+        # Many callers want only the first records, and their commit would wait behind the fetch.
+        if self._has_read and any(each.next_offset < each.end for each in records.values()):
             requested = self._requested()
             self._ahead = requested, asyncio.create_task(self._fetch_from(requested, 0))
+        self._has_read |= bool(records)
         return records
 
     def close(self) -> None:
@@ -327,13 +345,33 @@ class TailReader:
         first = next(iter(positions), None)
         if first is not None and first in self.positions:
             self.positions[first] = self.positions.pop(first)
-        return await self._fetch(
+        started = self._now()
+        limit = self._window.size
+        found = await self._fetch(
             self._cluster,
             positions,
             wait_ms=wait_ms,
             committed=self._committed,
+            partition_bytes=self._partition_bytes,
+            broker_bytes=limit,
             retry_policy=NO_RETRIES,
         )
+        if _size(found) >= limit // 2:  # whole batches seldom fill it exactly
+            self._window.adapt(self._now() - started)
+        if self._window.size < 2 * limit:  # the next response will hardly have more room
+            self._prefer_omitted(positions, found)
+        return found
+
+    def _prefer_omitted(self, requested: Mapping[TopicPartition, int], found: FetchResults) -> None:
+        """Move the partitions whose records did not fit into a response to the front."""
+        omitted = {
+            tp
+            for tp, each in found.items()
+            if isinstance(each, Fetched) and each.next_offset == requested[tp] < each.end
+        }
+        if omitted:
+            first = {tp: at for tp, at in self.positions.items() if tp in omitted}
+            self.positions = first | self.positions
 
 
 async def take_records(
@@ -347,6 +385,10 @@ async def take_records(
         return (await read_batches(tp, fetched.batches, prefilter)).records
     except KafkaError as error:
         raise _unreadable(tp, error) from None
+
+
+def _size(found: FetchResults) -> int:
+    return sum(len(each.data) for each in found.values() if isinstance(each, Fetched))
 
 
 def _epoch(batch: Batch) -> int:
