@@ -11,6 +11,7 @@ import pytest
 from kavka.client.consumer.batches import split_batches
 from kavka.client.copy import backup, backup_run, copier, prune, store
 from kavka.client.copy.batches import origin_of
+from kavka.client.copy.concurrency import ReadBudget
 from kavka.client.copy.model import Access, Extent, TopicState
 from kavka.client.copy.restore import Choice
 from kavka.protocol.messages.k01_fetch import PartitionData
@@ -47,6 +48,7 @@ class Source:
     def __init__(self, seed):
         self.rng, self.now, self.logs, self.moments = random.Random(seed), 10_000, {}, {}
         self.reads_left = -1  # until the run is killed
+        self.budget, self.described_ids = ReadBudget(), {}
 
     def change(self, *actions):
         rng, name = self.rng, self.rng.choice("ab")
@@ -93,6 +95,9 @@ class Source:
 
     def delete(self, name, log):
         del self.logs[name]
+
+    async def topic_ids(self):
+        return {}
 
     async def groups(self, wanted):
         self.live(self.rng.choice([0, 0, 5]))

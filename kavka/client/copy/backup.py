@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from kavka.client.consumer.batches import Fetched
 from kavka.client.copy import manifest
+from kavka.client.copy.concurrency import ReadBudget
 from kavka.client.copy.manifest import Generation, Manifest, Partition, Segment, Snapshot
 from kavka.client.copy.model import (
     READ_BYTES,
@@ -39,6 +40,8 @@ class BackupSide:
 
     def __init__(self, store: Store) -> None:
         self.cluster_id = store.manifest.cluster_id
+        self.budget = ReadBudget()
+        self.described_ids: dict[str, str | None] = {}
         self.store = store
         self.snapshot = store.manifest.latest or Snapshot()  # holds the groups and the ACLs
         self.generations = {each.name: n for n, each in store.manifest.generations.items()}
@@ -53,6 +56,9 @@ class BackupSide:
         return self.generation(tp.topic).partitions[tp.partition]
 
     # -- reading ----------------------------------------------------------------------------
+
+    async def topic_ids(self) -> Mapping[str, str | None]:
+        return {}
 
     async def topics(self, wanted: Selector) -> Mapping[str, TopicState | Exception]:
         found = map(self.generation, filter(wanted, self.generations))
@@ -88,6 +94,7 @@ class BackupSide:
 
     async def read(self, tp: TopicPartition, start: int, stop: int, size: int) -> Fetched:
         await asyncio.sleep(0)  # for the progress line and Ctrl-C
+        await self.budget.wait_for(size)
         return self.store.read(tp, self.partition(tp).segments, start, stop, size)
 
     async def offset_at(self, tp: TopicPartition, timestamp: int) -> int | None:
@@ -96,15 +103,19 @@ class BackupSide:
     async def _search(
         self, tp: TopicPartition, timestamp: int, offset: int, stop: int
     ) -> int | None:
-        while offset < stop:
-            fetched = await self.read(tp, offset, stop, READ_BYTES)
+        async def search_one_read(start: int) -> tuple[int, bool]:
+            fetched = await self.read(tp, start, stop, READ_BYTES)
             for batch in fetched.batches:
                 if read_header(batch.data, batch.pos).max_timestamp >= timestamp:
                     for record in batch.records()[0]:
                         if record.timestamp >= timestamp:
-                            return record.offset
-            offset = fetched.next_offset
-        return None
+                            return record.offset, True
+            return fetched.next_offset, False
+
+        is_found = False
+        while offset < stop and not is_found:
+            offset, is_found = await search_one_read(offset)
+        return offset if is_found else None
 
     # -- writing ----------------------------------------------------------------------------
 

@@ -197,22 +197,26 @@ class BackupRun(Copier):
         offset = stop = pair.source.extent.stable
         while offset > known:
             offset = max(known, stop - max(4 * (stop - offset), 256))
-            async with self._large_reads:
-                fetched = await self._source.read(pair.source.tp, offset, stop, _PROBE_BYTES)
-            if (found := cleaned_offset(fetched, offset, needs_proof=True)) is not None:
+            reading = self._source.read(pair.source.tp, offset, stop, _PROBE_BYTES)
+            if (found := cleaned_offset(await reading, offset, needs_proof=True)) is not None:
                 return max(found, known)
         return known
 
     async def _find_tombstone(self, pair: Pair, offset: int, stop: int) -> int:
         """Return the offset of the source's first tombstone in a range, or else the range's end."""
-        while offset < stop:
-            async with self._large_reads:
-                fetched = await self._source.read(pair.source.tp, offset, stop, READ_BYTES)
+
+        async def search_one_read(start: int) -> tuple[int, bool]:
+            fetched = await self._source.read(pair.source.tp, start, stop, READ_BYTES)
+            with self._source.budget.holding(len(fetched.data)):
                 await self._throttle(len(fetched.data))
             for record in (each for batch in fetched.batches for each in batch.records()[0]):
                 if record.value is None:
-                    return record.offset
-            offset = fetched.next_offset
+                    return record.offset, True
+            return fetched.next_offset, False
+
+        is_found = False
+        while offset < stop and not is_found:
+            offset, is_found = await search_one_read(offset)
         return offset
 
     # -- damage -----------------------------------------------------------------------------

@@ -1,16 +1,17 @@
 """A cluster as one side of a copy: any Kafka as the source, or a Kavka as the target."""
 
+import asyncio
 from base64 import urlsafe_b64decode
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final, Literal
 
 from kavka.client.admin import acls, groups, quotas, topics
 from kavka.client.admin.configs import (
     Change,
     ConfigResource,
-    alter_configs,
     apply_on_all_brokers,
     configured_groups,
     describe_configs,
@@ -20,9 +21,10 @@ from kavka.client.admin.share_offsets import alter_share_offsets, share_offsets
 from kavka.client.admin.users import describe_users
 from kavka.client.connection import RETRIABLE_ERRORS, ClusterClient, ResponseLost
 from kavka.client.consumer.batches import Fetched
-from kavka.client.consumer.fetcher import fetch
 from kavka.client.copy import configs
 from kavka.client.copy.batches import origin_of
+from kavka.client.copy.concurrency import Batcher, ReadBudget, for_each
+from kavka.client.copy.identity import confirm_at_leaders
 from kavka.client.copy.model import (
     Access,
     Commit,
@@ -32,7 +34,9 @@ from kavka.client.copy.model import (
     Selector,
     TopicState,
 )
+from kavka.client.copy.reader import ClusterReader
 from kavka.client.copy.report import Report
+from kavka.client.copy.topic_changes import TopicChanges
 from kavka.client.errors import raise_on_error, unwrap
 from kavka.client.routing import PRODUCE_RETRIES, send_to_coordinators, send_to_leaders
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -48,7 +52,7 @@ from kavka.protocol.topics import INTERNAL_TOPICS, TopicPartition
 from kavka.wire_client import BrokerUnavailable
 
 _REPLICATION_TIMEOUT_MS: Final = 20_000
-_FETCH_WAIT_MS: Final = 500  # reads from tiered storage need some time
+_ENCRYPTION_CHANGES_MAX: Final = 4  # at a time, since each takes a request to every broker
 _ABSENT: Final[dict[ErrorCode, Literal["deleted", "denied"]]] = {
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "deleted",
     ErrorCode.TOPIC_AUTHORIZATION_FAILED: "denied",
@@ -64,9 +68,20 @@ class ClusterSide:
         """Create the side. ``replication_factor`` applies to the topics that it creates."""
         self.cluster_id = ""
         self.accepts_markers = True
+        self.budget = ReadBudget()
+        self.described_ids: dict[str, str | None] = {}
         self._client = client
         self._replication_factor = replication_factor
-        self._topic_ids: dict[str, str | None] = {}
+        self._reader = ClusterReader(client, self.budget)
+        self._list_offsets = Batcher(partial(list_offsets, client))
+        self._confirm = Batcher(partial(confirm_at_leaders, client))
+        self._describe = Batcher[str, None, topics.Topic | KafkaError](
+            partial(topics.describe_topics, client)
+        )
+        self._changes = TopicChanges(client, dry_run=False)
+        self._validations = TopicChanges(client, dry_run=True)
+        self._enabling_encryption = asyncio.Semaphore(_ENCRYPTION_CHANGES_MAX)
+        self._last_states: Mapping[str, TopicState | Exception] = {}
         self._marks: set[object] = set()  # broker addresses and topic ids
 
     async def connect(self) -> None:
@@ -82,7 +97,8 @@ class ClusterSide:
 
     async def require_writable(self) -> None:
         """Raise CopyError if a broker would not accept copied records from this user."""
-        for node in list(await self._client.brokers()):
+
+        async def probe(node: int) -> None:
             try:
                 response = await self._client.send(AppendCopyRequest(), AppendCopyResponse, node)
             except ResponseLost:  # a broker disconnects when it does not know an API
@@ -91,12 +107,17 @@ class ClusterSide:
                     "To copy to Apache Kafka, use MirrorMaker"
                 ) from None
             except BrokerUnavailable:
-                continue  # other brokers will take over its partitions
+                return  # other brokers will take over its partitions
             if response.error_code:
                 raise CopyError("Copying needs the Alter permission on the target cluster")
             self.accepts_markers &= response.accepts_markers
 
+        await for_each(list(await self._client.brokers()), probe)
+
     # -- reading ----------------------------------------------------------------------------
+
+    async def topic_ids(self) -> Mapping[str, str | None]:
+        return {each.name: each.id for each in await topics.list_topics(self._client)}
 
     async def topics(self, wanted: Selector) -> Mapping[str, TopicState | Exception]:
         client = self._client
@@ -105,7 +126,7 @@ class ClusterSide:
             for each in await topics.list_topics(client)
             if each.name not in INTERNAL_TOPICS and wanted(each.name)
         }
-        self._topic_ids = {name: each.id for name, each in found.items()}
+        self.described_ids = {name: each.id for name, each in found.items()}
         settings = await describe_configs(client, ConfigResource.TOPIC, found)
         tps = [TopicPartition(name, p.index) for name in found for p in found[name].partitions]
         starts = await list_offsets(client, dict.fromkeys(tps, EARLIEST))
@@ -129,7 +150,22 @@ class ClusterSide:
                 )
             except KafkaError as error:
                 states[name] = error
+        # The configs and offsets may be those of a namesake. Unchanged ones have been confirmed.
+        changed = {
+            name
+            for name, state in states.items()
+            if isinstance(state, TopicState) and state != self._last_states.get(name)
+        }
+        ids = {tp: found[tp.topic].id for tp in tps if tp.topic in changed}
+        states |= {
+            tp.topic: failure for tp, failure in (await self._confirm(ids)).items() if failure
+        }
+        self._last_states = states
         return states
+
+    async def _require_same_topics(self, tps: Iterable[TopicPartition]) -> None:
+        """Raise KafkaError if a partition's topic is no longer the one that was described."""
+        _raise_first(await self._confirm({tp: self.described_ids[tp.topic] for tp in tps}))
 
     async def absent(self, names: Iterable[str]) -> dict[str, Literal["deleted", "denied"]]:
         found = await topics.describe_topics(self._client, names)
@@ -201,27 +237,11 @@ class ClusterSide:
         return access
 
     async def read(self, tp: TopicPartition, start: int, stop: int, size: int) -> Fetched:
-        async def attempt() -> Fetched:
-            results = await fetch(
-                self._client,
-                {tp: start},
-                wait_ms=_FETCH_WAIT_MS,
-                committed=True,
-                stops={tp: stop},
-                partition_bytes=size,
-            )
-            result = results[tp]
-            if isinstance(result, KafkaError):
-                if result.code is not ErrorCode.REQUEST_TIMED_OUT:  # a throttled fetch is empty
-                    raise result
-            elif result.next_offset > start:
-                return result
-            raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, f"offset {start} cannot be read")
-
-        return await self._client.with_retries(attempt)
+        return await self._reader.read(tp, self.described_ids[tp.topic], start, stop, size)
 
     async def offset_at(self, tp: TopicPartition, timestamp: int) -> int | None:
-        offset = unwrap(await list_offsets(self._client, {tp: timestamp}), tp).offset
+        offset = unwrap(await self._list_offsets({tp: timestamp}), tp).offset
+        await self._require_same_topics([tp])
         return offset if offset >= 0 else None
 
     # -- writing ----------------------------------------------------------------------------
@@ -230,37 +250,47 @@ class ClusterSide:
         self, name: str, topic: TopicState, existing: TopicState | None, *, dry_run: bool
     ) -> None:
         client, count = self._client, len(topic.partitions)
+        requests = self._validations if dry_run else self._changes
         if existing is None:
             factor = self._replication_factor
             if factor is None and topic.replication_factor > 1:
                 factor = min(topic.replication_factor, len(await client.brokers()))
             new = topics.NewTopic(name, count, factor, topic.configs)
-            _raise_first(await topics.create_topics(client, [new], dry_run=dry_run))
+            _raise_first(await requests.create({name: new}))
         else:
-            if changed := configs.changed(topic, existing):
-                await self._alter_topic(name, changed, dry_run=dry_run)
-            if count == len(existing.partitions):
+            changed = configs.changed(topic, existing)
+            has_grown = count != len(existing.partitions)
+            if changed or has_grown:
+                await self._require_same_topics([TopicPartition(name, 0)])
+            if changed:
+                changes = [Change(*each) for each in changed.items()]
+                if configs.ENCRYPTION in changed and not dry_run:
+                    await self._enable_encryption(name, changes)
+                _raise_first(await requests.alter({name: changes}))
+            if not has_grown:
                 return
-            _raise_first(await topics.add_partitions(client, {name: count}, dry_run=dry_run))
+            _raise_first(await requests.add_partitions({name: count}))
 
         async def await_metadata() -> None:
-            found = (await topics.describe_topics(client, [name]))[name]
+            found = (await self._describe({name: None}))[name]
             if isinstance(found, KafkaError) or len(found.partitions) < count:
                 raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, "its partitions have no leaders")
-            self._topic_ids[name] = found.id
+            self.described_ids.setdefault(name, found.id)
+            for each in found.partitions:  # otherwise every first append would look them all up
+                if each.leader is not None:
+                    client.leaders[TopicPartition(name, each.index)] = each.leader
 
         if not dry_run:
             await client.with_retries(await_metadata)
 
-    async def _alter_topic(self, name: str, values: Mapping[str, str], *, dry_run: bool) -> None:
-        client, kind = self._client, ConfigResource.TOPIC
-        changes = {name: [Change(*each) for each in values.items()]}
-        if configs.ENCRYPTION in values and not dry_run:
-            # Replicas should encrypt before they get a record. This comes first, because brokers
-            # before 0.8.0 could undo the other changes with it.
-            _raise_first(await alter_configs(client, kind, changes, dry_run=True))
-            await apply_on_all_brokers(client, name, Change(configs.ENCRYPTION, "true"))
-        _raise_first(await alter_configs(client, kind, changes, dry_run=dry_run))
+    async def _enable_encryption(self, name: str, changes: list[Change]) -> None:
+        """Make all replicas encrypt before they get a record, if ``changes`` are valid.
+
+        This precedes the other changes, because brokers before 0.8.0 could undo them with it.
+        """
+        _raise_first(await self._validations.alter({name: changes}))
+        async with self._enabling_encryption:
+            await apply_on_all_brokers(self._client, name, Change(configs.ENCRYPTION, "true"))
 
     async def append(self, tp: TopicPartition, offset: int, data: bytearray) -> None:
         await self._send(tp, AppendCopyRequest(expected_offset=offset, records=data))
@@ -269,7 +299,7 @@ class ClusterSide:
         await self._send(tp, AppendCopyRequest(expected_offset=end, log_start_offset=start))
 
     async def _send(self, tp: TopicPartition, request: AppendCopyRequest) -> None:
-        topic_id = self._topic_ids[tp.topic]
+        topic_id = self.described_ids[tp.topic]
         request.topic, request.partition = tp
         request.topic_id = urlsafe_b64decode(f"{topic_id}==") if topic_id else ZERO_UUID
         request.timeout_ms = _REPLICATION_TIMEOUT_MS
@@ -282,6 +312,7 @@ class ClusterSide:
         _raise_first(await send_to_leaders(self._client, [tp], send, PRODUCE_RETRIES))
 
     async def put_group(self, name: str, group: GroupState) -> None:
+        await self._require_same_topics(group.offsets)
         if group.is_share:
             starts = {tp: each.offset for tp, each in group.offsets.items()}
             _raise_first(await alter_share_offsets(self._client, name, starts))

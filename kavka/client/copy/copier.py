@@ -7,7 +7,7 @@ records. A topic or group that is refused or fails does not stop the others.
 import asyncio
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext
 from typing import Final, Literal, NamedTuple
 
 from msgspec.structs import replace
@@ -17,6 +17,8 @@ from kavka.client.consumer.batches import Fetched
 from kavka.client.copy import configs
 from kavka.client.copy.access import copy_access
 from kavka.client.copy.batches import Chunk, Gaps, convert, with_markers
+from kavka.client.copy.concurrency import for_each
+from kavka.client.copy.identity import recreated
 from kavka.client.copy.model import (
     FAILURES,
     READ_BYTES,
@@ -29,7 +31,6 @@ from kavka.client.copy.model import (
     Selector,
     Side,
     TopicState,
-    for_each,
     now_ms,
     or_raise,
 )
@@ -44,7 +45,8 @@ from kavka.wire_client import BrokerUnavailable
 
 ATTEMPTS: Final = 10  # passes in a row with a temporary failure; the pauses add up to about 45 s
 _LONG_PASS_SECONDS: Final = 300  # a failure after so much copying starts a new count
-_LARGE_BYTES: Final = 2 * READ_BYTES
+_KEY_TABLES_MAX: Final = 4  # verifications of long compacted partitions at a time
+_FEW_OFFSETS: Final = 1_000
 _TEMPORARY: Final = RETRIABLE_ERRORS | {
     ErrorCode.BROKER_NOT_AVAILABLE,
     ErrorCode.KAFKA_STORAGE_ERROR,
@@ -53,6 +55,7 @@ _TEMPORARY: Final = RETRIABLE_ERRORS | {
     ErrorCode.REQUEST_TIMED_OUT,
     ErrorCode.THROTTLING_QUOTA_EXCEEDED,
     # One side has changed since it was described. The next pass finds out how.
+    ErrorCode.INCONSISTENT_TOPIC_ID,
     ErrorCode.INVALID_UPDATE_VERSION,
     ErrorCode.OFFSET_OUT_OF_RANGE,
     ErrorCode.TOPIC_ALREADY_EXISTS,
@@ -87,15 +90,17 @@ class Copier:
         self.report = Report()
         self._source, self._target, self._options = source, target, options
         self._is_first_pass = True
-        # This run's knowledge of the target: each partition's origin and end, and group offsets.
-        self._checked: dict[TopicPartition, tuple[int, int]] = {}
+        # This run's knowledge of the target: each partition's _state_of(), and group offsets.
+        self._checked: dict[TopicPartition, tuple[int, str | None, int]] = {}
         self._committed: dict[str, dict[TopicPartition, Commit]] = {}
         self._lost: dict[TopicPartition, Defect] = {}
         self._paused: dict[str, TopicState] = {}  # topics without retention, as they should be
         self._next_write = 0.0  # monotonic time, for the rate limit
-        self._large_reads = asyncio.Lock()
+        if rate := options.bytes_per_second:  # reads stay within a second of the writes
+            source.budget.limit = min(source.budget.limit, int(rate))
+        self._key_tables = asyncio.Semaphore(_KEY_TABLES_MAX)
         # The state of the current pass. Topics have their names at the source.
-        self._failed: set[str] = set()
+        self._failed: dict[str, str] = {}  # with the last error
         self._new_starts: set[TopicPartition] = set()  # the target takes over their start offsets
         self._in_use: set[str] = set()  # by their names on the target
         self._temporary: str | None = None  # a failure that another pass may not have
@@ -132,9 +137,8 @@ class Copier:
         self.report = report = Report(
             topics=self.report.topics, lost=self.report.lost, warnings=self.report.warnings
         )
-        self._failed, self._new_starts, self._temporary = set(), set(), None
-        groups = await self._source.groups(options.groups)
-        topics = await self._select_topics()
+        self._failed, self._new_starts, self._temporary = {}, set(), None
+        groups, topics = await self._describe_source()
         if self._is_first_pass:
             self._require_matches("topic", options.topic_patterns, topics)
             self._require_matches("group", options.group_patterns, groups)
@@ -174,15 +178,30 @@ class Copier:
             )
         report.errors.sort()
 
+    async def _describe_source(
+        self,
+    ) -> tuple[Mapping[str, GroupState | Exception], Mapping[str, TopicState | Exception]]:
+        """Return the groups and the topics. A topic fails if its offsets may be a namesake's."""
+        ids = await self._source.topic_ids()
+        groups = await self._source.groups(self._options.groups)
+        topics = dict(await self._select_topics())
+        used = {tp.topic for g in groups.values() if isinstance(g, GroupState) for tp in g.offsets}
+        for name, topic_id in self._source.described_ids.items():
+            if name in used and ids.get(name) != topic_id:
+                topics[name] = recreated()
+        return groups, topics
+
     @contextmanager
     def _isolated(self, subject: str, topic: str | None = None) -> Iterator[None]:
         """Report a failure of the block, and leave ``topic`` out of the rest of the pass."""
         try:
             yield
         except FAILURES as error:
-            self._fail(subject, error)
+            is_repeated = topic is not None and self._failed.get(topic) == str(error)
+            if not is_repeated:  # many partitions can fail at once, for one reason
+                self._fail(subject, error)
             if topic is not None:
-                self._failed.add(topic)
+                self._failed[topic] = str(error)
 
     def _fail(self, subject: str, error: Exception) -> None:
         message = f"{subject}: {str(error).rstrip('.')}."
@@ -279,9 +298,11 @@ class Copier:
         pairs = []
         for index, extent in enumerate(topic.partitions):
             tp = TopicPartition(name, index)
-            source = Replica(self._source, tp, await self._limited(tp, extent))
+            source = Replica(self._source, tp, extent)
             copy = Replica(self._target, tp._replace(topic=new_name), extents.get(index, Extent()))
             pairs.append(Pair(topic, source, copy))
+        if (until_ms := self._options.until_ms) is not None:
+            await for_each(pairs, lambda each: each.source.end_at(until_ms))
         return pairs
 
     def _note_withheld_changes(
@@ -338,12 +359,14 @@ class Copier:
         if self._target.is_backup or (retention := configs.retention_ms(topic)) is None:
             return False
         was_paused = found is not None and configs.retention_ms(found) is None
-        for pair in pairs:
+
+        async def find_anchor(pair: Pair) -> None:
             ours, theirs = pair.source.extent, pair.target.extent
             is_new = was_paused or theirs.end <= max(ours.start, theirs.start)
             if is_new and max(ours.start, theirs.end) < ours.stable:
-                async with self._memory(_allows_large_batches(pair)):
-                    await pair.find_anchor(retention, now_ms())
+                await pair.find_anchor(retention, now_ms())
+
+        await for_each(pairs, find_anchor)
         return any(each.anchor >= 0 for each in pairs)
 
     async def _resume_retention(self, name: str) -> None:
@@ -364,14 +387,6 @@ class Copier:
             self.report.lost.remove(earlier.describe(tp) + advice)
         self._lost[tp] = Defect("missed", earlier.start if earlier else start, stop)
         self.report.lost.append(self._lost[tp].describe(tp) + advice)
-
-    async def _limited(self, tp: TopicPartition, extent: Extent) -> Extent:
-        """Return the part of a source partition that ``--until`` selects."""
-        if self._options.until_ms is not None:
-            stop = await self._source.offset_at(tp, self._options.until_ms)
-            if stop is not None and stop <= extent.stable:
-                return Extent(extent.start, stop, stop)
-        return extent
 
     def _adapted(self, name: str, topic: TopicState) -> TopicState:
         """Return the topic as the target should have it."""
@@ -403,18 +418,21 @@ class Copier:
             return "Two registries cannot be merged: leave it out with --exclude-topic"
         return "Leave it out with --exclude-topic, or copy it under another name with --as"
 
+    def _state_of(self, pair: Pair, end: int) -> tuple[int, str | None, int]:
+        """Return what must stay the same if a copy that ends at ``end`` is to need no new check."""
+        return pair.topic.origin, self._target.described_ids.get(pair.target.tp.topic), end
+
     async def _check(self, pair: Pair) -> None:
         """Refuse a partition that cannot be continued, and report what its copy will lack."""
         tp, ours, theirs = pair.source.tp, pair.source.extent, pair.target.extent
-        is_known = self._checked.get(tp) == (pair.topic.origin, theirs.end)
+        is_known = self._checked.get(tp) == self._state_of(pair, theirs.end)
         is_mirror = not self._source.is_backup and not self._target.is_backup
         if is_mirror and ours.start > theirs.start and pair.target.tp.topic not in self._in_use:
             self._new_starts.add(tp)
         if is_known and (theirs.end == ours.stable or theirs.start == theirs.end < ours.stable):
             return
         try:
-            async with self._memory(_allows_large_batches(pair)):
-                last = await pair.require_continuable(now_ms())
+            last = await pair.require_continuable(now_ms())
         except CopyError as error:
             advice = self._advice(tp.topic)
             raise type(error)(f"in partition {tp.partition}, {error}. {advice}") from None
@@ -435,12 +453,12 @@ class Copier:
 
     # -- records ----------------------------------------------------------------------------
 
-    def _memory(self, is_large: bool) -> AbstractAsyncContextManager[None]:
-        """Let only one partition at a time hold batches that are far above the read size."""
-        return self._large_reads if is_large else nullcontext()
-
     async def _verify(self, pair: Pair) -> None:
-        async with self._memory(_allows_large_batches(pair)):
+        ours = pair.source.extent
+        tracks_many_keys = (
+            configs.is_compacted(pair.topic) and ours.stable - ours.start > _FEW_OFFSETS
+        )
+        async with self._key_tables if tracks_many_keys else nullcontext():
             await pair.verify()
         if pair.has_untracked_keys:
             self._note(
@@ -459,7 +477,7 @@ class Copier:
                 end = ours.stable
             await self._target.start_at(pair.target.tp, ours.start, end)
         await self._copy_range(pair, end, ours.stable)
-        self._checked[tp] = pair.topic.origin, ours.stable
+        self._checked[tp] = self._state_of(pair, ours.stable)
 
     def _gaps(self, pair: Pair) -> Gaps:
         target = self._target
@@ -471,20 +489,21 @@ class Copier:
         rate = self._options.bytes_per_second
         size = READ_BYTES if rate is None else min(READ_BYTES, int(rate / 4) + 1)
 
-        async def copy_one_read(offset: int) -> tuple[int, bool]:
+        async def copy_one_read(offset: int) -> int:
             nonlocal end  # it stays behind if the read ends with unused offsets
             fetched = await self._read(pair, offset, stop, size)
-            for chunk in convert(with_markers(fetched, offset), end, end, origin, gaps):
-                await self._write(pair.target.tp, chunk)
-                end = chunk.stop
+            if self._temporary and (failure := self._failed.get(pair.source.tp.topic)):
+                raise CopyError(failure)  # or each partition would wait for the same timeout
+            with self._source.budget.holding(len(fetched.data)):
+                for chunk in convert(with_markers(fetched, offset), end, end, origin, gaps):
+                    await self._write(pair.target.tp, chunk)
+                    end = chunk.stop
             self.report.topics[pair.target.tp.topic].lag -= fetched.next_offset - offset
-            return fetched.next_offset, len(fetched.data) > _LARGE_BYTES
+            return fetched.next_offset
 
         offset = max(end, pair.source.extent.start)
-        is_large = _allows_large_batches(pair)  # until a read tells
         while offset < stop:
-            async with self._memory(is_large):
-                offset, is_large = await copy_one_read(offset)
+            offset = await copy_one_read(offset)
         await self._cover(pair, end, stop)
 
     async def _read(self, pair: Pair, start: int, stop: int, size: int) -> Fetched:
@@ -515,9 +534,16 @@ class Copier:
         self, groups: Mapping[str, GroupState | Exception], pairs: Mapping[TopicPartition, Pair]
     ) -> None:
         theirs = await self._target.groups(groups.__contains__)
-        for name, group in groups.items():
+
+        async def copy(name: str) -> None:
             with self._isolated(f"Group {name}"):
-                await self._copy_group(name, or_raise(group), or_raise(theirs.get(name)), pairs)
+                await self._copy_group(
+                    name, or_raise(groups[name]), or_raise(theirs.get(name)), pairs
+                )
+
+        await for_each(groups, copy)
+        copied = set(self.report.groups)
+        self.report.groups = [name for name in groups if name in copied]
 
     async def _copy_group(
         self,
@@ -594,7 +620,3 @@ def _may_miss_tombstones(pair: Pair, last_copied: BatchHeader) -> bool:
     if not is_behind or not configs.is_compacted(pair.topic):
         return False
     return now_ms() - last_copied.max_timestamp > int(pair.topic.configs["delete.retention.ms"])
-
-
-def _allows_large_batches(pair: Pair) -> bool:
-    return int(pair.topic.configs.get("max.message.bytes", 0)) > _LARGE_BYTES

@@ -1,8 +1,7 @@
 """The description of a source or a target, and the interface that clusters and backups share."""
 
-import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final, Literal, Protocol, TypeVar
 
 import msgspec
@@ -10,6 +9,7 @@ import msgspec
 from kavka.client.admin.acls import Acl
 from kavka.client.admin.quotas import Quota
 from kavka.client.consumer.batches import Fetched
+from kavka.client.copy.concurrency import ReadBudget
 from kavka.client.copy.report import Report
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
@@ -18,7 +18,6 @@ from kavka.wire_client import BrokerUnavailable
 T = TypeVar("T")
 
 READ_BYTES: Final = 1 << 20
-_WORKERS: Final = 4
 
 Selector = Callable[[str], bool]
 
@@ -110,6 +109,11 @@ class Side(Protocol):
     is_backup: bool
     accepts_markers: bool
     cluster_id: str  # for a backup, that of the cluster that it was taken from
+    budget: ReadBudget
+    described_ids: dict[str, str | None]  # of a cluster's topics; calls fail if one has changed
+
+    async def topic_ids(self) -> Mapping[str, str | None]:
+        """Return the current ids of a cluster's topics."""
 
     async def topics(self, wanted: Selector) -> Mapping[str, TopicState | Exception]:
         """Return the wanted topics, except internal ones."""
@@ -160,19 +164,3 @@ def or_raise(result: T | Exception) -> T:
     if isinstance(result, Exception):
         raise result
     return result
-
-
-async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[None]]) -> None:
-    """Call ``work`` for all items, a few at a time. An error cancels the other calls."""
-    remaining = iter(items)
-
-    async def worker() -> None:
-        for item in remaining:
-            await work(item)
-
-    try:
-        async with asyncio.TaskGroup() as workers:
-            for _ in range(_WORKERS):
-                workers.create_task(worker())
-    except ExceptionGroup as errors:
-        raise errors.exceptions[0] from None

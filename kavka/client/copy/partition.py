@@ -30,7 +30,8 @@ from kavka.protocol.records.crc import Buffer
 from kavka.protocol.records.record import Record
 from kavka.protocol.topics import TopicPartition
 
-_ONE_BATCH: Final = 1  # a read returns its first batch, however large that is
+_ONE_BATCH: Final = 16 << 10  # the usual size; a read returns its first batch, however large
+_MARKERS_BYTES: Final = 1 << 10  # room for the markers that follow a batch
 _UNMATCHED_KEYS_MAX: Final = 100_000
 _SAMPLE_OFFSETS: Final = 100
 _FOREIGN: Final = "the target holds records that a producer wrote"
@@ -55,9 +56,15 @@ class Replica:
             return None
         return read_header(batches[0].data, batches[0].pos)
 
+    async def end_at(self, timestamp: int) -> None:
+        """Leave out the records from a time on."""
+        stop = await self.side.offset_at(self.tp, timestamp)
+        if stop is not None and stop <= self.extent.stable:
+            self.extent = Extent(self.extent.start, stop, stop)
+
     async def has_records(self, start: int, stop: int) -> bool:
         """Return whether the partition holds records in a range of offsets."""
-        reader = _Reader(self, start, min(stop, self.extent.stable))
+        reader = _Reader(self, start, min(stop, self.extent.stable), _ONE_BATCH)
         await reader.advance()
         return reader.batch is not None
 
@@ -116,7 +123,7 @@ class Pair:
                 "source was truncated or recreated, or is an earlier state"
             )
         if last is not None:
-            if difference := await self._divergence(last.base_offset):
+            if difference := await self._divergence(last):
                 raise Diverged(f"the source was truncated or recreated: {difference}")
         elif theirs.start > ours.start:
             # No record shows who wrote to the target. Only retention is a harmless explanation.
@@ -127,18 +134,19 @@ class Pair:
                 raise Diverged(f"the target has deleted its offsets below {theirs.start}")
         return last
 
-    async def _divergence(self, start: int) -> str | None:
-        """Describe how the source contradicts its copy, whose last batch is at ``start``.
+    async def _divergence(self, last: BatchHeader) -> str | None:
+        """Describe how the source contradicts its copy, whose last batch is ``last``.
 
         The source may lack records because its policy was ``compact`` for a while. That leaves
         unused offsets, and then its last record below the copy's end decides.
         """
         floor, end = max(self.source.extent.start, self.target.extent.start), self.target.extent.end
-        start = max(start, floor)
-        if not (difference := await self._difference(start, end, is_whole=False)):
+        start = max(last.base_offset, floor)
+        size = last.size + _MARKERS_BYTES
+        if not (difference := await self._difference(start, end, is_whole=False, size=size)):
             return None
-        fetched = await self.source.side.read(self.source.tp, start, end, READ_BYTES)
-        if cleaned_offset(fetched, start) is None:
+        reading = self.source.side.read(self.source.tp, start, end, READ_BYTES)
+        if cleaned_offset(await reading, start) is None:
             return difference  # it has other records there, aborted ones or markers
         while start > floor and not await self.source.has_records(start, end):
             start = max(floor, end - 2 * (end - start))
@@ -167,6 +175,17 @@ class Pair:
         if difference := await self._difference(start, stop, is_whole=False):
             raise CopyError(f"the target holds other records than the source: {difference}")
 
+    async def require_known_origin(self) -> None:
+        """Raise CopyError if the target has foreign records below the end of an empty source.
+
+        No comparison is possible then, and the source's offsets would skip those records.
+        """
+        ours, theirs = self.source.extent, self.target.extent
+        if ours.start == ours.stable and theirs.start < ours.stable <= theirs.stable:
+            header = await self.target.header_before(ours.stable)
+            if header is None or origin_in(header) != self.topic.origin:
+                raise CopyError("the target was recreated, and holds other records than the source")
+
     async def verify(self) -> None:
         """Compare all records, and raise CopyError for the first difference."""
         ours, theirs = self.source.extent, self.target.extent
@@ -187,17 +206,50 @@ class Pair:
             )
 
     async def _difference(
-        self, start: int, stop: int, *, is_whole: bool, allows_extra: bool = False
+        self,
+        start: int,
+        stop: int,
+        *,
+        is_whole: bool,
+        allows_extra: bool = False,
+        size: int = READ_BYTES,
     ) -> str | None:
-        """Describe the first difference in a range of offsets.
+        """Describe the first difference in a range of offsets. ``size`` is for the first read.
 
         Each side compacts on its own, so one may lack a tombstone, or a record whose key appears
         again later. That is checked only if the range ``is_whole``. Without compaction, only
         the source may lack records, and only with ``allows_extra``.
         """
-        ours, theirs = _Reader(self.source, start, stop), _Reader(self.target, start, stop)
-        is_compacted = configs.is_compacted(self.topic)
         unmatched: _Unmatched = {}
+
+        async def compare_one_read(offset: int, size: int) -> tuple[int, str | None]:
+            ours = _Reader(self.source, offset, stop, size)
+            held = await ours.read()
+            ours.stop = ours.offset
+            theirs = _Reader(self.target, offset, ours.stop, held + _MARKERS_BYTES)
+            with self.source.side.budget.holding(held):
+                return ours.stop, await self._compare(
+                    ours, theirs, unmatched, is_whole=is_whole, allows_extra=allows_extra
+                )
+
+        while start < stop:
+            start, difference = await compare_one_read(start, size)
+            if difference:
+                return difference
+            size = READ_BYTES
+        return _lacks(*min(unmatched.values())) if unmatched else None
+
+    async def _compare(
+        self,
+        ours: "_Reader",
+        theirs: "_Reader",
+        unmatched: _Unmatched,
+        *,
+        is_whole: bool,
+        allows_extra: bool,
+    ) -> str | None:
+        """Describe the first difference of two readers that no later record can explain."""
+        is_compacted = configs.is_compacted(self.topic)
         while True:
             await ours.advance()
             await theirs.advance()
@@ -208,7 +260,7 @@ class Pair:
             left, right = _take_next_offset(ours, theirs)
             record = left or right
             if record is None:
-                return _lacks(*min(unmatched.values())) if unmatched else None
+                return None
             unmatched.pop(hash(record.key), None)  # it supersedes the key's earlier record
             if left == right:
                 continue
@@ -255,22 +307,32 @@ def _lacks(offset: int, side: str) -> str:
 class _Reader:
     """A cursor over a range of a partition, which decodes a batch only on demand."""
 
-    def __init__(self, replica: Replica, start: int, stop: int) -> None:
+    def __init__(self, replica: Replica, start: int, stop: int, first_size: int) -> None:
         self.batch: tuple[BatchHeader, Buffer] | None = None  # the current one, until it is decoded
         self.records: deque[Record] = deque()  # the rest of the current batch after that
         self._replica = replica
-        self._offset, self._stop = start, stop
+        self.offset = start  # of the next read
+        self.stop = stop
+        self._size = first_size
         self._fetched: deque[Batch] = deque()
+
+    async def read(self) -> int:
+        """Read the next batches, and return their size."""
+        fetched = await self._replica.side.read(
+            self._replica.tp, self.offset, self.stop, self._size
+        )
+        self._fetched = fetched.batches
+        self.offset = fetched.next_offset
+        self._size = READ_BYTES
+        return len(fetched.data)
 
     async def advance(self) -> None:
         """Move to the next batch with records, if the current one is used up."""
         while not self.batch and not self.records:
             if self._fetched:
                 self.batch = trimmed(self._fetched.popleft())
-            elif self._offset < self._stop:
-                side, tp = self._replica.side, self._replica.tp
-                fetched = await side.read(tp, self._offset, self._stop, READ_BYTES)
-                self._fetched, self._offset = fetched.batches, fetched.next_offset
+            elif self.offset < self.stop:
+                await self.read()
             else:
                 return
 

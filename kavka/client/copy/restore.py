@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from kavka.client.copy.backup import BackupSide
+from kavka.client.copy.concurrency import for_each
 from kavka.client.copy.copier import Copier
 from kavka.client.copy.manifest import Span, Topic
 from kavka.client.copy.model import (
@@ -198,14 +199,21 @@ class OffsetRestore(Copier):
         self._source.annotate(self.report, lambda _: False)
         existing = await self._target.topics({*map(self._renamed, topics)}.__contains__)
         pairs = {}
-        for tp in sorted(each for each in used if each.topic in topics):
+
+        async def pair_up(tp: TopicPartition) -> None:
             with self._isolated(f"Partition {tp}"):
                 found = or_raise(existing.get(self._renamed(tp.topic)))
                 pairs[tp] = await self._pair(tp, or_raise(topics[tp.topic]), found)
+
+        await for_each(sorted(each for each in used if each.topic in topics), pair_up)
+        self.report.errors.sort()
+        in_range = {}
         for name, group in groups.items():
             with self._isolated(f"Group {name}"):
                 self._require_in_range(name, or_raise(group), pairs)
-                await self._copy_groups({name: group}, pairs)
+                in_range[name] = group
+        with self._isolated("Groups"):
+            await self._copy_groups(in_range, pairs)
         if not self.report.groups and not self.report.errors:
             raise CopyError("The snapshot has no offsets of these groups in the selected topics")
 
@@ -220,6 +228,8 @@ class OffsetRestore(Copier):
         )
         if topic.topic_id is None or topic.topic_id != found.topic_id:
             await pair.require_same_records()
+            if topic.topic_id and found.topic_id and self._is_restore_in_place():
+                await pair.require_known_origin()
         return pair
 
     def _require_in_range(
