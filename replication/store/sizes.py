@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from kavka.config.limits import STORE_CHILDREN_MAX
-from kavka.replication.store.base import Create, MetadataStore, Operation, SetData, TooLarge
+from kavka.replication.store.base import Create, MetadataStore, NoNode, Operation, SetData, TooLarge
 from kavka.runtime.loggers import get_logger
 
 logger = get_logger("kavka.store")
@@ -25,6 +25,12 @@ PART_OPERATIONS_MAX: Final = 200
 
 Together with ``PART_BYTES_MAX``, this keeps each transaction within the lowest allowed
 ``zookeeper.max.request.bytes``, even if every path has a 256-byte chroot.
+"""
+
+CONCURRENT_CHANGES: Final = 50
+"""The number of an admin request's items that are read and written at the same time.
+
+They share round trips. More would delay a failover, whose requests wait in the same queue.
 """
 
 _OVERHEAD_BYTES: Final = 128  # upper bound per operation: headers, lengths, ACLs
@@ -72,12 +78,15 @@ def split(operations: Sequence[Operation]) -> list[Sequence[Operation]]:
 async def check_child_limit(store: MetadataStore, path: str) -> None:
     """Raise TooLarge if creating ``path`` would give its parent too many children.
 
-    Raises StoreError if the parent cannot be read.
+    Concurrent creations do not count each other. Raises StoreError if the parent cannot be read.
     """
     parent, _, name = path.rpartition("/")
-    stat = await store.exists(parent or "/")
+    try:
+        _, stat = await store.get(parent or "/")  # unlike exists, this joins a batch of reads
+    except NoNode:
+        return
     limit = max(STORE_CHILDREN_MAX // (len(name) // _NAME_CHARACTERS + 1), 1)
-    if stat is not None and stat.num_children >= limit and await store.exists(path) is None:
+    if stat.num_children >= limit and await store.exists(path) is None:
         raise TooLarge(
             f"{parent[:_PATH_CHARACTERS_SHOWN]} in the metadata store has {stat.num_children} "
             f"entries, and the limit for a name of this length is {limit}: remove some first"
