@@ -88,6 +88,16 @@ async def map_in_batches(
     return results
 
 
+async def iterate_results(
+    call: Callable[[T], Awaitable[R]], items: Sequence[T], at_once: int = 100
+) -> AsyncIterator[tuple[T, R]]:
+    """Work like :func:`map_in_batches`, but yield each item with its result, batch by batch."""
+    for start in range(0, len(items), at_once):
+        batch = items[start : start + at_once]
+        for pair in zip(batch, await asyncio.gather(*map(call, batch)), strict=True):
+            yield pair
+
+
 def sort_in_slices(items: Sequence[Ordered]) -> SlicedWork[Iterator[Ordered]]:
     """Return an iterator over ``items`` in ascending order, each step of which is short."""
     runs = []

@@ -13,6 +13,7 @@ from typing import Final
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.store.base import MetadataStore, NodeExists, NoNode, StoreError
 from kavka.replication.znodes import LOST_HEADS
+from kavka.runtime.time_slicing import map_in_batches
 from kavka.storage.loading.lost_head import accepted_head
 from kavka.storage.log.log import Log
 
@@ -61,8 +62,8 @@ class LostHeads:
             if wanted:
                 with suppress(NodeExists):
                     await self._store.create(LOST_HEADS)
-            for name in sorted(wanted - stored):
-                await self._store.create(f"{LOST_HEADS}/{name}")
-            for name in sorted(stored - wanted):
-                await self._store.delete(f"{LOST_HEADS}/{name}")
+            new = [f"{LOST_HEADS}/{name}" for name in sorted(wanted - stored)]
+            outdated = [f"{LOST_HEADS}/{name}" for name in sorted(stored - wanted)]
+            await map_in_batches(self._store.create, new)
+            await map_in_batches(self._store.delete, outdated)
             self._stored = wanted

@@ -15,13 +15,12 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.metadata import is_same_topic
 from kavka.replication.replicas.isr_writer import notify_controller
-from kavka.replication.stale_disks.unclean_start import NO_LEADER, update_state
+from kavka.replication.stale_disks.unclean_start import NO_LEADER, update_states
 from kavka.replication.store.base import MetadataStore
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.znodes import StateNode, TopicNode
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
-from kavka.runtime.time_slicing import gather_in_batches
 from kavka.storage.log.log import Log
 
 log = get_logger("kavka.replication")
@@ -95,16 +94,8 @@ async def _raise_epochs(
     store: MetadataStore, epochs: Mapping[TopicPartition, int]
 ) -> list[TopicPartition]:
     """Raise the stored leader epochs that are below ``epochs``, and return their partitions."""
-    partitions = sorted(epochs)
-    results = await gather_in_batches(
-        lambda tp: update_state(store, tp, partial(_with_epoch, epochs[tp])), partitions
-    )
-    raised: list[TopicPartition] = []
-    for tp, result in zip(partitions, results, strict=True):
-        if isinstance(result, BaseException):
-            raise result
-        if result:
-            raised.append(tp)
+    changes = {tp: partial(_with_epoch, epochs[tp]) for tp in sorted(epochs)}
+    raised = await update_states(store, changes)
     if raised:
         log.warning(
             "Raised leader epochs to those of logs that were copied from another cluster. Every "

@@ -19,6 +19,7 @@ from kavka.replication.store.base import MetadataStore, NoNode
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.stored_metadata import read_topic_nodes
 from kavka.replication.znodes import TopicNode
+from kavka.runtime.time_slicing import iterate_results
 from kavka.storage.directories.meta import LogDirectoryError
 from kavka.storage.log.log import Log
 from kavka.storage.manager import LogManager
@@ -53,9 +54,10 @@ async def _set_aside_strays(
     store: MetadataStore, broker_id: int, logs: LogManager, topics: Mapping[str, TopicNode | None]
 ) -> None:
     """Set aside the logs that do not belong to this broker according to ``topics``."""
-    for each in list(logs):
-        reason = _why_stray(each, broker_id, topics)
-        if reason is not None and not await _awaits_deletion(store, broker_id, each):
+    strays = [(each, why) for each in logs if (why := _why_stray(each, broker_id, topics))]
+    checked = iterate_results(lambda stray: _awaits_deletion(store, broker_id, stray[0]), strays)
+    async for (each, reason), awaits_deletion in checked:
+        if not awaits_deletion:
             with suppress(KafkaError):  # the disk is full or has failed; LeaderAndIsr tries again
                 logs.set_aside(each, reason)
 

@@ -32,11 +32,14 @@ from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.stored_metadata import read_topic_nodes
 from kavka.replication.znodes import BadNode, StateNode, TopicNode
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.time_slicing import iterate_results
 from kavka.storage.directories.log_directories import DataLoss
 
 log = get_logger("kavka.replication")
 
 NO_LEADER = -1
+
+StateChange = Callable[[StateNode], StateNode | None]
 
 
 def state_after_loss(
@@ -84,17 +87,16 @@ async def leave_isrs(
     whose state was changed. Raises StoreError.
     """
     store = SessionRetryingStore(store)
-    left: list[TopicPartition] = []
     topics = await read_topic_nodes(store) if topics is None else topics
+    changes: dict[TopicPartition, StateChange] = {}
     for tp, replicas in _replicas_of(topics, broker_id).items():
         loss = loss_of(tp)
         if loss is DataLoss.NONE:
             continue
         # A sole replica continues with the records it has, in a new leader epoch.
         loss = loss if replicas > 1 else DataLoss.UNACKNOWLEDGED
-        change = partial(state_after_loss, broker_id=broker_id, loss=loss, has_elr=has_elr)
-        if await update_state(store, tp, change):
-            left.append(tp)
+        changes[tp] = partial(state_after_loss, broker_id=broker_id, loss=loss, has_elr=has_elr)
+    left = await update_states(store, changes)
     if left:
         await notify_controller(store, left)
         log.warning(
@@ -120,9 +122,15 @@ def _replicas_of(
     }
 
 
-async def update_state(
-    store: MetadataStore, tp: TopicPartition, change: Callable[[StateNode], StateNode | None]
-) -> bool:
+async def update_states(
+    store: MetadataStore, changes: Mapping[TopicPartition, StateChange]
+) -> list[TopicPartition]:
+    """Apply each partition's change, and return those whose state changed. Raises StoreError."""
+    results = iterate_results(lambda tp: update_state(store, tp, changes[tp]), [*changes])
+    return [tp async for tp, has_changed in results if has_changed]
+
+
+async def update_state(store: MetadataStore, tp: TopicPartition, change: StateChange) -> bool:
     """Store what ``change`` makes of a partition's state, if anything; return whether it did."""
     path = znodes.state_path(*tp)
     attempted = False  # a write whose response was lost conflicts with itself when it is resent

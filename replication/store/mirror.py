@@ -13,6 +13,7 @@ from kavka.replication.store.base import (
 )
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
+from kavka.runtime.time_slicing import map_in_batches
 
 log = get_logger("kavka.store")
 
@@ -85,18 +86,20 @@ class StoreMirror:
     async def _load_folder(self, folder: str) -> Nodes:
         """Return the znodes of one folder, reading only those that are new or have changed."""
         known = (self.folders or {}).get(folder, {})
-        nodes = {}
-        for name in await self._children(f"{self._root}/{folder}"):
-            path = f"{self._root}/{folder}/{name}"
-            if path in self._watched and name in known:
-                nodes[name] = known[name]
-                continue
+        parent = f"{self._root}/{folder}"
+        names = await self._children(parent)
+        nodes = {name: known[name] for name in known if f"{parent}/{name}" in self._watched}
+
+        async def read(name: str) -> None:
+            path = f"{parent}/{name}"
             self._watched.add(path)
             try:
                 nodes[name] = await self._store.get(path, self._on_change)
             except NoNode:
                 self._watched.discard(path)
-        return nodes
+
+        await map_in_batches(read, [name for name in names if name not in nodes])
+        return {name: nodes[name] for name in names if name in nodes}
 
     async def _children(self, path: str) -> list[str]:
         if await self._store.exists(path, self._on_change) is not None:
