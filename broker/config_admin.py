@@ -144,9 +144,10 @@ class ConfigAdmin:
         self._metadata = metadata
         self._store = store
         self._altering = asyncio.Lock()  # serializes changes of broker configs
-        self._altering_groups = asyncio.Lock()  # keeps concurrent requests within the limit
-        # Changes of one topic take turns, or each success would make all the others retry.
+        # Changes of one topic or group take turns, or each success would make all the others retry.
         self._altering_topics: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._altering_groups: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._new_groups: set[str] = set()  # their first configs are being written
         self._listeners = listeners
         self._keys = keys
         self._missing_keys = missing_keys
@@ -155,10 +156,8 @@ class ConfigAdmin:
 
     # -- describe --------------------------------------------------------------------------
 
-    async def describe_topic(
-        self, name: str, *, complete: bool = False, only: Collection[str] = (), cached: bool = False
-    ) -> list[ConfigEntry]:
-        """Return the configs of a topic. Raises KafkaError for an invalid or unknown topic.
+    async def topic_overrides(self, name: str, *, cached: bool = False) -> Mapping[str, str]:
+        """Return the configs set on a topic. Raises KafkaError for an invalid or unknown topic.
 
         If ``cached`` is true and this broker hosts the topic, the configs come from memory instead
         of the metadata store. The result can then lack a change that another broker has just made.
@@ -167,10 +166,8 @@ class ConfigAdmin:
         if name not in self._metadata.topics:
             raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         if cached and self._store.is_topic_cached(name):
-            overrides = self._store.topic_overrides(name)
-        else:
-            overrides = await self._describe("topics", name)
-        return self.topic_entries(overrides, complete=complete, only=only)
+            return self._store.topic_overrides(name)
+        return await self._describe("topics", name)
 
     def topic_entries(
         self, overrides: Mapping[str, str], *, complete: bool = False, only: Collection[str] = ()
@@ -537,20 +534,28 @@ class ConfigAdmin:
                 group.validate(overrides, self._config)
             except ConfigError as error:
                 raise KafkaError(ErrorCode.INVALID_CONFIG, error.message) from None
-            if is_new and overrides and len(self._store.groups) >= GROUPS_WITH_CONFIGS_MAX:
+            if not is_new or not overrides:
+                return
+            others = self._new_groups.difference(self._store.groups) - {group_id}
+            if len(self._store.groups) + len(others) >= GROUPS_WITH_CONFIGS_MAX:
                 raise KafkaError(
                     ErrorCode.POLICY_VIOLATION,
                     f"At most {GROUPS_WITH_CONFIGS_MAX} groups can have their own configs. Delete "
                     "the configs of groups that are no longer used.",
                 )
+            if not validate_only:
+                self._new_groups.add(group_id)
 
         if validate_only:
             stored, _ = await self._read("groups", group_node(group_id))
             edit(stored)
             return
         try:
-            async with store_timeout(), self._altering_groups:
-                await self._store.update("groups", group_node(group_id), edit)
+            async with store_timeout(), self._altering_groups.setdefault(group_id, asyncio.Lock()):
+                try:
+                    await self._store.update("groups", group_node(group_id), edit)
+                finally:
+                    self._new_groups.discard(group_id)
         except StoreError as error:
             raise store_failure(error) from None
         if any("deadletterqueue" in each.name for each in changes):
@@ -568,7 +573,8 @@ class ConfigAdmin:
             return
         configs = None
         if name in self._metadata.topics:
-            configs = {each.name: each.value for each in await self.describe_topic(name)}
+            entries = self.topic_entries(await self.topic_overrides(name))
+            configs = {each.name: each.value for each in entries}
         problem = dead_letters.name_problem(name, self._config.get_str(dead_letters.PREFIX))
         problem = problem or dead_letters.topic_problem(
             configs, auto_create=self._config.get_bool(dead_letters.AUTO_CREATE)

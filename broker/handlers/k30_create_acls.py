@@ -21,7 +21,8 @@ from kavka.protocol.messages.k30_create_acls import (
     CreateAclsRequest,
     CreateAclsResponse,
 )
-from kavka.runtime.time_slicing import iterate_in_slices
+from kavka.replication.store.sizes import CONCURRENT_CHANGES
+from kavka.runtime.time_slicing import iterate_in_slices, iterate_results
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -50,12 +51,17 @@ async def handle(
             )
         else:
             by_pattern.setdefault(binding.pattern, {})[index] = binding
-    for pattern, bindings in by_pattern.items():
+
+    async def add(pattern: "ResourcePattern") -> None:
+        bindings = by_pattern[pattern]
         try:
             await acls.add(pattern, {binding.entry for binding in bindings.values()})
         except KafkaError as error:
             for index in bindings:
                 _fail(results[index], error)
+
+    async for pattern, _ in iterate_results(add, [*by_pattern], CONCURRENT_CHANGES):
+        bindings = by_pattern[pattern]
         audit_entries = (
             (description(bindings[index]), results[index].error_code) for index in bindings
         )

@@ -24,16 +24,24 @@ from kavka.protocol.messages.k31_delete_acls import (
     DeleteAclsRequest,
     DeleteAclsResponse,
 )
+from kavka.replication.store.sizes import CONCURRENT_CHANGES
+from kavka.runtime.time_slicing import iterate_results
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from kavka.broker.context import Broker
     from kavka.broker.requests.request import Request
-    from kavka.broker.security.acl.model import AclBinding, AclBindingFilter, ResourcePattern
+    from kavka.broker.security.acl.model import (
+        AclBinding,
+        AclBindingFilter,
+        AclEntry,
+        ResourcePattern,
+    )
     from kavka.broker.security.acl.store import AclStore
 
 _ResultsByAcl: TypeAlias = "dict[AclBinding, list[DeleteAclsFilterResult]]"
+_Removal: TypeAlias = "tuple[frozenset[AclEntry], KafkaError | None]"
 
 
 async def handle(
@@ -46,8 +54,16 @@ async def handle(
     results = [DeleteAclsFilterResult() for _ in body.filters]
     # Evaluate all filters before removing anything.
     by_pattern = await broker.scheduler.complete(_evaluate(request, acls, body, results))
-    for pattern, by_binding in by_pattern.items():
-        await _remove(broker, request, acls, pattern, by_binding)
+
+    async def remove(pattern: "ResourcePattern") -> _Removal:
+        entries = frozenset(binding.entry for binding in by_pattern[pattern])
+        try:
+            return await acls.remove(pattern, entries), None
+        except KafkaError as error:
+            return entries, error
+
+    async for pattern, removal in iterate_results(remove, [*by_pattern], CONCURRENT_CHANGES):
+        await _report(broker, request, pattern, by_pattern[pattern], removal)
     return DeleteAclsResponse(filter_results=results)
 
 
@@ -88,19 +104,15 @@ def _selected(
     return (yield from acls.table.find(selection))
 
 
-async def _remove(
+async def _report(
     broker: "Broker",
     request: "Request",
-    acls: "AclStore",
     pattern: "ResourcePattern",
     by_binding: _ResultsByAcl,
+    removal: _Removal,
 ) -> None:
-    failure: KafkaError | None = None
-    removed = entries = frozenset(binding.entry for binding in by_binding)
-    try:
-        removed = await acls.remove(pattern, entries)
-    except KafkaError as error:
-        failure = error
+    """Add the removal of a pattern's ACLs to the filters' results and the audit log."""
+    removed, failure = removal
     code = ErrorCode.NONE if failure is None else failure.code
     deleted = [binding for binding in by_binding if binding.entry in removed]
     for binding in deleted:

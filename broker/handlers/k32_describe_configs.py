@@ -13,7 +13,10 @@ loggers (KIP-412) and groups (KIP-848) were added after Kafka 2.3 and are availa
 ``compatibility`` is ``latest``.
 """
 
-from typing import TYPE_CHECKING
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kavka.broker.config_admin import ConfigEntry, ConfigSource
 from kavka.broker.config_changes import ConfigResourceType
@@ -29,23 +32,28 @@ from kavka.protocol.messages.k32_describe_configs import (
     DescribeConfigsResult,
     DescribeConfigsSynonym,
 )
-from kavka.runtime.time_slicing import iterate_in_slices
+from kavka.runtime.time_slicing import iterate_results
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.requests.request import Request
+
+_READS_AT_ONCE: Final = 50
+
+_Entries: TypeAlias = Callable[[], list[ConfigEntry]]
+"""A function that computes a resource's entries, which takes too long for a whole batch at once."""
 
 
 async def handle(
     broker: "Broker", request: "Request", body: DescribeConfigsRequest
 ) -> DescribeConfigsResponse:
     """Describe each resource independently, so that one failure does not affect the others."""
-    return DescribeConfigsResponse(
-        results=[
-            await _describe(broker, request, resource, body)
-            async for resource in iterate_in_slices(body.resources, 1)
-        ]
-    )
+    read = partial(_read, broker, request, is_batch=len(body.resources) > 1)
+    results = []
+    async for resource, entries in iterate_results(read, body.resources, _READS_AT_ONCE):
+        results.append(_describe(resource, entries, body))
+        await asyncio.sleep(0)
+    return DescribeConfigsResponse(results=results)
 
 
 def require_for(
@@ -92,12 +100,10 @@ def type_name(resource_type: int) -> str:
     return ConfigResourceType.UNKNOWN.name
 
 
-async def _describe(
-    broker: "Broker",
-    request: "Request",
-    resource: DescribeConfigsResource,
-    body: DescribeConfigsRequest,
-) -> DescribeConfigsResult:
+async def _read(
+    broker: "Broker", request: "Request", resource: DescribeConfigsResource, is_batch: bool
+) -> _Entries | KafkaError:
+    """Authorize a resource, and read what the metadata store has about it."""
     try:
         if not is_known_type(broker, request, resource.resource_type):
             raise KafkaError(
@@ -107,7 +113,18 @@ async def _describe(
             )
         kind = ConfigResourceType(resource.resource_type)
         require_for(broker, request, Operation.DESCRIBE_CONFIGS, kind, resource.resource_name)
-        entries = await _entries(broker, request, kind, resource, len(body.resources) > 1)
+        return await _entries(broker, request, kind, resource, is_batch)
+    except KafkaError as error:
+        return error
+
+
+def _describe(
+    resource: DescribeConfigsResource, found: _Entries | KafkaError, body: DescribeConfigsRequest
+) -> DescribeConfigsResult:
+    if isinstance(found, KafkaError):
+        return _failed(resource, found)
+    try:
+        entries = found()
     except KafkaError as error:
         return _failed(resource, error)
     keys = set(resource.configuration_keys or ())  # null and empty: all
@@ -124,22 +141,21 @@ async def _entries(
     kind: ConfigResourceType,
     resource: DescribeConfigsResource,
     is_batch: bool,
-) -> list[ConfigEntry]:
+) -> _Entries:
     name, keys = resource.resource_name, set(resource.configuration_keys or ())
+    admin = broker.config_admin
+    is_console = _is_console(request)
     if kind is ConfigResourceType.TOPIC:
-        return await broker.config_admin.describe_topic(
-            name,
-            complete=_is_console(request),
-            only=keys,
-            # The console's topic list must not wait for one ZooKeeper read per topic.
-            cached=is_batch and _is_console(request),
-        )
+        # The console's topic list must not wait for ZooKeeper.
+        overrides = await admin.topic_overrides(name, cached=is_batch and is_console)
+        return lambda: admin.topic_entries(overrides, complete=is_console, only=keys)
     if kind is ConfigResourceType.GROUP:
-        return await broker.config_admin.describe_group(name)
+        entries = await admin.describe_group(name)
+        return lambda: entries
     if kind is ConfigResourceType.BROKER:
-        return broker.config_admin.describe_broker(name, complete=_is_console(request), named=keys)
-    broker.config_admin.require_this_broker(name)
-    return [
+        return lambda: admin.describe_broker(name, complete=is_console, named=keys)
+    admin.require_this_broker(name)
+    return lambda: [
         ConfigEntry(logger, level, ConfigSource.DYNAMIC_BROKER_LOGGER_CONFIG)
         for logger, level in levels.levels().items()
     ]

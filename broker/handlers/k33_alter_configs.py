@@ -8,6 +8,7 @@ Versions:
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
+from itertools import groupby
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from kavka.audit.log import audit_in_steps
@@ -22,6 +23,8 @@ from kavka.protocol.messages.k33_alter_configs import (
     AlterConfigsResourceResponse,
     AlterConfigsResponse,
 )
+from kavka.replication.store.sizes import CONCURRENT_CHANGES
+from kavka.runtime.time_slicing import map_in_batches
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -66,8 +69,8 @@ async def alter_each(
     A KafkaError from ``alter`` fails only its own resource.
     """
     occurrences = Counter((each.resource_type, each.resource_name) for each in resources)
-    responses = []
-    for resource in resources:
+
+    async def attempt(resource: ResourceT) -> AlterConfigsResourceResponse:
         resource_type, name = resource.resource_type, resource.resource_name
         response = AlterConfigsResourceResponse(resource_type=resource_type, resource_name=name)
         try:
@@ -80,7 +83,12 @@ async def alter_each(
             await alter(kind, resource)
         except KafkaError as error:
             response.error_code, response.error_message = error.code, error.message
-        responses.append(response)
+        return response
+
+    responses: list[AlterConfigsResourceResponse] = []
+    # Types take turns, because a topic's configs may depend on the broker's before them.
+    for _, of_type in groupby(resources, lambda each: each.resource_type):
+        responses += await map_in_batches(attempt, [*of_type], CONCURRENT_CHANGES)
     if not validate_only:
         auditing = audit_in_steps(
             request,

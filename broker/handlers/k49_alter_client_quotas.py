@@ -7,7 +7,9 @@ Versions:
 * v1: Uses the flexible encoding (KIP-482).
 """
 
+import asyncio
 from typing import TYPE_CHECKING
+from weakref import WeakValueDictionary
 
 from kavka.audit.log import audit_each
 from kavka.broker.quotas import admin
@@ -20,6 +22,8 @@ from kavka.protocol.messages.k49_alter_client_quotas import (
     EntryData,
     EntryResult,
 )
+from kavka.replication.store.sizes import CONCURRENT_CHANGES
+from kavka.runtime.time_slicing import map_in_batches
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -33,7 +37,14 @@ async def handle(
         require_cluster(broker, request, Operation.ALTER_CONFIGS)
     except KafkaError as error:
         return _failed(error, body)
-    results = [await _alter(broker, entry, body.validate_only) for entry in body.entries]
+    turns: WeakValueDictionary[object, asyncio.Lock] = WeakValueDictionary()
+
+    async def alter(entry: EntryData) -> EntryResult:
+        # The entries of one entity apply in their order.
+        async with turns.setdefault(admin.stored_name(_named(entry)), asyncio.Lock()):
+            return await _alter(broker, entry, body.validate_only)
+
+    results = await map_in_batches(alter, body.entries, CONCURRENT_CHANGES)
     if not body.validate_only:
         audit_each(
             request,
@@ -45,13 +56,16 @@ async def handle(
 
 async def _alter(broker: "Broker", entry: EntryData, validate_only: bool) -> EntryResult:
     result = EntryResult(entity=entry.entity)
-    named = [(each.entity_type, each.entity_name) for each in entry.entity]
     steps = [admin.QuotaChange(step.key, step.value, step.remove) for step in entry.ops]
     try:
-        await admin.alter(broker.override_store, named, steps, validate_only=validate_only)
+        await admin.alter(broker.override_store, _named(entry), steps, validate_only=validate_only)
     except KafkaError as error:
         result.error_code, result.error_message = error.code, error.message
     return result
+
+
+def _named(entry: EntryData) -> list[tuple[str, str | None]]:
+    return [(each.entity_type, each.entity_name) for each in entry.entity]
 
 
 def _audit_resource(entity: list[EntityData]) -> str:

@@ -180,6 +180,15 @@ async def alter(
         raise store_failure(error) from None
 
 
+def stored_name(named: Sequence[tuple[str, str | None]]) -> tuple[EntityType, str] | None:
+    """Return the type and znode name of an entity, however it is spelled; None if it is invalid."""
+    try:
+        entity_type, node, _ = _target(named)
+    except KafkaError:
+        return None
+    return entity_type, node
+
+
 def _target(
     named: Sequence[tuple[str, str | None]],
 ) -> tuple[EntityType, str, Mapping[str, NumberType]]:

@@ -13,8 +13,9 @@ from kavka.protocol.sasl import scram
 from kavka.protocol.sasl.scram import ScramCredential, ScramError, ScramMechanism
 from kavka.replication.controller.operations import store_failure, store_timeout
 from kavka.replication.store.base import StoreError
+from kavka.replication.store.sizes import CONCURRENT_CHANGES
 from kavka.replication.znodes import desanitize, sanitize
-from kavka.runtime.time_slicing import iterate_in_slices
+from kavka.runtime.time_slicing import iterate_in_slices, iterate_results
 
 if TYPE_CHECKING:
     from kavka.replication.controller.override_store import OverrideStore
@@ -73,10 +74,9 @@ async def read(store: "OverrideStore", users: Sequence[str]) -> dict[str, Creden
     try:
         if not users:
             return await _read_all(store)
-        results: dict[str, Credentials | KafkaError] = {}
-        for name, times in Counter(users).items():
-            results[name] = await _describe_one(store, name, times)
-        return results
+        times = Counter(users)
+        results = iterate_results(lambda name: _describe_one(store, name, times[name]), [*times])
+        return {name: result async for name, result in results}
     except StoreError as error:
         raise store_failure(error) from None
 
@@ -133,17 +133,19 @@ async def alter(
     by_user: dict[str, list[CredentialChange]] = {}
     for change in changes:
         by_user.setdefault(change.user, []).append(change)
-    results: dict[str, KafkaError | None] = {}
-    for user, of_user in by_user.items():
+
+    async def attempt(user: str) -> KafkaError | None:
         try:
             async with store_timeout():
-                await _alter_one(store, user, of_user)
-            results[user] = None
+                await _alter_one(store, user, by_user[user])
         except KafkaError as error:
-            results[user] = error
+            return error
         except StoreError as error:
-            results[user] = store_failure(error)
-    return results
+            return store_failure(error)
+        return None
+
+    results = iterate_results(attempt, [*by_user], CONCURRENT_CHANGES)
+    return {user: error async for user, error in results}
 
 
 async def _alter_one(

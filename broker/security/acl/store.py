@@ -81,11 +81,7 @@ class AclStore:
         Raises StoreError. A znode that cannot be parsed raises the subclass BadNode instead of
         being skipped, because that znode could hold a Deny ACL.
         """
-        for path in nodes.PERSISTENT_PATHS:
-            try:
-                await self._store.create(path)
-            except NodeExists:
-                continue
+        await map_in_batches(self._ensure_path, nodes.PERSISTENT_PATHS)
         for changes in self._changes.values():
             await changes.start()
         await self._load()
@@ -156,12 +152,13 @@ class AclStore:
                 f"The ACLs of {pattern} would take {len(body)} bytes, but the limit is "
                 f"{ACL_NODE_BYTES_MAX}: remove some ACLs first",
             )
+        # Only a new znode can fail this check. But if all changes take the same steps, those that
+        # start together are written in order, and an Allow does not pass the Deny before it.
+        await check_child_limit(self._store, path)
         write: Operation
         if not entries:
             write = Delete(path, version)
         elif version == _ABSENT:
-            await self._ensure_type(pattern)
-            await check_child_limit(self._store, path)
             write = Create(path, body)
         else:
             write = SetData(path, body, version)
@@ -169,14 +166,16 @@ class AclStore:
         try:
             await self._store.multi([write, announcement])
         except MultiFailed as failure:
+            if isinstance(write, Create) and isinstance(failure.error, NoNode):
+                await self._ensure_path(nodes.type_path(pattern.resource, pattern.type))
             if isinstance(failure.error, (BadVersion, NoNode, NodeExists)):
                 return False
             raise failure.error from None
         return True
 
-    async def _ensure_type(self, pattern: ResourcePattern) -> None:
+    async def _ensure_path(self, path: str) -> None:
         try:
-            await self._store.create(nodes.type_path(pattern.resource, pattern.type))
+            await self._store.create(path)
         except NodeExists:
             return
 
