@@ -7,7 +7,7 @@ of its state.
 
 import asyncio
 from asyncio import Future
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from random import Random
 from typing import Final, NamedTuple
 
@@ -18,8 +18,10 @@ from kavka.replication import znodes
 from kavka.replication.controller.channels import BrokerChannel, ControlRequest, ControlResponse
 from kavka.replication.controller.context import NO_STATE, ControllerContext, ControllerPartition
 from kavka.replication.controller.elections import NO_LEADER, ElectionResult
+from kavka.replication.controller.event_queue import ControllerMoved, Event, EventQueue
 from kavka.replication.controller.operations import Outcome
 from kavka.replication.controller.override_store import OverrideStore
+from kavka.replication.controller.pacing import Pacer
 from kavka.replication.controller.request_batch import OnResponse, RequestBatch
 from kavka.replication.partitions.isr import next_elr
 from kavka.replication.store.base import (
@@ -35,7 +37,9 @@ from kavka.replication.store.base import (
     Operation,
     SetData,
     StoreError,
+    TooLarge,
     is_applied,
+    read_stats,
 )
 from kavka.replication.store.sizes import split
 from kavka.replication.znodes import BadNode, Registration, StateNode
@@ -46,7 +50,6 @@ from kavka.runtime.time_slicing import gather_in_batches, iterate_in_slices
 logger = get_logger("kavka.controller")
 
 OpenChannel = Callable[[int, Registration], BrokerChannel]
-Event = Callable[[], Awaitable[None]]
 Decision = Callable[[TopicPartition, ControllerPartition], ElectionResult | None]
 """A function that returns a partition's next leader and ISR, or None for no change.
 
@@ -60,10 +63,6 @@ PARTITIONS_PER_BATCH: Final = 50
 A transaction that writes this many partition states fits within the lowest allowed
 ``zookeeper.max.request.bytes``.
 """
-
-
-class ControllerMoved(Exception):
-    """This broker is no longer the controller."""
 
 
 class ActiveController:
@@ -84,7 +83,7 @@ class ActiveController:
         clock: Clock,
         random: Random,
         open_channel: OpenChannel,
-        enqueue: Callable[[Event], None],
+        events: EventQueue,
         known_topic_id: Callable[[str], bytes | None],
     ) -> None:
         self.node_id = node_id
@@ -101,15 +100,16 @@ class ActiveController:
         """
         self.cluster = ControllerContext()
         self.channels: dict[int, BrokerChannel] = {}
+        self.pacer = Pacer(events, self.channels)
         self.resigned = False
         self.unclean_elections = 0  # elections of a leader that may lack acknowledged records
         self._cancel_timer: Callable[[], None] | None = None
         self._epoch_check = Check(znodes.CONTROLLER_EPOCH, epoch_version)
         self._open_channel = open_channel
-        self._enqueue = enqueue
+        self._events = events
 
-    def enqueue(self, event: Event) -> None:
-        """Add an event to the controller's queue.
+    def enqueue(self, event: Event, *, urgent: bool = False) -> None:
+        """Add an event to the controller's queue. For ``urgent``, see :class:`EventQueue`.
 
         The event is skipped if the controller resigns before the event's turn comes.
         """
@@ -119,7 +119,7 @@ class ActiveController:
                 await event()
 
         if not self.resigned:
-            self._enqueue(if_active)
+            self._events.put(if_active, urgent=urgent)
 
     def end(self) -> None:
         """Resign: cancel the timer and close all broker channels."""
@@ -173,6 +173,7 @@ class ActiveController:
 
         def responded(broker_id: int, request: ControlRequest, response: ControlResponse) -> None:
             if not self.resigned:
+                self.pacer.responded(broker_id)
                 on_response(broker_id, request, response)
 
         await batch.send(self.channels, responded)
@@ -247,7 +248,7 @@ class ActiveController:
                     writes.append(_StateWrite(tp, partition, state))
                 elif tp not in reread:
                     again.append(tp)
-            for tp, conflict in (await self._write_states(writes)).items():
+            for tp, conflict in (await self._write_states(writes, bool(reread))).items():
                 if isinstance(conflict, NoNode):
                     outcomes[tp] = KafkaError(
                         ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "The topic has been deleted."
@@ -260,12 +261,13 @@ class ActiveController:
         return outcomes
 
     async def _write_states(
-        self, writes: Sequence["_StateWrite"]
+        self, writes: Sequence["_StateWrite"], are_reread: bool
     ) -> dict[TopicPartition, StoreError]:
         """Write partition states to the store; return the error of each write that had a conflict.
 
         Many states are written per transaction, which is much cheaper than one transaction each. If
-        such a transaction conflicts, its states are retried one by one.
+        such a transaction conflicts, its states are retried one by one. But until they
+        ``are_reread``, a version conflict counts for all of them: many are often outdated together.
         """
         self._require_active()
         conflicts: dict[TopicPartition, StoreError] = {}
@@ -289,6 +291,8 @@ class ActiveController:
                     error = self._explain(result)
                     if not isinstance(error, BadVersion | NodeExists | NoNode):
                         failures.append(error)
+                    elif isinstance(error, BadVersion) and not are_reread:
+                        conflicts.update((write.tp, error) for write in group)
                     elif len(group) > 1:
                         writes += group
                     else:
@@ -362,24 +366,30 @@ class ActiveController:
                 if (state, stat.version) != (partition.state, partition.zk_version):
                     partition.state, partition.zk_version = state, stat.version
         # Kafka creates the partition's znode before its state znode, so the first may exist alone.
-        topics = list(dict.fromkeys(tp.topic for tp in new))
-        found = await gather_in_batches(
-            lambda topic: self.store.children(znodes.partitions_path(topic)), topics
-        )
-        parents: dict[str, set[str]] = {}
-        for topic, names in zip(topics, found, strict=True):
-            if isinstance(names, BaseException) and not isinstance(names, NoNode):
-                raise names
-            parents[topic] = set() if isinstance(names, BaseException) else set(names)
+        parents = await read_stats(self.store, [znodes.partition_path(*tp) for tp in new])
         for tp in new:
-            self.cluster.get(tp).has_node = str(tp.partition) in parents[tp.topic]
+            self.cluster.get(tp).has_node = znodes.partition_path(*tp) in parents
 
-    async def write_topic(self, name: str) -> None:
-        """Write a topic's in-memory assignment to its znode. Raises StoreError."""
-        topic = self.cluster.topics[name]
-        body = znodes.encode_topic(topic.node())
-        await self.write([SetData(znodes.topic_path(name), body, topic.node_version)])
-        topic.node_version += 1
+    async def write_topics(self, names: Iterable[str]) -> dict[str, TooLarge]:
+        """Write topics' in-memory assignments to their znodes.
+
+        Return the error of each topic whose transaction was too large. Raises other StoreErrors.
+        """
+        topics = {znodes.topic_path(name): self.cluster.topics[name] for name in names}
+        writes = [
+            SetData(path, znodes.encode_topic(topic.node()), topic.node_version)
+            async for path, topic in iterate_in_slices(topics.items())
+        ]
+        rejected: dict[str, TooLarge] = {}
+        for part in split(writes):
+            try:
+                await self.write(part)
+            except TooLarge as error:
+                rejected.update((topics[write.path].name, error) for write in part)
+            else:
+                for write in part:
+                    topics[write.path].node_version += 1
+        return rejected
 
     async def subtree_deletion(self, path: str, *also: str) -> list[Operation]:
         """Return the store operations that delete the znode ``path`` and all its descendants.

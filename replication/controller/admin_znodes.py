@@ -12,8 +12,10 @@ from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
 from kavka.replication.controller.active import ActiveController
+from kavka.replication.controller.event_queue import Backlog
 from kavka.replication.controller.leadership import LeaderElector
-from kavka.replication.controller.operations import ElectionType
+from kavka.replication.controller.operations import Elect, ElectionType
+from kavka.replication.controller.pacing import STATES_PER_PART
 from kavka.replication.controller.reassignments import ReassignmentManager
 from kavka.replication.controller.request_batch import RequestBatch
 from kavka.replication.store.base import Delete, NoNode, SetData, TooLarge, WatchEvent
@@ -35,6 +37,7 @@ class AdminZNodes:
         controller: ActiveController,
         leadership: LeaderElector,
         reassignments: ReassignmentManager,
+        elect: Elect,
         send: Callable[[RequestBatch], Awaitable[None]],
     ) -> None:
         self._controller = controller
@@ -43,14 +46,14 @@ class AdminZNodes:
         self._leadership = leadership
         self._reassignments = reassignments
         self._send = send
-        reassignments.on_progress = self._on_progress
+        self._elect = elect
+        reassignments.on_progress = Backlog(controller.enqueue, self._progressed).add
         # reassignments listed in the znode
         self._requested: dict[TopicPartition, tuple[int, ...]] = {}
 
     async def start(self) -> None:
-        """Handle the znodes that were written while there was no controller, and set watches."""
+        """Handle the ISR changes and requests that waited for a controller, and set watches."""
         await self.isr_changed()
-        await self.directories_failed()
         await self.reassignment_requested()
         await self.election_requested()
 
@@ -92,12 +95,9 @@ class AdminZNodes:
         await self._states_changed(changed)
         await self._controller.write_in_parts([Delete(path) for path, _ in found])
 
-    def _on_progress(self, tp: TopicPartition) -> None:
-        async def check() -> None:
-            if self._reassignments.in_progress([tp]):
-                await self._states_changed([tp])
-
-        self._controller.enqueue(check)
+    async def _progressed(self, partitions: Sequence[TopicPartition]) -> None:
+        moving = self._reassignments.in_progress(partitions)
+        await self._states_changed(each.partition for each in moving)
 
     async def _states_changed(self, changed: Iterable[TopicPartition]) -> None:
         partitions = [
@@ -105,21 +105,21 @@ class AdminZNodes:
             for tp in changed
             if tp.topic not in self._cluster.deleting and self._cluster.find(tp) is not None
         ]
-        await self._controller.read_states(partitions)
-        batch = self._controller.batch()
-        batch.add_metadata(partitions)
-        # A broker that adopts a copied log removes the leader.
-        if leaderless := [tp for tp in partitions if self._cluster.get(tp).leader < 0]:
-            await self._leadership.elect_missing_leaders(leaderless, batch)
-        for reassignment in self._reassignments.in_progress(partitions):
-            await self._reassignments.finish_if_in_sync(reassignment.partition, batch)
-        await self._send(batch)
+        async for part in self._controller.pacer.parts(partitions, STATES_PER_PART):
+            await self._controller.read_states(part)
+            batch = self._controller.batch()
+            batch.add_metadata(part)
+            # A broker that adopts a copied log removes the leader.
+            if leaderless := [tp for tp in part if self._cluster.get(tp).leader < 0]:
+                await self._leadership.elect_missing_leaders(leaderless, batch)
+            await self._send(batch)
+            await self._reassignments.advance(part)
         await self.update_reassignment_znode()
 
     # -- log directories ------------------------------------------------------------------------
 
     def _on_directories(self, event: WatchEvent) -> None:
-        self._controller.enqueue(self.directories_failed)
+        self._controller.enqueue(self.directories_failed, urgent=True)
 
     async def directories_failed(self) -> None:
         """Find out which replicas are offline on brokers that reported a log directory failure.
@@ -166,12 +166,10 @@ class AdminZNodes:
             return
         new = {tp: target for tp, target in requested.items() if self._requested.get(tp) != target}
         self._requested = dict(requested)
-        batch = self._controller.batch()
-        for tp, outcome in (await self._reassignments.alter(new, batch)).items():
+        for tp, outcome in (await self._reassignments.alter(new)).items():
             if outcome is not None:
                 logger.warning("Rejected a reassignment partition=%s error=%s", tp, outcome)
                 del self._requested[tp]
-        await self._send(batch)
         await self.update_reassignment_znode(len(requested))
 
     async def update_reassignment_znode(self, written: int | None = None) -> None:
@@ -214,9 +212,7 @@ class AdminZNodes:
             partitions = znodes.decode_partitions(path, data)
         except BadNode as error:
             logger.error("Ignored an invalid preferred leader election request error=%s", error)
-        batch = self._controller.batch()
-        outcomes = await self._leadership.elect(ElectionType.PREFERRED, partitions, batch)
-        await self._send(batch)
+        outcomes = await self._elect(ElectionType.PREFERRED, partitions)
         for tp, outcome in outcomes.items():
             if outcome is not None and outcome.code is not ErrorCode.ELECTION_NOT_NEEDED:
                 logger.warning(

@@ -2,7 +2,7 @@
 
 Every broker runs a ``Controller``, and the one that creates ``/controller`` becomes the active
 controller. Watch notifications, broker responses and admin requests are events on one queue,
-processed one at a time.
+processed one at a time. Failures go first.
 
 Any broker may create topics, add partitions and mark topics for deletion, by writing to the store.
 """
@@ -19,13 +19,9 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
-from kavka.replication.controller.active import (
-    ActiveController,
-    ControllerMoved,
-    Event,
-    OpenChannel,
-)
+from kavka.replication.controller.active import ActiveController, OpenChannel
 from kavka.replication.controller.event_handlers import EventHandlers
+from kavka.replication.controller.event_queue import ControllerMoved, Event, EventQueue, run_event
 from kavka.replication.controller.operations import (
     CreatedTopic,
     ElectionType,
@@ -108,7 +104,7 @@ class Controller:
         self._admin = TopicAdmin(store, metadata, config, random, ignore_case)
         self._active: ActiveController | None = None
         self._handlers: EventHandlers | None = None
-        self._events: asyncio.Queue[Event] = asyncio.Queue()
+        self._events = EventQueue()
         self._event_done = Signal()  # fires after every event
         self._task: asyncio.Task[None] | None = None
         self._unclean_elections = 0  # in earlier controller epochs
@@ -184,7 +180,7 @@ class Controller:
         while True:
             event = await self._events.get()
             try:
-                await event()
+                await run_event(event)
             except ControllerMoved as moved:
                 logger.warning("Resigned as controller reason=%s", moved)
                 self._resign()
@@ -196,15 +192,12 @@ class Controller:
                     )
                 self._resign()
                 asyncio.get_running_loop().call_later(RETRY_S, self._enqueue, self._elect)
-            except Exception:
-                # A bug in one event must not stop the controller.
-                logger.exception("Controller event failed")
             self._event_done.fire()
-            if (self._events.qsize() + 1) % _EVENTS_AT_ONCE == 0:
+            if (len(self._events) + 1) % _EVENTS_AT_ONCE == 0:
                 await asyncio.sleep(0)  # get() does not yield while events are waiting
 
     def _enqueue(self, event: Event) -> None:
-        self._events.put_nowait(event)
+        self._events.put(event)
 
     async def _run_as_event(self, operation: Callable[[], Awaitable[T]]) -> T:
         """Run ``operation`` on the event queue, and return its result or raise its exception.
@@ -263,7 +256,7 @@ class Controller:
                 self._clock,
                 self._random,
                 self._open_channel,
-                self._enqueue,
+                self._events,
                 self._known_topic_id,
             )
             self._handlers = EventHandlers(self._active)
@@ -546,7 +539,7 @@ class Controller:
         """
         async with store_timeout(timeout_ms):
             return await self._as_controller(
-                lambda handlers: handlers.alter_reassignments(targets, keep_factor=keep_factor)
+                lambda handlers: handlers.reassignments.alter(targets, keep_factor=keep_factor)
             )
 
     async def list_reassignments(

@@ -1,12 +1,15 @@
 """The controller's event handlers: failover, broker and topic changes, and admin requests.
 
-Events run one at a time and never interleave. Each handler reads the store to find out what has
-changed, so spurious and duplicate events are harmless.
+Events run one at a time, except that failures are handled between the parts of long work
+(``pacing.py``). Each handler reads the store to find out what has changed, so spurious and
+duplicate events are harmless.
 """
 
 import asyncio
 import contextlib
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
+from itertools import chain
 
 from kavka.protocol.errors import ErrorCode, KafkaError, error_name
 from kavka.protocol.messages.k04_leader_and_isr import LeaderAndIsrRequest, LeaderAndIsrResponse
@@ -20,11 +23,13 @@ from kavka.replication.controller.admin_znodes import AdminZNodes
 from kavka.replication.controller.channels import ControlRequest, ControlResponse
 from kavka.replication.controller.context import ControllerPartition, ControllerTopic, LiveBroker
 from kavka.replication.controller.deletion import TopicDeletion
+from kavka.replication.controller.event_queue import Backlog
 from kavka.replication.controller.failed_replicas import FailedReplicas
 from kavka.replication.controller.isolated_brokers import IsolatedBrokers
 from kavka.replication.controller.leader_rebalance import LeaderRebalancer
 from kavka.replication.controller.leadership import LeaderElector
 from kavka.replication.controller.operations import ElectionType, Outcome
+from kavka.replication.controller.pacing import STATES_PER_PART
 from kavka.replication.controller.partition_cap import report_excess
 from kavka.replication.controller.reassignments import ReassignmentManager
 from kavka.replication.controller.request_batch import RequestBatch
@@ -39,12 +44,17 @@ from kavka.replication.store.base import (
     NodeExists,
     NoNode,
     SetData,
-    TooLarge,
+    Watch,
     WatchEvent,
 )
 from kavka.replication.znodes import BadNode
 from kavka.runtime.loggers import get_logger
-from kavka.runtime.time_slicing import gather_in_batches, iterate_in_slices, iterate_timed
+from kavka.runtime.time_slicing import (
+    gather_in_batches,
+    iterate_in_slices,
+    iterate_timed,
+    map_in_batches,
+)
 
 logger = get_logger("kavka.controller")
 
@@ -55,15 +65,21 @@ class EventHandlers:
     def __init__(self, controller: ActiveController) -> None:
         self._controller = controller
         self._store = controller.store
+        self._pacer = controller.pacer
         self.cluster = controller.cluster
         self.leadership = LeaderElector(controller)
         self._stale = StaleReplicas(controller)
         self.deletion = TopicDeletion(controller, self._stale, self._send)
         self._failed = FailedReplicas(controller, self.leadership, self._send)
         self._isolated = IsolatedBrokers(controller, self.leadership, self._send)
-        self.reassignments = ReassignmentManager(controller, self.leadership, self._stale)
-        self.rebalance = LeaderRebalancer(controller, self.leadership, self._send)
-        self.admin_znodes = AdminZNodes(controller, self.leadership, self.reassignments, self._send)
+        self.reassignments = ReassignmentManager(
+            controller, self.leadership, self._stale, self._send
+        )
+        self.rebalance = LeaderRebalancer(controller, self.elect)
+        self.admin_znodes = AdminZNodes(
+            controller, self.leadership, self.reassignments, self.elect, self._send
+        )
+        self._changed_topics = Backlog(controller.enqueue, self.topics_written)
 
     async def _send(self, batch: RequestBatch) -> None:
         await self._controller.send(batch, self.responded)
@@ -75,7 +91,7 @@ class EventHandlers:
         self.cluster.lost_heads = parse_lost_heads(names)
 
     def _on_lost_heads(self, event: WatchEvent) -> None:
-        self._controller.enqueue(self._read_lost_heads)
+        self._controller.enqueue(self._read_lost_heads, urgent=True)  # a failover needs them
 
     # -- controller failover ------------------------------------------------------------------
 
@@ -85,7 +101,10 @@ class EventHandlers:
         for broker in (await self._read_brokers()).values():
             self._add_broker(broker)
         names = await self._store.children(znodes.TOPICS, self._on_topics)
-        await self._add_topics(names)
+        # Each watch takes a request of its own, so a later event sets them.
+        await self._add_topics(names, watch=None)
+        for name in cluster.topics:
+            self._changed_topics.add(name)
         await self._controller.read_states([tp for tp, _ in cluster.partitions()])
         await self._stale.load()
         await self.deletion.load()
@@ -111,12 +130,12 @@ class EventHandlers:
                 dead.setdefault(replica, []).append(tp)
         for broker_id, touched in sorted(dead.items()):
             await self.leadership.remove_from_isr(dict.fromkeys(touched, broker_id), batch)
-        for reassignment in self.reassignments.in_progress(None):
-            await self.reassignments.finish_if_in_sync(reassignment.partition, batch)
         await self._send(batch)
         await self._isolated.update()
         await self._record_brokers(cluster.brokers.values())
+        await self.admin_znodes.directories_failed()
         await self.deletion.resume()
+        await self.reassignments.advance(None)
         await self.admin_znodes.start()
         self.rebalance.start()
         logger.info(
@@ -129,6 +148,7 @@ class EventHandlers:
     # -- brokers ------------------------------------------------------------------------------
 
     def _on_brokers(self, event: WatchEvent) -> None:
+        self._controller.enqueue(self.brokers_failed, urgent=True)
         self._controller.enqueue(self.brokers_changed)
 
     async def _read_brokers(self) -> dict[int, LiveBroker]:
@@ -189,30 +209,37 @@ class EventHandlers:
         self.deletion.broker_gone(broker_id)
         self._controller.close_channel(broker_id)
 
+    async def brokers_failed(self) -> None:
+        """Handle brokers that died or restarted. New registrations wait for their turn."""
+        await self._remove_dead(await self._read_brokers())
+
+    async def _remove_dead(self, registered: Mapping[int, LiveBroker]) -> None:
+        gone = [
+            broker.id
+            for broker in self.cluster.brokers.values()
+            if broker.id not in registered or registered[broker.id].epoch != broker.epoch
+        ]
+        if gone:
+            await self._on_broker_failure(gone)
+            await self._isolated.update()
+
     async def brokers_changed(self) -> None:
         """Handle brokers that registered, died, restarted or changed their registration."""
-        now, known = await self._read_brokers(), self.cluster.brokers
-        bounced = {id_ for id_ in now.keys() & known.keys() if now[id_].epoch != known[id_].epoch}
-        gone = (known.keys() - now.keys()) | bounced
-        started = (now.keys() - known.keys()) | bounced
-        updated = [
-            id_
-            for id_ in now.keys() & known.keys()
-            if id_ not in bounced and now[id_].registration != known[id_].registration
-        ]
+        now = await self._read_brokers()
+        await self._remove_dead(now)
+        known = self.cluster.brokers
+        started = now.keys() - known.keys()
+        updated = [id_ for id_ in known if now[id_].registration != known[id_].registration]
         for id_ in updated:
             known[id_].registration = now[id_].registration
         if updated:
             await self._record_brokers(known[id_] for id_ in updated)
-        if updated and not gone and not started:
+        if updated and not started:
             batch = self._controller.batch()
             batch.add_metadata()
             await self._send(batch)
-        if gone:
-            await self._on_broker_failure(sorted(gone))
         if started:
             await self._on_broker_startup([now[id_] for id_ in sorted(started)])
-        if gone or started:
             await self._isolated.update()
 
     async def _on_broker_failure(self, broker_ids: Sequence[int]) -> None:
@@ -223,8 +250,9 @@ class EventHandlers:
         batch.add_metadata()
         for broker_id in broker_ids:
             touched = self._in_use(self.cluster.on_broker(broker_id))
-            states = {tp: self.cluster.get(tp).state for tp in touched}
-            await self.leadership.elect_missing_leaders(touched, batch)
+            # A large new topic may still have partitions without a state, and those can wait.
+            states = {tp: state for tp in touched if (state := self.cluster.get(tp).state)}
+            await self.leadership.elect_missing_leaders(states, batch)
             await self._send(batch)  # sent early, because clients are waiting for these leaders
             left = [
                 tp
@@ -235,7 +263,7 @@ class EventHandlers:
             await self.leadership.remove_from_isr(dict.fromkeys(left, broker_id), batch)
             batch.add_metadata(touched)
         await self._send(batch)
-        await self.deletion.resume()
+        self._controller.enqueue(self.deletion.resume)
 
     async def _on_broker_startup(self, brokers: Sequence[LiveBroker]) -> None:
         logger.info("Brokers registered brokers=%s", [broker.id for broker in brokers])
@@ -266,7 +294,7 @@ class EventHandlers:
 
     def _on_topic(self, event: WatchEvent) -> None:
         topic = event.path.removeprefix(f"{znodes.TOPICS}/")
-        self._controller.enqueue(lambda: self.topic_changed(topic))
+        self._changed_topics.add(topic)
 
     async def topics_changed(self) -> None:
         """Handle topics that were added to the store or removed from it."""
@@ -276,33 +304,38 @@ class EventHandlers:
             self.deletion.forget(name)
             self.cluster.forget(name)
         await self.admin_znodes.update_reassignment_znode()
-        added = await self._add_topics(sorted(names - self.cluster.topics.keys()))
-        if not added:
-            return
-        async for name in iterate_in_slices(dict.fromkeys(tp.topic for tp in added)):
-            logger.info(
-                "Topic created topic=%s partitions=%d",
-                name,
-                len(self.cluster.topics[name].partitions),
-            )
-        # A topic that an earlier controller has seen already has partition states.
-        await self._controller.read_states(added)
-        await self._start(added)
+        async for part in self._pacer.parts(sorted(names - self.cluster.topics.keys())):
+            added = await self._add_topics(part, self._on_topic)
+            async for name in iterate_in_slices(dict.fromkeys(tp.topic for tp in added)):
+                logger.info(
+                    "Topic created topic=%s partitions=%d",
+                    name,
+                    len(self.cluster.topics[name].partitions),
+                )
+            await self._start(added)
 
     async def _start(self, partitions: Sequence[TopicPartition]) -> None:
+        """Elect the first leaders of new partitions."""
+        if not partitions:
+            return
         topics = self.cluster.topics.values()
         report_excess(
             self._controller.config, {topic.name: len(topic.partitions) for topic in topics}
         )
         batch = self._controller.batch()
-        await self.leadership.elect_missing_leaders(partitions, batch)
-        batch.add_metadata(partitions)  # including those whose replicas are all down
-        await self._send(batch)
+        # Brokers learn of all partitions at once, because producers map keys by their number.
+        batch.add_metadata(partitions)
+        async for part in self._pacer.parts(partitions):
+            # A topic that an earlier controller has seen already has partition states.
+            await self._controller.read_states(part)
+            await self.leadership.elect_missing_leaders(part, batch)
+            batch.add_metadata(part)
+            await self._send(batch)
 
-    async def _add_topics(self, names: Sequence[str]) -> list[TopicPartition]:
+    async def _add_topics(self, names: Sequence[str], watch: Watch | None) -> list[TopicPartition]:
         """Load topics from their znodes, and return their partitions."""
         nodes = await gather_in_batches(
-            lambda name: self._store.get(znodes.topic_path(name), self._on_topic), names
+            lambda name: self._store.get(znodes.topic_path(name), watch), names
         )
         added: list[TopicPartition] = []
         without_id: list[str] = []
@@ -333,27 +366,33 @@ class EventHandlers:
                 self._controller.random
             )
             self.cluster.topics[name].topic_id = topic_id
-            with contextlib.suppress(TooLarge):  # the brokers' logs remember the id
-                await self._controller.write_topic(name)
+        # If a znode is too large for its id, the brokers' logs remember it.
+        await self._controller.write_topics(without_id)
         return added
 
-    async def topic_changed(self, name: str) -> None:
-        """Handle a write to a topic's znode, which may have added partitions."""
+    async def topics_written(self, names: Sequence[str]) -> None:
+        """Handle writes to topics' znodes, which may have added partitions."""
+        async for part in self._pacer.parts(names):
+            added = await map_in_batches(self._reread_topic, part)
+            await self._start([*chain.from_iterable(added)])
+
+    async def _reread_topic(self, name: str) -> list[TopicPartition]:
+        """Read and watch a topic's znode, and return its new partitions."""
         topic = self.cluster.topics.get(name)
         if topic is None:
-            return
+            return []
         path = znodes.topic_path(name)
         try:
             data, stat = await self._store.get(path, self._on_topic)
             body = znodes.decode_topic(path, data)
         except NoNode:
-            return  # the watch on the topic list will fire
+            return []  # the watch on the topic list will fire
         except BadNode as error:
             logger.error("Ignored an invalid topic change topic=%s error=%s", name, error)
-            return
+            return []
         topic.node_version = stat.version
         if name in self.cluster.deleting:
-            return
+            return []
         added = [
             TopicPartition(name, index)
             for index in sorted(body.partitions.keys() - topic.partitions.keys())
@@ -362,11 +401,9 @@ class EventHandlers:
             topic.partitions[tp.partition] = ControllerPartition(body.partitions[tp.partition])
         if body.topic_id == ZERO_UUID:  # written by a tool that predates topic ids
             # BadVersion means that the znode was written again, so the watch will fire again.
-            with contextlib.suppress(BadVersion, TooLarge):
-                await self._controller.write_topic(name)
-        if added:
-            await self._controller.read_states(added)
-            await self._start(added)
+            with contextlib.suppress(BadVersion):
+                await self._controller.write_topics([name])
+        return added
 
     # -- deletion -----------------------------------------------------------------------------
 
@@ -409,9 +446,11 @@ class EventHandlers:
         """Queue the handling of a broker's response."""
         match request, response:
             case LeaderAndIsrRequest(), LeaderAndIsrResponse():
-                self._controller.enqueue(lambda: self.leaders_applied(broker_id, request, response))
+                # It may name failed replicas, or log ends that an election waits for.
+                enqueue = partial(self._controller.enqueue, urgent=True)
+                enqueue(lambda: self.leaders_applied(broker_id, request, response))
                 if reported := self.leadership.log_ends.note(broker_id, request, response):
-                    self._controller.enqueue(lambda: self.log_ends_reported(reported))
+                    enqueue(lambda: self.log_ends_reported(reported))
             case UpdateMetadataRequest(), _ if response.error_code == ErrorCode.NONE:
                 self.deletion.metadata_applied(broker_id, request)
             case StopReplicaRequest(), StopReplicaResponse():
@@ -434,13 +473,12 @@ class EventHandlers:
             for _, tp in cleared
             if (partition := self.cluster.find(tp)) is not None and broker_id in partition.replicas
         )
-        if not waiting:
-            return
-        batch = self._controller.batch()
-        for tp in waiting:
-            batch.add_leader_and_isr([broker_id], tp)
-        await self.leadership.elect_missing_leaders(waiting, batch)
-        await self._send(batch)
+        async for part in self._pacer.parts(waiting):
+            batch = self._controller.batch()
+            for tp in part:
+                batch.add_leader_and_isr([broker_id], tp)
+            await self.leadership.elect_missing_leaders(part, batch)
+            await self._send(batch)
 
     async def leaders_applied(
         self, broker_id: int, request: LeaderAndIsrRequest, response: LeaderAndIsrResponse
@@ -478,17 +516,10 @@ class EventHandlers:
             brokers = self.leadership.log_ends.request(self._in_use(partitions), batch)
             await self._send(batch)
             await self.leadership.log_ends.wait_for(brokers)
-        outcomes = await self.leadership.elect(election, partitions, batch)
-        await self._send(batch)
-        return outcomes
-
-    async def alter_reassignments(
-        self, targets: Mapping[TopicPartition, Sequence[int] | None], *, keep_factor: bool
-    ) -> dict[TopicPartition, Outcome]:
-        """Start or cancel partition reassignments."""
-        batch = self._controller.batch()
-        outcomes = await self.reassignments.alter(targets, batch, keep_factor=keep_factor)
-        await self._send(batch)
+        outcomes: dict[TopicPartition, Outcome] = {}
+        async for part in self._pacer.parts([*dict.fromkeys(partitions)], STATES_PER_PART):
+            outcomes |= await self.leadership.elect(election, part, batch)
+            await self._send(batch)
         return outcomes
 
     async def shut_down_broker(self, broker_id: int, broker_epoch: int) -> list[TopicPartition]:
@@ -510,16 +541,23 @@ class EventHandlers:
         logger.info("Broker requested controlled shutdown broker=%d", broker_id)
         self.cluster.shutting_down.add(broker_id)
         batch = self._controller.batch()
-        replicated = await self.leadership.move_leaders_from(broker_id, batch)
-        await self._send(batch)
-        remaining = [tp for tp in replicated if self.cluster.get(tp).leader == broker_id]
-        followed = [tp for tp in replicated if self.cluster.get(tp).leader != broker_id]
-        # Stop its fetchers and report it as offline before removing it from the ISRs, or leaders
-        # would add it back immediately.
-        batch.add_metadata(followed)
-        for tp in followed:
-            batch.add_stop_replica([broker_id], tp, delete=False)
-        await self._send(batch)
-        await self.leadership.remove_from_isr(dict.fromkeys(followed, broker_id), batch)
-        await self._send(batch)
-        return remaining
+        hosted = self._in_use(self.cluster.on_broker(broker_id))
+        replicated = [tp for tp in hosted if len(self.cluster.get(tp).replicas) > 1]
+
+        def leads(tp: TopicPartition) -> bool:
+            return self.cluster.get(tp).leader == broker_id
+
+        async for part in self._pacer.parts([*filter(leads, replicated)], STATES_PER_PART):
+            await self.leadership.move_leaders_from(broker_id, part, batch)
+            await self._send(batch)
+        async for part in self._pacer.parts(replicated, STATES_PER_PART):
+            followed = [tp for tp in part if not leads(tp)]
+            # Stop its fetchers and report it as offline before removing it from the ISRs, or
+            # leaders would add it back immediately.
+            batch.add_metadata(followed)
+            for tp in followed:
+                batch.add_stop_replica([broker_id], tp, delete=False)
+            await self._send(batch)
+            await self.leadership.remove_from_isr(dict.fromkeys(followed, broker_id), batch)
+            await self._send(batch)
+        return [*filter(leads, replicated)]

@@ -70,9 +70,9 @@ class IsolatedBrokers:
             names = await store.children(znodes.ISOLATED, self._on_change)
         except NoNode:  # no broker with fast failover has started yet
             if await store.exists(znodes.ISOLATED, self._on_change) is not None:
-                self._controller.enqueue(self.update)
+                self._controller.enqueue(self.update, urgent=True)
             return set()
         return {int(name) for name in names if name.isdecimal()}
 
     def _on_change(self, event: WatchEvent) -> None:
-        self._controller.enqueue(self.update)
+        self._controller.enqueue(self.update, urgent=True)

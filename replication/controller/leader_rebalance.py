@@ -6,15 +6,12 @@ would carry its share forever.
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable
 from typing import Final
 
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.controller.active import ActiveController
 from kavka.replication.controller.context import ControllerContext
-from kavka.replication.controller.leadership import LeaderElector
-from kavka.replication.controller.operations import ElectionType
-from kavka.replication.controller.request_batch import RequestBatch
+from kavka.replication.controller.operations import Elect, ElectionType
 from kavka.runtime.loggers import get_logger
 
 logger = get_logger("kavka.controller")
@@ -56,15 +53,9 @@ def imbalanced_partitions(cluster: ControllerContext, percentage: int) -> list[T
 class LeaderRebalancer:
     """The periodic leader imbalance check of one controller epoch."""
 
-    def __init__(
-        self,
-        controller: ActiveController,
-        leadership: LeaderElector,
-        send: Callable[[RequestBatch], Awaitable[None]],
-    ) -> None:
+    def __init__(self, controller: ActiveController, elect: Elect) -> None:
         self._controller = controller
-        self._leadership = leadership
-        self._send = send
+        self._elect = elect
 
     def start(self) -> None:
         """Schedule the imbalance checks.
@@ -89,9 +80,7 @@ class LeaderRebalancer:
         if not partitions:
             return
         logger.info("Started automatic preferred leader election partitions=%d", len(partitions))
-        batch = self._controller.batch()
-        outcomes = await self._leadership.elect(ElectionType.PREFERRED, partitions, batch)
-        await self._send(batch)
+        outcomes = await self._elect(ElectionType.PREFERRED, partitions)
         for tp, outcome in outcomes.items():
             if outcome is not None:
                 logger.warning(

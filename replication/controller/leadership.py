@@ -4,7 +4,7 @@ This module applies the rules in ``elections`` to new partitions, broker failure
 shutdown, reassignments and ElectLeaders requests.
 """
 
-from collections.abc import Iterable, Mapping, Set
+from collections.abc import Collection, Iterable, Mapping, Set
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
@@ -42,14 +42,12 @@ class LeaderElector:
         partitions: Iterable[TopicPartition],
         decision: Decision,
         batch: RequestBatch,
-        recipients: Iterable[int] | None = None,
-        excluded: Mapping[TopicPartition, int] | None = None,
+        excluded: Mapping[TopicPartition, Collection[int]] | None = None,
     ) -> dict[TopicPartition, Outcome]:
         """Store the leader and ISR that ``decision`` chooses for each partition.
 
         Also add LeaderAndIsr requests for the changed partitions to ``batch``. The requests go to
-        ``recipients``, or by default to each partition's replicas. ``excluded`` maps each partition
-        to one replica that gets no request.
+        each partition's replicas, except its ``excluded`` ones.
         """
         before = {tp: self._cluster.get(tp).state for tp in partitions}
         outcomes = await self._controller.decide(before, decision)
@@ -59,9 +57,8 @@ class LeaderElector:
                 leader = partition.state.leader
                 if state and leader not in (NO_LEADER, *state.complete, *state.last_known):
                     self._controller.unclean_elections += 1
-                targets = partition.replicas if recipients is None else recipients
-                if excluded is not None:
-                    targets = [replica for replica in targets if replica != excluded[tp]]
+                skipped = () if excluded is None else excluded[tp]
+                targets = [replica for replica in partition.replicas if replica not in skipped]
                 batch.add_leader_and_isr(targets, tp, is_new=state is None)
         return outcomes
 
@@ -196,19 +193,22 @@ class LeaderElector:
             return choice._replace(keeps_epoch=adopts and gone in self._cluster.shutting_down)
 
         # The removed replica gets no LeaderAndIsr, which would make it start fetching again.
-        await self._decide(replicas, decision, batch, excluded=replicas)
+        await self._decide(
+            replicas, decision, batch, {tp: (gone,) for tp, gone in replicas.items()}
+        )
 
     async def drop_replicas(
-        self, tp: TopicPartition, dropped: Set[int], batch: RequestBatch
-    ) -> None:
-        """Take the replicas in ``dropped``, which are about to be deleted, out of the ISR and ELR.
+        self, replicas: Mapping[TopicPartition, Set[int]], batch: RequestBatch
+    ) -> dict[TopicPartition, Outcome]:
+        """Take ``replicas``, which are about to be deleted, out of their ISRs and ELRs.
 
-        If one of them is the leader, the partition is left without a leader. Raises KafkaError if
-        none of the remaining replicas has every acknowledged record.
+        If one of them is the leader, the partition is left without a leader. A partition's outcome
+        is an error if none of its remaining replicas has every acknowledged record.
         """
 
         def decision(tp: TopicPartition, partition: ControllerPartition) -> ElectionResult | None:
             state = partition.state
+            dropped = replicas[tp]
             if state is None or dropped.isdisjoint((*state.complete, *state.last_known)):
                 return None
             isr = tuple(replica for replica in partition.isr if replica not in dropped)
@@ -222,19 +222,11 @@ class LeaderElector:
             leader = NO_LEADER if partition.leader in dropped else partition.leader
             return ElectionResult(leader, isr, tuple(dropped))
 
-        others = [replica for replica in self._cluster.get(tp).replicas if replica not in dropped]
-        await self._decide_or_raise(tp, decision, batch, others)
-
-    async def _decide_or_raise(
-        self, tp: TopicPartition, decision: Decision, batch: RequestBatch, targets: Iterable[int]
-    ) -> None:
-        error = (await self._decide([tp], decision, batch, targets))[tp]
-        if error is not None:
-            raise error
+        return await self._decide(replicas, decision, batch, excluded=replicas)
 
     async def bump_leader_epoch(
         self, partitions: Iterable[TopicPartition], batch: RequestBatch
-    ) -> None:
+    ) -> dict[TopicPartition, Outcome]:
         """Start a new leader epoch with the same leader and ISR."""
 
         def decision(tp: TopicPartition, partition: ControllerPartition) -> ElectionResult | None:
@@ -244,23 +236,26 @@ class LeaderElector:
                 else None
             )
 
-        await self._decide(partitions, decision, batch)
+        return await self._decide(partitions, decision, batch)
 
-    async def complete_reassignment(self, tp: TopicPartition, batch: RequestBatch) -> bool:
-        """Shrink a reassigned partition's ISR to the target replicas, and make one of them leader.
+    async def complete_reassignments(
+        self, partitions: Iterable[TopicPartition], batch: RequestBatch
+    ) -> list[TopicPartition]:
+        """Shrink reassigned partitions' ISRs to the target replicas, and make one of them leader.
 
-        Return True on success. Return False if any target replica is not in the ISR yet, or if no
-        target replica can lead.
+        Return the partitions for which that succeeded. The others have a target replica that is
+        not in the ISR yet, or no target replica that can lead.
         """
-        target = self._cluster.get(tp).target
 
-        def has_arrived(partition: ControllerPartition) -> bool:
-            usable = self._cluster.usable(tp)
-            return set(target) <= set(partition.isr) and not set(target).isdisjoint(usable)
+        def has_arrived(tp: TopicPartition) -> bool:
+            partition = self._cluster.get(tp)
+            target = set(partition.target)
+            return target <= set(partition.isr) and not target.isdisjoint(self._cluster.usable(tp))
 
         def decision(tp: TopicPartition, partition: ControllerPartition) -> ElectionResult | None:
-            if not has_arrived(partition):  # a replica may have left the ISR since the last read
+            if not has_arrived(tp):  # a replica may have left the ISR since the last read
                 return None
+            target = partition.target
             isr = tuple(replica for replica in partition.isr if replica in target)
             if partition.leader in target and self.has_leader(tp):
                 return ElectionResult(partition.leader, isr, partition.removing)
@@ -269,9 +264,9 @@ class LeaderElector:
             assert choice is not None
             return choice._replace(barred=partition.removing)
 
-        if has_arrived(self._cluster.get(tp)):
-            await self._decide_or_raise(tp, decision, batch, target)
-        return has_arrived(self._cluster.get(tp))
+        leaving = {tp: self._cluster.get(tp).removing for tp in partitions if has_arrived(tp)}
+        outcomes = await self._decide(leaving, decision, batch, excluded=leaving)
+        return [tp for tp in leaving if outcomes[tp] is None and has_arrived(tp)]
 
     async def elect(
         self, election: ElectionType, partitions: Iterable[TopicPartition], batch: RequestBatch
@@ -334,16 +329,10 @@ class LeaderElector:
         led = [tp for tp in partitions if self._cluster.get(tp).leader == broker_id]
         await self._decide(led, decision, batch)
 
-    async def move_leaders_from(self, broker_id: int, batch: RequestBatch) -> list[TopicPartition]:
-        """Move leadership away from a broker in controlled shutdown.
-
-        Return the broker's partitions that have more than one replica.
-        """
-        replicated = [
-            tp
-            for tp in self._cluster.on_broker(broker_id)
-            if len(self._cluster.get(tp).replicas) > 1 and tp.topic not in self._cluster.deleting
-        ]
+    async def move_leaders_from(
+        self, broker_id: int, partitions: Iterable[TopicPartition], batch: RequestBatch
+    ) -> None:
+        """Move the leadership of these partitions away from a broker in controlled shutdown."""
 
         def decision(tp: TopicPartition, partition: ControllerPartition) -> ElectionResult | None:
             if partition.leader != broker_id:
@@ -355,6 +344,4 @@ class LeaderElector:
                 self._cluster.shutting_down,
             )
 
-        led = [tp for tp in replicated if self._cluster.get(tp).leader == broker_id]
-        await self._decide(led, decision, batch)
-        return replicated
+        await self._decide(partitions, decision, batch)

@@ -4,8 +4,6 @@ A log does not change while its partition has no leader. So a report holds until
 changes or the broker registers again.
 """
 
-import asyncio
-import contextlib
 from collections.abc import Iterable
 from typing import Final
 
@@ -63,12 +61,8 @@ class LogEnds:
         return brokers
 
     async def wait_for(self, brokers: Iterable[int]) -> None:
-        """Wait a limited time until these brokers have responded to all requests."""
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_WAIT_SECONDS):
-                for broker in sorted(brokers):
-                    if (channel := self._controller.channels.get(broker)) is not None:
-                        await channel.settled()
+        """Wait a limited time for these brokers' responses, and handle failures meanwhile."""
+        await self._controller.pacer.wait_for(brokers, _WAIT_SECONDS)
 
     def note(
         self, broker_id: int, request: LeaderAndIsrRequest, response: LeaderAndIsrResponse

@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from enum import IntEnum
 from typing import Final, NamedTuple, TypeAlias
 
@@ -105,3 +105,8 @@ class Reassignment(NamedTuple):
 
 Outcome = KafkaError | None
 """The result for one item of a request: an error, or None for success."""
+
+Elect: TypeAlias = Callable[
+    [ElectionType, Sequence[TopicPartition]], Awaitable[Mapping[TopicPartition, Outcome]]
+]
+"""A function that runs a leader election, and sends its results to the brokers."""

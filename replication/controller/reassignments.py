@@ -3,33 +3,58 @@
 The target replicas are added to the current ones and start fetching. Once all of them are in the
 ISR, the replicas that are not in the target are removed and deleted. Reassignments are recorded in
 the topic's znode, so that a new controller can resume them.
+
+A plan is handled in parts, and each step is written for all partitions of a part together.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
 from kavka.replication.assignment import check_replicas
 from kavka.replication.controller.active import ActiveController
-from kavka.replication.controller.context import ControllerContext, ControllerPartition
+from kavka.replication.controller.context import ControllerContext, Replica
 from kavka.replication.controller.leadership import LeaderElector
 from kavka.replication.controller.operations import Outcome, Reassignment, store_failure
 from kavka.replication.controller.request_batch import RequestBatch
 from kavka.replication.controller.stale_replicas import StaleReplicas
 from kavka.replication.membership import known_brokers
-from kavka.replication.store.base import TooLarge, WatchEvent
+from kavka.replication.store.base import WatchEvent
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.time_slicing import iterate_in_slices, map_in_batches
 
 logger = get_logger("kavka.controller")
+
+_Targets = Mapping[TopicPartition, Sequence[int]]
+
+
+class _Assignment(NamedTuple):
+    """A partition's entry in its topic's znode; see ``ControllerPartition``."""
+
+    replicas: tuple[int, ...]
+    adding: tuple[int, ...] = ()
+    removing: tuple[int, ...] = ()
+
+    @classmethod
+    def between(cls, origin: Sequence[int], target: Sequence[int]) -> "_Assignment":
+        adding = tuple(replica for replica in target if replica not in origin)
+        removing = tuple(replica for replica in origin if replica not in target)
+        return cls((*target, *removing), adding, removing)
 
 
 class ReassignmentManager:
     """The reassignments of one controller epoch."""
 
     def __init__(
-        self, controller: ActiveController, leadership: LeaderElector, stale: StaleReplicas
+        self,
+        controller: ActiveController,
+        leadership: LeaderElector,
+        stale: StaleReplicas,
+        send: Callable[[RequestBatch], Awaitable[None]],
     ) -> None:
+        self._send = send
         self._controller = controller
         self._stale = stale
         self._cluster: ControllerContext = controller.cluster
@@ -55,29 +80,39 @@ class ReassignmentManager:
         return reassignments
 
     async def alter(
-        self,
-        targets: Mapping[TopicPartition, Sequence[int] | None],
-        batch: RequestBatch,
-        *,
-        keep_factor: bool = False,
+        self, targets: Mapping[TopicPartition, Sequence[int] | None], *, keep_factor: bool = False
     ) -> dict[TopicPartition, Outcome]:
         """Start reassigning each partition in ``targets`` to the given replicas.
 
         A value of None cancels the partition's reassignment instead. Return each partition's error,
         or None for success.
         """
-        outcomes: dict[TopicPartition, Outcome] = {}
+        outcomes: dict[TopicPartition, Outcome] = dict.fromkeys(targets)
         known = {*self._cluster.brokers, *await known_brokers.read(self._controller.store)}
-        for tp, target in targets.items():
-            try:
-                await self._reassign(tp, self._checked(tp, target, known, keep_factor), batch)
-            except KafkaError as error:
-                outcomes[tp] = error
-            except TooLarge as error:  # the topic's znode would exceed the size limit
-                outcomes[tp] = store_failure(error)
-            else:
-                outcomes[tp] = None
+        async for part in self._controller.pacer.parts([*targets]):
+            changes: dict[TopicPartition, Sequence[int]] = {}
+            for tp in part:
+                try:
+                    target = self._checked(tp, targets[tp], known, keep_factor)
+                except KafkaError as error:
+                    outcomes[tp] = error
+                    continue
+                partition = self._cluster.get(tp)
+                if partition.being_reassigned or tuple(target) != partition.replicas:
+                    changes[tp] = target
+            batch = self._controller.batch()
+            outcomes |= await self._record(changes, batch)
+            outcomes |= await self._start([tp for tp in changes if outcomes[tp] is None], batch)
+            await self._send(batch)
         return outcomes
+
+    async def advance(self, partitions: Iterable[TopicPartition] | None) -> None:
+        """Complete the reassignments of these partitions, or of all, whose targets are in sync."""
+        moving = [each.partition for each in self.in_progress(partitions)]
+        async for part in self._controller.pacer.parts(moving):
+            batch = self._controller.batch()
+            await self._finish_or_watch(part, batch)
+            await self._send(batch)
 
     def _checked(
         self, tp: TopicPartition, target: Sequence[int] | None, known: set[int], keep_factor: bool
@@ -107,74 +142,89 @@ class ReassignmentManager:
             )
         return target
 
-    async def _reassign(
-        self, tp: TopicPartition, target: Sequence[int], batch: RequestBatch
-    ) -> None:
-        partition = self._cluster.get(tp)
-        origin = partition.origin
-        if not partition.being_reassigned and tuple(target) == partition.replicas:
-            return
-        # added by a reassignment that this one replaces
-        dropped = set(partition.adding) - set(target)
-        if dropped:
-            await self._leadership.drop_replicas(tp, dropped, batch)
-        await self._set_replicas(
-            tp,
-            (*target, *(replica for replica in origin if replica not in target)),
-            tuple(replica for replica in target if replica not in origin),
-            tuple(replica for replica in origin if replica not in target),
+    async def _record(
+        self, targets: _Targets, batch: RequestBatch
+    ) -> dict[TopicPartition, Outcome]:
+        """Store new reassignments, and delete the replicas that those they replace have added."""
+        dropped = {
+            tp: unwanted
+            for tp, target in targets.items()
+            if (unwanted := set(self._cluster.get(tp).adding) - set(target))
+        }
+        outcomes = await self._leadership.drop_replicas(dropped, batch)
+        origins = {tp: self._cluster.get(tp).origin for tp in targets if outcomes.get(tp) is None}
+        outcomes |= await self._assign(
+            {tp: _Assignment.between(origin, targets[tp]) for tp, origin in origins.items()}
         )
-        logger.info(
-            "Reassignment started partition=%s from=%s to=%s",
-            tp,
-            list(origin),
-            list(target),
-        )
-        for broker in dropped:
-            await self._leadership.remove_from_isr(
-                {tp: broker}, batch
-            )  # it may have rejoined the ISR
-        await self._delete_replicas(tp, dropped, batch)
-        if partition.state is None:  # the partition never had a leader, so there is nothing to copy
-            await self._set_replicas(tp, tuple(target), (), ())
-            await self._leadership.elect_missing_leaders([tp], batch)
-            batch.add_metadata([tp])
-        elif not await self.finish_if_in_sync(tp, batch):
-            await self._leadership.bump_leader_epoch([tp], batch)
-            # in case a dropped replica was the leader
-            await self._leadership.elect_missing_leaders([tp], batch)
+        recorded = [tp for tp in origins if outcomes[tp] is None]
+        async for tp in iterate_in_slices(recorded):
+            logger.info(
+                "Reassignment started partition=%s from=%s to=%s",
+                tp,
+                list(origins[tp]),
+                list(targets[tp]),
+            )
+        deleted = [(broker, tp) for tp in recorded for broker in dropped.get(tp, ())]
+        for gone in sorted({broker for broker, _ in deleted}):  # it may have rejoined the ISR
+            replicas = {tp: broker for broker, tp in deleted if broker == gone}
+            await self._leadership.remove_from_isr(replicas, batch)
+        await self._delete_replicas(deleted, batch)
+        return outcomes
 
-    async def finish_if_in_sync(self, tp: TopicPartition, batch: RequestBatch) -> bool:
-        """Complete a partition's reassignment if all target replicas are in the ISR.
+    async def _start(
+        self, partitions: Sequence[TopicPartition], batch: RequestBatch
+    ) -> dict[TopicPartition, Outcome]:
+        """Have the new replicas of recorded reassignments start fetching."""
+        # A partition that never had a leader has nothing to copy.
+        empty = [tp for tp in partitions if self._cluster.get(tp).state is None]
+        outcomes = await self._assign_targets(empty)
+        batch.add_metadata(empty)
+        copying = await self._finish([tp for tp in partitions if tp not in empty], batch)
+        outcomes |= await self._leadership.bump_leader_epoch(copying, batch)
+        # A dropped replica may have been the leader.
+        await self._leadership.elect_missing_leaders([*empty, *copying], batch)
+        await self._finish_or_watch(copying, batch)  # these steps may have found a newer ISR
+        return outcomes
 
-        Return whether the reassignment was completed. If it was not, watch the partition's state
-        znode. The watch reveals an ISR change sooner than the leader's notification, which is sent
-        with a delay.
-        """
-        partition = self._cluster.get(tp)
-        target, removing = partition.target, partition.removing
-        if not await self._leadership.complete_reassignment(tp, batch):
-            await self._watch(tp)
-            return False
-        if partition.being_reassigned:
-            try:
-                await self._set_replicas(tp, target, (), ())
-            except TooLarge:
-                return False  # started under a higher size limit; the store has logged the remedy
-        await self._delete_replicas(tp, removing, batch)
-        batch.add_metadata([tp])
-        logger.info("Reassignment completed partition=%s replicas=%s", tp, list(target))
-        return True
-
-    async def _delete_replicas(
-        self, tp: TopicPartition, brokers: Collection[int], batch: RequestBatch
+    async def _finish_or_watch(
+        self, partitions: Sequence[TopicPartition], batch: RequestBatch
     ) -> None:
-        """Have ``brokers``, which no longer host the partition, delete their logs of it.
+        """Complete reassignments where possible, and watch the state znodes of the others.
 
-        A broker that is down deletes its log when it returns.
+        The watch reveals an ISR change sooner than the leader's notification, which is sent with a
+        delay.
         """
-        batch.add_stop_replica(brokers, tp, delete=True)
-        await self._stale.add((broker, tp) for broker in brokers if self._stale.can_defer(broker))
+        unfinished = await self._finish(partitions, batch)
+        await map_in_batches(self._watch, unfinished)
+
+    async def _finish(
+        self, partitions: Sequence[TopicPartition], batch: RequestBatch
+    ) -> list[TopicPartition]:
+        """Complete the reassignments whose target replicas are in sync, and return the others."""
+        arrived = await self._leadership.complete_reassignments(partitions, batch)
+        removing = {tp: self._cluster.get(tp).removing for tp in arrived}
+        # One that started under a higher size limit can fail; the store has logged the remedy.
+        outcomes = await self._assign_targets(arrived)
+        completed = [tp for tp in arrived if outcomes.get(tp) is None]
+        await self._delete_replicas(
+            [(each, tp) for tp in completed for each in removing[tp]], batch
+        )
+        batch.add_metadata(completed)
+        async for tp in iterate_in_slices(completed):
+            replicas = list(self._cluster.get(tp).replicas)
+            logger.info("Reassignment completed partition=%s replicas=%s", tp, replicas)
+        return [tp for tp in partitions if tp not in removing]
+
+    async def _delete_replicas(self, replicas: Sequence[Replica], batch: RequestBatch) -> None:
+        """Have brokers delete their logs of partitions that they no longer host.
+
+        A broker that is down deletes its logs when it returns.
+        """
+        for broker, tp in replicas:
+            batch.add_stop_replica([broker], tp, delete=True)
+        await self._stale.add(
+            (broker, tp) for broker, tp in replicas if self._stale.can_defer(broker)
+        )
 
     async def _watch(self, tp: TopicPartition) -> None:
         if tp in self._watched:
@@ -189,18 +239,32 @@ class ReassignmentManager:
         if stat is not None and stat.version != self._cluster.get(tp).zk_version:
             self.on_progress(tp)  # written before the watch was set
 
-    async def _set_replicas(
-        self,
-        tp: TopicPartition,
-        replicas: tuple[int, ...],
-        adding: tuple[int, ...],
-        removing: tuple[int, ...],
-    ) -> None:
-        partition: ControllerPartition = self._cluster.get(tp)
-        before = partition.replicas, partition.adding, partition.removing
-        partition.replicas, partition.adding, partition.removing = replicas, adding, removing
-        try:
-            await self._controller.write_topic(tp.topic)
-        except BaseException:
-            partition.replicas, partition.adding, partition.removing = before
-            raise
+    async def _assign_targets(
+        self, partitions: Iterable[TopicPartition]
+    ) -> dict[TopicPartition, Outcome]:
+        moving = [tp for tp in partitions if self._cluster.get(tp).being_reassigned]
+        return await self._assign({tp: _Assignment(self._cluster.get(tp).target) for tp in moving})
+
+    async def _assign(
+        self, assignments: Mapping[TopicPartition, _Assignment]
+    ) -> dict[TopicPartition, Outcome]:
+        """Store assignments. One fails if it would make its topic's znode exceed the size limit."""
+        before = {tp: self._replace(tp, assignment) for tp, assignment in assignments.items()}
+        too_large = await self._controller.write_topics(tp.topic for tp in assignments)
+        rejected = [tp for tp in assignments if tp.topic in too_large]
+        for tp in rejected:
+            self._replace(tp, before[tp])
+        outcomes: dict[TopicPartition, Outcome] = dict.fromkeys(assignments)
+        async for tp in iterate_in_slices(rejected, 1):
+            if len(assignments) == 1:
+                outcomes[tp] = store_failure(too_large[tp.topic])
+            else:  # it may fit without the others
+                outcomes |= await self._assign({tp: assignments[tp]})
+        return outcomes
+
+    def _replace(self, tp: TopicPartition, assignment: _Assignment) -> _Assignment:
+        """Change a partition's assignment in memory, and return the previous one."""
+        partition = self._cluster.get(tp)
+        before = _Assignment(partition.replicas, partition.adding, partition.removing)
+        partition.replicas, partition.adding, partition.removing = assignment
+        return before

@@ -91,8 +91,7 @@ class StaleReplicas:
         cleared = sorted(
             replica for replica in deleted if self._controller.cluster.is_stale(*replica)
         )
-        for key, gone in _grouped(cleared).items():
-            await self._write({key: self._of(*key) - gone})
+        await self._write({key: self._of(*key) - gone for key, gone in _grouped(cleared).items()})
         return cleared
 
     def _of(self, broker: int, topic: str) -> frozenset[int]:

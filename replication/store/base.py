@@ -242,6 +242,18 @@ class VerifyingStore(Protocol):
         """Let the next reconnect succeed even if the server lacks transactions seen so far."""
 
 
+async def read_stats(store: MetadataStore, paths: Sequence[str]) -> dict[str, Stat]:
+    """Return the ``Stat`` of each of these nodes that exists. Raises StoreError."""
+    stats: dict[str, Stat] = {}
+    nodes = await gather_in_batches(store.get, paths, 250)  # exists would need a request each
+    for path, node in zip(paths, nodes, strict=True):
+        if not isinstance(node, BaseException):
+            stats[path] = node[1]
+        elif not isinstance(node, NoNode):
+            raise node
+    return stats
+
+
 async def is_applied(store: MetadataStore, operations: Sequence[Operation]) -> bool:
     """Return whether the store already reflects these writes. Raises StoreError."""
     nodes = await gather_in_batches(store.get, [operation.path for operation in operations])

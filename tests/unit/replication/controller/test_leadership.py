@@ -181,7 +181,7 @@ def test_the_replicas_of_a_partition_that_has_a_leader_are_not_asked_for_their_l
 
 def complete_move_from_3(controller: OnePartition) -> bool:
     controller.partition.removing = (3,)
-    return asyncio.run(controller.elector.complete_reassignment(TP, controller.batch))
+    return asyncio.run(controller.elector.complete_reassignments([TP], controller.batch))
 
 
 def test_a_reassignment_waits_if_a_target_has_just_left_the_isr() -> None:
@@ -206,7 +206,7 @@ def test_a_reassignment_replaces_a_leader_that_is_down() -> None:
 
 def test_dropping_a_replica_that_never_caught_up_changes_no_state() -> None:
     controller = OnePartition(known := state(NO_LEADER, (), last_known=(1,)), [2, 3])
-    asyncio.run(controller.elector.drop_replicas(TP, {3}, controller.batch))
+    asyncio.run(controller.elector.drop_replicas({TP: {3}}, controller.batch))
     assert controller.partition.state == known
 
 
@@ -235,5 +235,5 @@ def test_a_shutdown_keeps_a_leader_that_was_elected_meanwhile() -> None:
     controller = OnePartition(state(1, (1, 2, 3)), [1, 2, 3])
     controller.cluster.shutting_down = {1}
     controller.stored = state(3, (1, 2, 3))
-    asyncio.run(controller.elector.move_leaders_from(1, controller.batch))
+    asyncio.run(controller.elector.move_leaders_from(1, [TP], controller.batch))
     assert controller.partition.leader == 3
