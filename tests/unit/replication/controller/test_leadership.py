@@ -181,7 +181,7 @@ def test_the_replicas_of_a_partition_that_has_a_leader_are_not_asked_for_their_l
 
 def complete_move_from_3(controller: OnePartition) -> bool:
     controller.partition.removing = (3,)
-    return asyncio.run(controller.elector.complete_reassignments([TP], controller.batch))
+    return TP in asyncio.run(controller.elector.complete_reassignments([TP], controller.batch))
 
 
 def test_a_reassignment_waits_if_a_target_has_just_left_the_isr() -> None:

@@ -169,3 +169,29 @@ def test_a_change_during_the_first_load_is_not_overwritten(monkeypatch) -> None:
             await starting.stop()
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("has_gap", [False, True])
+def test_many_notifications_are_listed_only_after_a_gap(monkeypatch, has_gap: bool) -> None:
+    monkeypatch.setattr(notifications, "CHECK_SECONDS", 0.01 if has_gap else 600, raising=False)
+
+    async def scenario() -> None:
+        async with new_store() as store:
+            writer = OverrideStore(store, ManualClock())
+            for _ in range(150):
+                await writer.alter("users", "ann", {})
+            reader = OverrideStore(store, ManualClock())
+            await reader.start()
+            changed: asyncio.Queue[str] = asyncio.Queue()
+            reader.subscribe("users", lambda name, _: changed.put_nowait(name))
+            listed, children = [], store.children
+            store.children = lambda path, *watch: listed.append(path) or children(path, *watch)
+            for user in ("bob", "eve", "joe"):
+                await writer.alter("users", user, {"a": "1"})
+                assert await asyncio.wait_for(changed.get(), 10) == user
+                if has_gap:  # this child takes the number whose name is watched
+                    await store.create(f"{znodes.CONFIG_CHANGES}/made-by-{user}")
+            await reader.stop()
+            assert (znodes.CONFIG_CHANGES in listed) == has_gap
+
+    asyncio.run(scenario())
