@@ -458,6 +458,11 @@ class EventHandlers:
                     lambda: self.replicas_stopped(broker_id, request, response)
                 )
 
+    def _has_gone(self, broker_id: int, request: ControlRequest) -> bool:
+        """Return whether a broker has died or restarted since it was sent ``request``."""
+        broker = self.cluster.brokers.get(broker_id)
+        return broker is None or broker.epoch != request.broker_epoch
+
     async def replicas_stopped(
         self, broker_id: int, request: StopReplicaRequest, response: StopReplicaResponse
     ) -> None:
@@ -466,6 +471,8 @@ class EventHandlers:
         If the broker has deleted an old log and is also assigned a new replica with the same topic
         name and partition number, start that new replica now.
         """
+        if self._has_gone(broker_id, request):
+            return  # it may return with a restored disk, so it will be asked again
         cleared = await self.deletion.replicas_stopped(broker_id, request, response)
         self._failed.retry_deletion(broker_id, response, self.deletion.resume)
         waiting = self._in_use(
@@ -484,9 +491,8 @@ class EventHandlers:
         self, broker_id: int, request: LeaderAndIsrRequest, response: LeaderAndIsrResponse
     ) -> None:
         """Handle a LeaderAndIsr response, which names the replicas that a broker cannot open."""
-        broker = self.cluster.brokers.get(broker_id)
-        if broker is None or broker.epoch != request.broker_epoch:
-            return  # the broker has died or restarted since it responded
+        if self._has_gone(broker_id, request):
+            return
         if response.error_code != ErrorCode.NONE:
             logger.error(
                 "Broker rejected LeaderAndIsr broker=%d error=%s",
