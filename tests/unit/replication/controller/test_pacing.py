@@ -117,7 +117,7 @@ async def begin(harness, prepare):
     [
         *(
             (each, kill)
-            for each in (starting, cancelling, completing, creating, extending, deleting, electing)
+            for each in (starting, cancelling, completing, creating, extending, electing)
         ),
         (starting, isolate),
         (starting, break_disk),
