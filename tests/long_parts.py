@@ -4,6 +4,7 @@ import re
 
 # A test belongs to the first part whose pattern matches the start of its id below tests/.
 PARTS = {
+    "drills-zones": "drills/.*(across_zones|test_links)",
     "drills-1": r"drills/.*\[[a-c]",
     "drills-2": r"drills/.*\[[d-p]",
     "drills-3": "drills/",

@@ -18,7 +18,7 @@ from kavka.protocol.messages.k10_find_coordinator import (
 from tests.cluster.verifiable_writer import log_bytes
 from tests.drills.librdkafka import PARTITIONS
 from tests.drills.load import LIBRARIES, TOPICS, Clients, client_command
-from tests.drills.network import Host, Network, private_network
+from tests.drills.network import Host, Network, Zones, private_network
 from tests.drills.observer import Observer
 from tests.drills.servers import KAVKA, PER_MACHINE, STEP, Broker, KafkaBroker, ZooKeeper
 from tests.support.broker_process import TIMEOUT_FACTOR, wait_for
@@ -38,6 +38,7 @@ class Setup(NamedTuple):
     program: str = KAVKA
     per_machine: int = 1  # brokers; each of the drill's Broker objects then stands for a machine
     settings: Mapping[str, str] = {}
+    zones: Zones | None = None  # with one broker and one ZooKeeper server in each
 
 
 class Drill:
@@ -243,7 +244,7 @@ class Drill:
     # -- startup ----------------------------------------------------------------------------
 
     def _start_zookeepers(self) -> None:
-        hosts = [self.network.add_host(10 + number) for number in IDS]
+        hosts = [self.network.add_host(10 + number, zone=number) for number in IDS]
         for number, host in zip(IDS, hosts, strict=True):
             server = ZooKeeper(self.directory / f"zookeeper-{number}", host, hosts)
             self.zookeepers.append(server)
@@ -254,7 +255,7 @@ class Drill:
 
     def _start_brokers(self) -> Broker:
         """Start the brokers, and return the victim."""
-        hosts = [self.network.add_host(number) for number in IDS]
+        hosts = [self.network.add_host(number, zone=number) for number in IDS]
         for number, host in zip(IDS, hosts, strict=True):
             directory = self.directory / f"broker-{number}"
             if self.setup.kafka:
@@ -266,6 +267,8 @@ class Drill:
                 broker.program = self.setup.program
                 if self.setup.per_machine > 1:
                     broker.settings[PER_MACHINE] = str(self.setup.per_machine)
+            if self.setup.zones:
+                broker.settings["broker.rack"] = f"zone-{number}"
             broker.settings |= self.setup.settings
             self.brokers.append(broker)
         # Kavka's first broker becomes the controller, so the victim is known before it starts.
@@ -339,5 +342,5 @@ def running_drill(directory: Path, setup: Setup) -> Iterator[Drill]:
     """Start a cluster and its load in a private network, which the calling thread enters."""
     for library in LIBRARIES:
         client_command(library)  # Maven cannot download from inside the private network
-    with private_network() as network, ExitStack() as cleanup:
+    with private_network(setup.zones) as network, ExitStack() as cleanup:
         yield Drill(directory, setup, network, cleanup)
