@@ -45,6 +45,7 @@ CHUNK_SEGMENTS: Final = 16  # segments copied at a time, each of which holds a f
 FINAL_COPY_BYTES: Final = 1 << 18  # lag in bytes at which the rest is copied in one step
 MAX_FLUSHES: Final = 3  # maximum flushes before that step; a fast producer appends more during each
 _RATE: Final = "replica.alter.log.dirs.io.max.bytes.per.second"
+_RATE_CHECK_SECONDS: Final = 0.5  # within which a changed rate applies
 
 
 class _Chunk(NamedTuple):
@@ -263,7 +264,7 @@ class LogDirMover:
     async def _copy(self, move: LogDirMove) -> None:
         loop = asyncio.get_running_loop()
         future = move.future
-        began, copied = self._clock.monotonic(), 0
+        copied = 0
         synced = -1  # value of ``copied`` at the last flush
         syncs = 0
         tails: set[str] = set()
@@ -285,12 +286,25 @@ class LogDirMover:
                 await loop.run_in_executor(None, job.run)
                 future.finish_flush(job)
                 continue
+            began = self._clock.monotonic()
             data = await loop.run_in_executor(None, _read, chunks)
             self._require_online(move)
             if not move.was_cut:  # or the data just read may have been truncated
-                copied += _append(move, chunks, data)
-            due = began + copied / self._config.get_int(_RATE)
-            await asyncio.sleep(max(due - self._clock.monotonic(), 0))
+                size = _append(move, chunks, data)
+                copied += size
+                await self._pause(size, self._clock.monotonic() - began)
+
+    async def _pause(self, size: int, spent: float) -> None:
+        """Wait until ``size`` bytes, whose copy took ``spent`` seconds, are within the rate."""
+        owed = size - spent * self._rate
+        while owed > _RATE_CHECK_SECONDS * self._rate:
+            owed -= _RATE_CHECK_SECONDS * self._rate
+            await asyncio.sleep(_RATE_CHECK_SECONDS)
+        await asyncio.sleep(max(owed, 0) / self._rate)
+
+    @property
+    def _rate(self) -> int:
+        return max(self._config.get_int(_RATE), 1)
 
     def _require_online(self, move: LogDirMove) -> None:
         for one in (move.current, move.future):
