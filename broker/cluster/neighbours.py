@@ -1,4 +1,4 @@
-"""The other brokers of this host, with which this broker may share a volume."""
+"""The other brokers, with which this broker may share a volume."""
 
 import asyncio
 from collections.abc import Collection, Mapping
@@ -18,7 +18,10 @@ _TIMEOUT_SECONDS: Final = 3.0  # meanwhile, producers keep filling the volume
 
 
 class HostNeighbours:
-    """The ``Neighbours`` of a broker in a cluster: those that have its inter-broker host."""
+    """The ``Neighbours`` of a broker in a cluster.
+
+    Any other broker may be on this host, because each container has a host name of its own.
+    """
 
     def __init__(
         self, config: "BrokerConfig", node_id: int, peers: "Peers", metadata: "MetadataCache"
@@ -29,13 +32,7 @@ class HostNeighbours:
         self._metadata = metadata
 
     def ids(self) -> list[int]:
-        hosts = {
-            node: address.host
-            for node in self._metadata.brokers
-            if (address := self._peers.address(self._metadata, node))
-        }
-        own = hosts.pop(self._node_id, None)
-        return [node for node, host in hosts.items() if host == own]
+        return [node for node in self._metadata.brokers if node != self._node_id]
 
     def lacks_sibling(self, present: Collection[int]) -> bool:
         step = self._config.get_int(siblings.STEP)

@@ -1,6 +1,6 @@
 """TrimVolume (private API): list or delete this broker's oldest segments on a shared volume.
 
-Another broker of the same host sends this request. It must come through the inter-broker listener,
+A broker whose volume is full sends this request. It must come through the inter-broker listener,
 from a principal that has ClusterAction.
 """
 

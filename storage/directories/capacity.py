@@ -11,6 +11,7 @@ from enum import StrEnum
 from heapq import heappop, heappush
 from typing import Final, NamedTuple
 
+from kavka.protocol.topics import INTERNAL_TOPICS
 from kavka.storage.log.log import Log
 
 RESUME_BELOW: Final = 2  # percentage points below the threshold at which producing resumes
@@ -214,6 +215,18 @@ def to_free(data: int) -> int:
     ``data`` is the total number of bytes of records.
     """
     return -(-data * FREED_AT_ONCE // 100)
+
+
+def is_deletable(each: Log) -> bool:
+    """Return whether records may be deleted from a log to free disk space.
+
+    Internal topics and topics with only ``cleanup.policy=compact`` are exempt.
+    """
+    return (
+        each.offline is None
+        and each.topic_partition.topic not in INTERNAL_TOPICS
+        and "delete" in each.config.cleanup_policy
+    )
 
 
 def lives_at_threshold(usage: Usage, rules: CapacityRules) -> bool:

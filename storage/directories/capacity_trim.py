@@ -6,6 +6,9 @@ its part of the oldest 10%. Two brokers that do so at once delete no more than o
 
 * A deletion names its segments, so repeating it changes nothing.
 * A list waits for deletions in progress, and the volume is measured again after the lists are in.
+
+A volume's id consists of the kernel's boot id and the device number. A machine that was cloned
+while it ran has the same id, so the neighbour must also measure the same usage.
 """
 
 import asyncio
@@ -23,7 +26,7 @@ from kavka.protocol.messages.k30017_trim_volume import (
     TrimVolumeRequest,
     TrimVolumeResponse,
 )
-from kavka.protocol.topics import INTERNAL_TOPICS, TopicPartition
+from kavka.protocol.topics import TopicPartition
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.time_slicing import iterate_timed
 from kavka.storage.directories.capacity import (
@@ -33,6 +36,7 @@ from kavka.storage.directories.capacity import (
     DeletionPlanner,
     Policy,
     can_help,
+    is_deletable,
     to_free,
 )
 from kavka.storage.directories.capacity_report import note_trim, volume_id
@@ -46,6 +50,8 @@ log = get_logger("kavka.storage.directories.capacity")
 
 _SELF: Final = -1  # in place of this broker's id
 _REMOVAL_SECONDS: Final = 2.0  # one slow disk must not hold up the others
+_COMPARISONS: Final = 3  # of usage, which must all fail before a neighbour counts as a clone
+_USAGE_TOLERANCE: Final = 0.002  # of the volume
 
 
 class Neighbours(Protocol):
@@ -137,12 +143,8 @@ class Trimmer:
     ) -> bool:
         """List the oldest segments of ``own`` and the neighbours, choose among them, and delete."""
         most = to_free(max(gauge.used, sum(each.size for each in own)))
-        lists = {} if shared is None else await shared.lists(gauge, most)
+        lists = await self._collect(gauge, own, shared, most)
         if lists is None:
-            return False
-        lists[_SELF] = await self._list(own, most)
-        await self._measure()
-        if not gauge.full:
             return False
         deletable = sum(each.deletable_bytes for each in lists.values())
         would_help = can_help(gauge, deletable, rules)
@@ -162,18 +164,49 @@ class Trimmer:
             _mark_stuck(gauge, deletable)
         return has_deleted
 
+    async def _collect(
+        self, gauge: CapacityGauge, own: list[Log], shared: _SharedVolume | None, size: int
+    ) -> dict[int, TrimVolumeResponse] | None:
+        """Return the oldest ``size`` bytes of each broker on the volume, or None to not trim."""
+        confirmed: set[int] = set()
+        lists: dict[int, TrimVolumeResponse] = {}
+        for _ in range(_COMPARISONS):
+            before = gauge.used
+            of_others = {} if shared is None else await shared.lists(gauge, size)
+            if of_others is None:
+                return None
+            lists = {**of_others, _SELF: await self._list(own, size)}
+            await self._measure()
+            if not gauge.full:
+                return None
+            confirmed.update(node for node in lists if _sees_same_usage(lists[node], before, gauge))
+            if confirmed.issuperset(lists):
+                break
+        return {node: lists[node] for node in lists if node in confirmed}
+
     async def serve(self, request: TrimVolumeRequest, rules: CapacityRules) -> TrimVolumeResponse:
         """List or delete segments for a neighbour, if this broker's own rules call for it too."""
         is_due = rules.threshold_percent <= request.threshold_percent < 100
         if rules.policy is not Policy.TIME_BASE or not is_due:
             return TrimVolumeResponse()
         if not request.delete:
-            await self._measure()
-            own = self._logs_on(request.volume, await self._full_volumes(rules))
-            return await self._list(own, request.list_bytes)
+            return await self._list_for_neighbour(request, rules)
         # The files must go even if the neighbour stops waiting.
         await asyncio.shield(self._delete(list(self._logs), request.delete, "a shared volume"))
         return TrimVolumeResponse()
+
+    async def _list_for_neighbour(
+        self, request: TrimVolumeRequest, rules: CapacityRules
+    ) -> TrimVolumeResponse:
+        await self._measure()
+        volumes = await self._full_volumes(rules)
+        path = next((each for each in volumes if volumes[each] == request.volume), None)
+        if path is None:
+            return TrimVolumeResponse()
+        used = self._gauges[path].used  # before the listing frees space
+        found = await self._list(self._logs_on(request.volume, volumes), request.list_bytes)
+        found.used_bytes = used
+        return found
 
     async def remove_deleted(self) -> None:
         """Remove the files that wait for ``file.delete.delay.ms``, and wait until they are gone."""
@@ -221,7 +254,7 @@ class Trimmer:
         async with self._deleting:
             async for each in iterate_timed(logs, logs[0].clock.monotonic):
                 found.data_bytes += each.size
-                if _is_deletable(each):
+                if is_deletable(each):
                     found.deletable_bytes += each.size
                     planner.offer(each, map(_age_and_size, _old_segments(each)))
             for chosen, count in planner.take(size).items():
@@ -236,7 +269,7 @@ class Trimmer:
         deletions: list[SegmentDeletion] = []
         async with self._deleting:
             for each in logs:
-                if each.topic_partition in listed and _is_deletable(each):
+                if each.topic_partition in listed and is_deletable(each):
                     deletions += await self._delete_from(each, listed[each.topic_partition])
                     await asyncio.sleep(0)
             if not deletions:
@@ -297,6 +330,15 @@ class Trimmer:
             note_trim(self._fs, path, now_ms)
 
 
+def _sees_same_usage(response: TrimVolumeResponse, before: int, gauge: CapacityGauge) -> bool:
+    """Return whether a neighbour's measurement, if any, is between ours before and after it."""
+    lowest, highest = sorted((before, gauge.used))
+    tolerance = _USAGE_TOLERANCE * gauge.total
+    return (
+        not response.used_bytes or lowest - tolerance <= response.used_bytes <= highest + tolerance
+    )
+
+
 def _can_wait(gauge: CapacityGauge, rules: CapacityRules) -> bool:
     """Return whether at least half of the space above the threshold is still free."""
     return 2 * gauge.percent < 100 + rules.threshold_percent
@@ -318,7 +360,7 @@ def _mark_stuck(gauge: CapacityGauge, deletable: int) -> None:
 async def _roll_only_segments(logs: list[Log]) -> None:
     """Roll the logs that have one segment, which under load is never entirely committed."""
     for each in logs:
-        if _is_deletable(each) and len(each.segments) == 1:
+        if is_deletable(each) and len(each.segments) == 1:
             with contextlib.suppress(KafkaError):  # the next round tries again
                 each.roll()
             await asyncio.sleep(0)
@@ -372,18 +414,6 @@ def _roll_if_listed(each: Log, listed: list[OldSegment]) -> None:
     if any(segment.base_offset == each.segments.last.base_offset for segment in listed):
         with contextlib.suppress(KafkaError):  # the deletion reports it
             each.roll()
-
-
-def _is_deletable(each: Log) -> bool:
-    """Return whether records may be deleted from a log to free disk space.
-
-    Internal topics and topics with only ``cleanup.policy=compact`` are exempt.
-    """
-    return (
-        each.offline is None
-        and each.topic_partition.topic not in INTERNAL_TOPICS
-        and "delete" in each.config.cleanup_policy
-    )
 
 
 def _old_segments(each: Log) -> Iterator[OldSegment]:
