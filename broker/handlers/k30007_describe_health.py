@@ -61,6 +61,7 @@ async def handle(
         require_cluster(broker, request, Operation.DESCRIBE)
     if body.remove_deleted:
         require_cluster(broker, request, Operation.ALTER)
+        audit(request, "RemoveDeletedFiles", f"Cluster:{CLUSTER_NAME}")
         await broker.capacity.trimmer.remove_deleted()
     slow: list[str] = []
     if body.skip_disks:
@@ -128,6 +129,8 @@ def _add_settings(broker: "Broker", request: "Request", report: DescribeHealthRe
     config = broker.config
     control_plane = (config.get_optional_str("control.plane.listener.name") or "").upper()
     report.listeners = [name for name in broker.advertised_endpoints if name != control_plane]
+    traffic = broker.network.manager.traffic
+    report.unused_listeners = [name for name in report.listeners if not traffic[name].bytes_in]
     report.rejected_settings = len(config.rejected)
     may_see_values = any(
         would_allow(broker, request, operation, Resource.CLUSTER, CLUSTER_NAME)

@@ -89,6 +89,9 @@ class ReplicaSize(Struct):
     partition: int = int32()
     size: int = int64()
     allocated: int = int64()  # includes preallocated space
+    is_kept: bool = boolean(tag=0)  # capacity.policy deletes none of its records
+    preallocates: bool = boolean(tag=1)
+    segment_bytes: int = int64(tag=2)
 
 
 class DirectoryCapacity(Struct):
@@ -102,6 +105,7 @@ class DirectoryCapacity(Struct):
 class CapacityReport(Struct):
     budget: DiskUsage = nested(DiskUsage)  # of capacity.budget.bytes; the total is 0 if unset
     directories: list[DirectoryCapacity] = array(DirectoryCapacity)
+    preallocates: bool = boolean(tag=0)  # log.preallocate
 
 
 class Rule(Struct):
@@ -152,3 +156,4 @@ class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
     dead_letter_partitions: int = int32(tag=50)  # share partitions that cannot write theirs
     dead_letter_problems: list[str] = array(string, tag=51)  # the reasons of the first of them
     capacity: CapacityReport | None = nested(CapacityReport, tag=70)  # only on request
+    unused_listeners: list[str] = array(string, tag=71)  # no request since the broker started

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from kavka.client.admin.metadata_views import merge
 from kavka.client.admin.topics import Partition, Topic
 from kavka.client.diagnostics.checks import format_number
+from kavka.config.profiles import PUBLIC
 from kavka.protocol.messages.k30007_describe_health import (
     DescribeHealthResponse,
     ShortIsr,
@@ -333,7 +334,12 @@ def _missing_listeners(cluster: Cluster, node: int) -> set[str]:
     if not (is_complete and own.listeners and others):
         return set()
     elsewhere = [each for each in others if each.machine != own.machine]
-    shared = set.intersection(*(set(each.listeners) for each in elsewhere or others))
+    peers = elsewhere or others
+    shared = set.intersection(*(set(each.listeners) for each in peers))
+    is_one_against_one = len(others) == 1 or len({each.machine for each in elsewhere}) == 1
+    if is_one_against_one:  # the listener may as well be an extra of the other side
+        unused = set.intersection(*(set(each.unused_listeners) for each in peers))
+        shared -= unused.difference(PUBLIC)
     return shared.difference(own.listeners)
 
 
