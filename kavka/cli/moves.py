@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import click
 
 from kavka.cli.connection import ConnectionOptions
-from kavka.cli.output import ProgressLine, print_table, sanitize
+from kavka.cli.output import ProgressLine, print_table, sanitize, shell_words
 from kavka.runtime import platform
 from kavka.runtime.texts import byte_size
 
 if TYPE_CHECKING:
-    from kavka.client.admin.reassignment import Plan, Progress, Review
-    from kavka.client.admin.waves import MoveOptions
+    from kavka.client.admin.reassignment import Plan, Progress, Review, Throttled
+    from kavka.client.admin.waves import MoveOptions, Wave
     from kavka.client.connection import ClusterClient
 
 T = TypeVar("T")
@@ -53,12 +53,12 @@ def check_review(review: "Review", *, dry_run: bool, force: bool) -> None:
     if dry_run and review.disks:
         _print_disks(review)
     for warning in review.warnings:
-        click.echo(f"Warning: {sanitize(warning)}", err=True)
+        warn(warning)
     if review.shortage is None:
         return
     if not force:
         raise NoRoom(review.shortage)
-    click.echo(f"Warning: {sanitize(review.shortage)}", err=True)
+    warn(review.shortage)
 
 
 def _print_disks(review: "Review") -> None:
@@ -72,7 +72,60 @@ def _print_disks(review: "Review") -> None:
     click.echo(f"Waves: {review.waves}")
 
 
+def warn(text: str) -> None:
+    """Print a warning."""
+    click.echo(f"Warning: {sanitize(text)}", err=True)
+
+
+class _Display:
+    """The ``Observer`` that prints the course of a plan of ``total`` partitions."""
+
+    def __init__(
+        self,
+        connection: ConnectionOptions,
+        total: int,
+        on_wave: "Callable[[Plan, Plan], Awaitable[None]] | None",
+    ) -> None:
+        self.line = ProgressLine()
+        self._connection = connection
+        self._total = total
+        self._on_wave = on_wave
+        self._numbers = itertools.count(1)
+
+    async def started(self, wave: "Wave") -> None:
+        if len(wave.plan) < self._total:
+            self.line.end()
+            click.echo(
+                f"Wave {next(self._numbers)}: moving {len(wave.plan)} of {self._total} partitions, "
+                f"{len(wave.waiting)} waiting",
+                err=True,
+            )
+        if self._on_wave is not None:
+            await self._on_wave(wave.plan, wave.waiting)
+
+    def progressed(self, statuses: "list[Progress]") -> None:
+        self.line.update(f"{sum(each.total - each.copied for each in statuses)} bytes left")
+
+    def warn(self, text: str) -> None:
+        self.line.end()
+        warn(text)
+
+    def left_throttled(self, throttled: "Throttled") -> None:
+        from kavka.client.admin.throttles import RATES, REPLICAS
+
+        self.warn("The throttle stays. Once kavka reassign --list shows no moves, remove it with:")
+        for broker in throttled.brokers:
+            self._print_removal("--broker", str(broker), RATES)
+        for topic in throttled.topics:
+            self._print_removal("--topic", topic, REPLICAS)
+
+    def _print_removal(self, option: str, name: str, settings: tuple[str, ...]) -> None:
+        words = option, name, "--delete-config", ",".join(settings), *self._connection.arguments()
+        click.echo(f"  kavka configs alter {shell_words(*words)}", err=True)
+
+
 async def move_and_wait(
+    connection: ConnectionOptions,
     cluster: "ClusterClient",
     plan: "Plan",
     options: "MoveOptions",
@@ -81,30 +134,14 @@ async def move_and_wait(
     """Run ``move_in_waves``, and show its progress."""
     from kavka.client.admin.waves import move_in_waves
 
-    line = ProgressLine()
-    numbers = itertools.count(1)
     task = asyncio.current_task()
     assert task is not None
     # Neither a signal nor a closed terminal may leave the throttle behind.
     for number in (signal.SIGTERM, platform.SIGHUP):
         if signal.getsignal(number) is signal.SIG_DFL:  # nohup ignores SIGHUP
             platform.add_signal_handler(task.get_loop(), number, task.cancel)
-
-    async def show_wave(wave: "Plan", waiting: "Plan") -> None:
-        if len(wave) < len(plan):
-            line.end()
-            click.echo(
-                f"Wave {next(numbers)}: moving {len(wave)} of {len(plan)} partitions, "
-                f"{len(waiting)} waiting",
-                err=True,
-            )
-        if on_wave is not None:
-            await on_wave(wave, waiting)
-
-    def show(statuses: "list[Progress]") -> None:
-        line.update(f"{sum(each.total - each.copied for each in statuses)} bytes left")
-
+    display = _Display(connection, len(plan), on_wave)
     try:
-        await move_in_waves(cluster, plan, options, show_wave, show)
+        await move_in_waves(cluster, plan, options, display)
     finally:
-        line.end()
+        display.line.end()

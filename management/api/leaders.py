@@ -14,10 +14,10 @@ from kavka.client.admin.reassignment import (
     Reassignment,
     Review,
     cancel_reassignment,
-    clear_throttles,
     generate_plan,
     list_reassignments,
     progress,
+    release_throttles,
     review_plan,
 )
 from kavka.management.api.models import Failure, Result, Results, results_of
@@ -241,7 +241,7 @@ async def how_far(call: Call, body: ProgressRequest, *, dry_run: bool = False) -
     done = not has_later_waves and not any(each.moving for each in partitions)
     if done and not dry_run:
         brokers = {node for each in partitions for node in (*each.replicas, *each.target)}
-        await clear_throttles(call.cluster, {each.topic for each in partitions}, brokers)
+        await release_throttles(call.cluster, {each.topic for each in partitions}, brokers)
     return PlanProgress(partitions, done)
 
 

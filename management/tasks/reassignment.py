@@ -5,18 +5,21 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from kavka.client.admin.landing import Landing
+from kavka.client.admin.log_dirs import TopicPartitionReplica
 from kavka.client.admin.reassignment import (
-    begin_reassignment,
     cancel_reassignment,
-    clear_throttles,
-    list_reassignments,
     progress,
+    release_throttles,
 )
-from kavka.client.admin.waves import next_wave, still_existing
+from kavka.client.admin.waves import MoveOptions, begin_wave, next_wave, still_existing, unfinished
 from kavka.client.connection import RETRIABLE_ERRORS
+from kavka.config.limits import MANAGEMENT_DATA_BYTES_MAX
 from kavka.management.tasks.job import TaskFailure
-from kavka.protocol.errors import KafkaError
+from kavka.placement.move_planner import Schedule
+from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
+from kavka.runtime.loggers import get_logger
 from kavka.runtime.texts import tr
 
 if TYPE_CHECKING:
@@ -25,7 +28,12 @@ if TYPE_CHECKING:
     from kavka.client.admin.reassignment import Plan, Progress
     from kavka.management.tasks.job import Job, Task
 
+log = get_logger("kavka.management")
+
 _POLL_SECONDS: Final = 2.0
+_STORED_BYTES_MAX: Final = (
+    MANAGEMENT_DATA_BYTES_MAX * 9 // 10
+)  # the rest is for the task's other fields
 
 
 class Moves(msgspec.Struct):
@@ -66,7 +74,7 @@ class _ReassignmentTask:
 
     The task saves a checkpoint whenever it has submitted a wave. The checkpoint holds the error of
     each partition that the controller rejected, the partitions that wait for a later wave, and
-    ``Wave.unknown``.
+    the ``Schedule``.
     """
 
     async def run(self, job: "Job") -> dict[str, Any]:
@@ -102,21 +110,21 @@ class _ReassignmentTask:
         This is safe to repeat after an interruption: partitions that are moving are unaffected.
         """
         moves = _moves(job)
-        unknown = job.checkpoint["unknown"] if job.checkpoint else None
-        wave, unknown = await next_wave(job.cluster, waiting, unknown, force=moves.force)
+        options = MoveOptions(moves.throttle, moves.force)
+        wave = await next_wave(job.cluster, waiting, _schedule(job), options)
         await job.persist()  # raises if the task was cancelled through another console
-        results = await begin_reassignment(job.cluster, wave, moves.throttle)
-        rejected = {
-            str(tp): [error.code.name, str(error)]
-            for tp, error in results.items()
-            if error is not None
-        }
+        landing = Landing(job.cluster, wave.directories, _warn)
+        errors = await begin_wave(job.cluster, wave, options, landing)
+        rejected = {str(tp): [error.code.name, str(error)] for tp, error in errors.items()}
         left: dict[str, list[int]] = {}
-        for tp in waiting:
-            if tp not in wave:
-                left.setdefault(tp.topic, []).append(tp.partition)
-        await job.save({"refused": _rejected(job) | rejected, "waiting": left, "unknown": unknown})
-        if withdrawn_meanwhile := _partitions(job.task.withdrawn).intersection(wave):
+        for tp in wave.waiting:
+            left.setdefault(tp.topic, []).append(tp.partition)
+        checkpoint = {"refused": _rejected(job) | rejected, "waiting": left}
+        schedule = _encode_schedule(wave.schedule, moves.plan)
+        if len(msgspec.json.encode([moves, checkpoint, schedule])) > _STORED_BYTES_MAX:
+            del schedule["waves"], schedule["directories"]  # the next wave is planned afresh
+        await job.save(checkpoint | schedule)
+        if withdrawn_meanwhile := _partitions(job.task.withdrawn).intersection(wave.plan):
             await cancel_reassignment(job.cluster, withdrawn_meanwhile)
 
     async def _finish_waves(self, job: "Job") -> "list[Progress]":
@@ -127,23 +135,23 @@ class _ReassignmentTask:
         while True:
             rejected = _rejected(job)
             plan = {tp: each for tp, each in _moves(job).plan.items() if str(tp) not in rejected}
-            found = await self._follow(job, plan)
+            found = await self._follow(job, plan, _landing(job))
             if waiting_moves(job.task):
                 await job.persist()  # reads what was withdrawn through another console
             waiting = await still_existing(job.cluster, waiting_moves(job.task))
-            unfinished = {
-                TopicPartition(each.topic, each.partition)
-                for each in found
-                if each.replicas and not each.completed
-            }
-            unfinished -= _partitions(job.task.withdrawn)
-            was_cancelled = not unfinished.issubset(waiting)
+            was_cancelled = bool(
+                unfinished(found) - _partitions(job.task.withdrawn) - waiting.keys()
+            )
             if was_cancelled or not waiting:
                 return found
+            if _moves(job).throttle is not None:  # in-sync replicas would use up the rate
+                await release_throttles(job.cluster, {tp.topic for tp in _last_wave(job)}, ())
             try:
                 await self._begin_wave(job, waiting)
             except KafkaError as error:
-                if error.code not in RETRIABLE_ERRORS:  # the task ends
+                ends_task = error.code not in RETRIABLE_ERRORS
+                may_yet_start = error.code is ErrorCode.REQUEST_TIMED_OUT
+                if ends_task and not may_yet_start:
                     await _remove_throttles(job)
                 raise
 
@@ -157,13 +165,14 @@ class _ReassignmentTask:
         await _remove_throttles(job)
 
     async def _follow(
-        self, job: "Job", plan: "Mapping[TopicPartition, Sequence[int]]"
+        self, job: "Job", plan: "Plan", landing: Landing | None = None
     ) -> "list[Progress]":
         while True:
             found = await progress(job.cluster, plan)
             moving = sum(each.moving for each in found)
             job.advance(len(found) - moving - len(waiting_moves(job.task)), len(found))
-            if not moving:
+            is_landing = landing is not None and await landing.check()
+            if not (moving or is_landing):
                 return found
             await asyncio.sleep(_POLL_SECONDS)
 
@@ -196,21 +205,60 @@ def _moves(job: "Job") -> Moves:
     return msgspec.convert(job.task.parameters, Moves, strict=False)
 
 
-async def _remove_throttles(job: "Job") -> None:
-    """Remove the replication throttles that this background reassignment has set.
+def _encode_schedule(schedule: Schedule, plan: "Plan") -> dict[str, Any]:
+    """Return a schedule's part of the checkpoint, which must stay small.
 
-    If other reassignments are running, the brokers' throttle rates stay, and only the topics' lists
-    of throttled replicas are removed. The remaining rates do not slow down other replication,
-    because a rate affects only the replicas in such a list.
+    A partition is therefore its position in the sorted plan.
     """
+    positions = {tp: position for position, tp in enumerate(sorted(plan))}
+    directories: dict[tuple[int, str], list[int]] = {}
+    for (broker, tp), path in schedule.directories.items():
+        directories.setdefault((broker, path), []).append(positions[tp])
+    return {
+        "waves": [[positions[tp] for tp in wave] for wave in schedule.waves],
+        "directories": [[broker, path, held] for (broker, path), held in directories.items()],
+        "at_threshold": schedule.at_threshold,
+        "unknown": schedule.unknown,
+    }
+
+
+def _schedule(job: "Job") -> Schedule:
+    stored = job.checkpoint or {}  # that of an older release lacks keys
+    tps = sorted(_moves(job).plan)
+    waves = tuple([tps[position] for position in wave] for wave in stored.get("waves", ()))
+    directories = {
+        (broker, tps[position]): path
+        for broker, path, held in stored.get("directories", ())
+        for position in held
+    }
+    return Schedule(waves, directories, stored.get("at_threshold"), stored.get("unknown"))
+
+
+def _last_wave(job: "Job") -> set[TopicPartition]:
+    """Return the partitions of the wave that was submitted last."""
+    waves = _schedule(job).waves
+    return set(waves[0]) if waves else set()
+
+
+def _landing(job: "Job") -> Landing:
+    started = _last_wave(job)
+    directories = {
+        TopicPartitionReplica(broker, tp): path
+        for (broker, tp), path in _schedule(job).directories.items()
+        if tp in started
+    }
+    return Landing(job.cluster, directories, _warn)
+
+
+def _warn(text: str) -> None:
+    log.warning("%s", text)
+
+
+async def _remove_throttles(job: "Job") -> None:
+    """Remove the throttles that this task has set, except those that running moves need."""
     moves = _moves(job)
-    if moves.throttle is None:
-        return
-    found = [each for each in await progress(job.cluster, moves.plan) if each.replicas]
-    alive = await job.cluster.brokers()
-    brokers = {node for each in found for node in (*each.replicas, *each.target) if node in alive}
-    others = await list_reassignments(job.cluster)
-    await clear_throttles(job.cluster, {each.topic for each in found}, () if others else brokers)
+    if moves.throttle is not None:
+        await release_throttles(job.cluster, moves.topics, await job.cluster.brokers())
 
 
 KIND: Final = _ReassignmentTask()

@@ -226,7 +226,9 @@ class CapacityGuard(Capacity):
         """Measure the disks for the planner of reassignments."""
         from kavka.storage.directories.capacity_report import report_capacity
 
-        return await report_capacity(self._logs, self._fs, self._rules, now_ms)
+        report = await report_capacity(self._logs, self._fs, self._rules, now_ms)
+        report.preallocates = self._config.get_bool("log.preallocate")
+        return report
 
     async def _measure(self) -> None:
         """Measure the free space of all online directories, in a thread."""

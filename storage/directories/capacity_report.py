@@ -12,9 +12,16 @@ from kavka.protocol.messages.k30007_describe_health import (
     ReplicaSize,
 )
 from kavka.storage.directories import meta
-from kavka.storage.directories.capacity import CapacityRules, Usage, lives_at_threshold
+from kavka.storage.directories.capacity import (
+    CapacityRules,
+    Policy,
+    Usage,
+    is_deletable,
+    lives_at_threshold,
+)
 from kavka.storage.directories.log_directories import DirectoryLogManager
 from kavka.storage.fs import FileSystem
+from kavka.storage.log.log import Log
 
 TRIMMED: Final = ".kavka_trimmed"
 """The file in a log directory that holds the time at which ``time_base`` last deleted records."""
@@ -40,16 +47,24 @@ async def report_capacity(
         except OSError:
             continue
         was_any_trimmed |= was_trimmed
-        for log in directory.logs:
-            topic, index = log.topic_partition
-            found.replicas.append(
-                ReplicaSize(topic=topic, partition=index, size=log.size, allocated=log.allocated)
-            )
+        found.replicas = [_describe_replica(each, rules) for each in directory.logs]
         if found.usage.total:
             report.directories.append(found)
     data = logs.truncated.size + sum(each.size for each in logs)
     report.budget = _disk_usage(Usage(data, rules.budget_bytes), rules, was_any_trimmed)
     return report
+
+
+def _describe_replica(log: Log, rules: CapacityRules) -> ReplicaSize:
+    return ReplicaSize(
+        topic=log.topic_partition.topic,
+        partition=log.topic_partition.partition,
+        size=log.size,
+        allocated=log.allocated,
+        is_kept=rules.policy is not Policy.TIME_BASE or not is_deletable(log),
+        preallocates=log.config.preallocate,
+        segment_bytes=log.config.segment_bytes,
+    )
 
 
 def volume_id(fs: FileSystem, path: str) -> str:

@@ -227,8 +227,9 @@ class LogDirectories:
 
     def prefer(self, topic_partition: TopicPartition, path: str) -> None:
         """Remember ``path`` as the directory for a partition that does not exist yet."""
-        if len(self._preferred) < _MAX_PREFERRED:
-            self._preferred[topic_partition] = path
+        self._preferred[topic_partition] = path
+        if len(self._preferred) > _MAX_PREFERRED:  # a move that never starts leaves its entry
+            del self._preferred[next(iter(self._preferred))]
 
     def place(self, topic_partition: TopicPartition, *, is_new: bool) -> LogDirectory:
         """Choose the log directory in which to create a partition.

@@ -81,7 +81,7 @@ def replicate(
                     f"{topic} gets {change.name}={change.value}, as the brokers are configured"
                 )
             on_wave = partial(raise_min_isr, cluster, expansion)
-            await move_and_wait(cluster, plan, MoveOptions(throttle, force), on_wave)
+            await move_and_wait(connection, cluster, plan, MoveOptions(throttle, force), on_wave)
         click.echo(f"The replication factor of the selected topics is at least {factor}")
 
     run_moves(connection, run)
@@ -127,7 +127,9 @@ def spread(
             check_review(review, dry_run=dry_run, force=force)
             if dry_run:
                 return
-            await move_and_wait(cluster, plan, MoveOptions(throttle, force))
+            await move_and_wait(connection, cluster, plan, MoveOptions(throttle, force))
+            remaining = {each.name for each in await list_topics(cluster)}
+            names = sorted(remaining.intersection(names))
         if not dry_run and (partitions := list(await current_replicas(cluster, names))):
             # A partition whose election fails keeps its leader until the automatic rebalance.
             await elect_leaders(cluster, Election.PREFERRED, partitions)

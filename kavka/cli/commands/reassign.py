@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import click
 
 from kavka.cli.connection import ConnectionOptions, connection_options
-from kavka.cli.moves import FORCE, check_review, move_and_wait, run_moves
+from kavka.cli.moves import FORCE, check_review, move_and_wait, run_moves, warn
 from kavka.cli.options import JSON, reject_options, select_action
 from kavka.cli.output import ProgressLine, print_json, sanitize
 from kavka.cli.script_mode import is_script
@@ -35,6 +35,9 @@ _EXISTING: Final = (
 _VERIFY: Final = (
     "Warning: You must run --verify periodically, until the reassignment completes, to ensure the "
     "throttle is removed."
+)
+_NOT_IN_WAVES: Final = (
+    "--execute --wait supports neither --additional nor moves between a broker's log_dirs"
 )
 _POLL_SECONDS: Final = 1.0
 _RETRY_SECONDS: Final = 0.1
@@ -200,13 +203,11 @@ def reassign(
     if action == "execute":
         from kavka.client.admin.waves import MoveOptions
 
-        if wait and (additional or file.directories or directory_throttle):
-            raise click.UsageError(
-                "--execute --wait supports neither --additional nor moves to chosen log_dirs"
-            )
-        options = MoveOptions(throttle, force, keep_factor)
+        if wait and (additional or directory_throttle):
+            raise click.UsageError(_NOT_IN_WAVES)
+        options = MoveOptions(throttle, force, keep_factor, file.directories)
         execution = _Execution(options, directory_throttle, seconds, additional, wait, dry_run)
-        return run_moves(connection, lambda cluster: _execute(cluster, file, execution))
+        return run_moves(connection, lambda cluster: _execute(connection, cluster, file, execution))
     if action == "cancel":
         return connection.run(lambda cluster: _cancel(cluster, file, preserve_throttles, seconds))
     return connection.run(lambda cluster: _verify(cluster, file, preserve_throttles, wait))
@@ -318,9 +319,16 @@ async def _generate(
     return 0
 
 
-async def _execute(cluster: "ClusterClient", file: _ReassignmentFile, execution: _Execution) -> int:
-    from kavka.client.admin.reassignment import list_reassignments, make_room
+async def _execute(
+    connection: ConnectionOptions,
+    cluster: "ClusterClient",
+    file: _ReassignmentFile,
+    execution: _Execution,
+) -> int:
+    from kavka.client.admin.reassignment import list_reassignments
 
+    if execution.wait and await _moves_between_directories(cluster, file):
+        raise click.UsageError(_NOT_IN_WAVES)
     if not execution.additional and await list_reassignments(cluster):
         if is_script():
             click.echo(_EXISTING)
@@ -334,19 +342,51 @@ async def _execute(cluster: "ClusterClient", file: _ReassignmentFile, execution:
         return 0
     if execution.wait:
         click.echo(rollback)
-        await move_and_wait(cluster, file.plan, execution.options)
+        await move_and_wait(connection, cluster, file.plan, execution.options)
         click.echo("The reassignment has completed")
         return 0
-    if not is_like_kafka:
-        await make_room(
-            cluster,
-            file.plan,
-            force=execution.options.force,
-            directories=file.directories,
-            in_waves=False,
-        )
-    await _start(cluster, file, execution, rollback)
+    start = _start if is_like_kafka else _start_as_reviewed
+    await start(cluster, file, execution, rollback)
     return 0
+
+
+async def _moves_between_directories(cluster: "ClusterClient", file: _ReassignmentFile) -> bool:
+    """Return whether the file names another directory for a replica that exists."""
+    from kavka.client.admin.log_dirs import find_replicas
+
+    if not file.directories:
+        return False
+    found = await find_replicas(cluster, file.plan)
+    return any(
+        (found[replica].current, found[replica].future) != (os.path.normpath(path), None)
+        for replica, path in file.directories.items()
+        if replica in found
+    )
+
+
+async def _start_as_reviewed(
+    cluster: "ClusterClient", file: _ReassignmentFile, execution: _Execution, rollback: str
+) -> None:
+    """Start all moves at once, with their new replicas in the planned log directories."""
+    from kavka.client.admin.landing import Landing
+    from kavka.client.admin.reassignment import make_room
+
+    force = execution.options.force
+    _, directories = await make_room(
+        cluster, file.plan, force=force, directories=file.directories, in_waves=False
+    )
+    landing = Landing(cluster, directories, warn, file.directories)
+    await landing.announce()
+    await _start(cluster, file, execution, rollback)
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + execution.seconds
+    await landing.check()
+    while landing.pending and loop.time() < deadline:
+        await asyncio.sleep(_RETRY_SECONDS)
+        await landing.check()
+    if landing.pending:
+        replicas = ",".join(map(str, sorted(landing.pending)))
+        warn(f"These replicas are not in their planned log directories yet: {replicas}")
 
 
 async def _review(cluster: "ClusterClient", file: _ReassignmentFile, execution: _Execution) -> None:
@@ -363,8 +403,13 @@ async def _review(cluster: "ClusterClient", file: _ReassignmentFile, execution: 
     try:
         check_review(review, dry_run=execution.dry_run, force=execution.options.force)
     except NoRoom as error:
-        could_wait = not (execution.wait or execution.additional or file.directories)
-        if could_wait and (await review_plan(cluster, file.plan)).shortage is None:
+        if (
+            execution.wait
+            or execution.additional
+            or await _moves_between_directories(cluster, file)
+        ):
+            raise
+        if (await review_plan(cluster, file.plan, directories=file.directories)).shortage is None:
             raise click.ClickException(
                 f"{sanitize(str(error))}. Add --wait to move the partitions in waves that fit, "
                 "or use --force"
@@ -390,14 +435,22 @@ async def _start(
     cluster: "ClusterClient", file: _ReassignmentFile, execution: _Execution, rollback: str
 ) -> None:
     """Start all moves at once, as Kafka's tool does."""
-    from kavka.client.admin.reassignment import begin_reassignment, throttle_directories
+    from kavka.client.admin.reassignment import begin_reassignment
+    from kavka.client.admin.throttles import DIRECTORY_RATE, set_rates
+    from kavka.protocol.errors import KafkaError
+    from kavka.wire_client import BrokerUnavailable
 
     plan = file.plan
     throttle = execution.options.throttle
     directory_throttle = execution.directory_throttle
-    results = await begin_reassignment(
-        cluster, plan, throttle, keep_factor=execution.options.keep_factor
-    )
+    try:
+        results = await begin_reassignment(
+            cluster, plan, throttle, keep_factor=execution.options.keep_factor
+        )
+    except (KafkaError, BrokerUnavailable):
+        if throttle is not None and not is_script():  # after a timeout, the moves can still start
+            click.echo(_VERIFY, err=True)
+        raise
     click.echo(rollback)
     failed = [f"{tp}: {error}" for tp, error in sorted(results.items()) if error is not None]
     if len(failed) < len(plan):
@@ -412,7 +465,7 @@ async def _start(
     click.echo(f"Successfully started partition reassignment{plural} for {_listed([*plan])}")
     if directory_throttle is not None:
         brokers = {replica.broker for replica in file.directories}
-        await throttle_directories(cluster, brokers, directory_throttle)
+        await set_rates(cluster, brokers, directory_throttle, [DIRECTORY_RATE])
         click.echo(f"The replica-alter-dir throttle limit was set to {directory_throttle} B/s")
     await _start_log_dir_moves(cluster, file.directories, execution.seconds)
 
@@ -477,11 +530,16 @@ def _state(moved: "Moved") -> str:
 
 
 async def _clear_throttles(cluster: "ClusterClient", plan: "Plan") -> None:
-    from kavka.client.admin.reassignment import clear_throttles
+    from kavka.client.admin.reassignment import release_throttles
+    from kavka.client.admin.throttles import clear_throttles
     from kavka.client.admin.topics import describe_topics
     from kavka.protocol.errors import KafkaError
 
     brokers = sorted(await cluster.brokers())
+    if not is_script() and await _is_anything_copied(cluster):
+        await release_throttles(cluster, {tp.topic for tp in plan}, brokers)
+        warn("Other moves are running, so their throttles stay. Run --verify when they have ended")
+        return
     described = await describe_topics(cluster, dict.fromkeys(tp.topic for tp in plan))
     topics = [name for name, topic in described.items() if not isinstance(topic, KafkaError)]
     plural = "" if len(brokers) == 1 else "s"
@@ -489,6 +547,23 @@ async def _clear_throttles(cluster: "ClusterClient", plan: "Plan") -> None:
     plural = "" if len(topics) == 1 else "s"
     click.echo(f"Clearing topic-level throttles on topic{plural} {','.join(topics)}")
     await clear_throttles(cluster, topics, brokers)
+
+
+async def _is_anything_copied(cluster: "ClusterClient") -> bool:
+    """Return whether a replica is being copied to another broker or log directory."""
+    from kavka.client.admin.brokers import log_directories
+    from kavka.client.admin.reassignment import list_reassignments
+    from kavka.protocol.errors import KafkaError
+
+    if any(each.adding for each in await list_reassignments(cluster)):
+        return True
+    return any(
+        replica.is_future
+        for found in (await log_directories(cluster)).values()
+        if not isinstance(found, KafkaError)
+        for directory in found
+        for replica in directory.replicas
+    )
 
 
 async def _cancel(

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 
 from kavka.client.connection import RequestSender
-from kavka.placement.move_planner import ReplicaMove
+from kavka.placement.disk_layout import ReplicaMove
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k30007_describe_health import (
     ENCRYPTION_KEY,

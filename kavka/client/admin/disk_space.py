@@ -7,7 +7,8 @@ from contextlib import suppress
 import msgspec
 
 from kavka.client.connection import ClusterClient
-from kavka.placement.move_planner import Disk, Forecast
+from kavka.placement.disk_layout import Disk
+from kavka.placement.move_planner import Forecast
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30007_describe_health import (
     CapacityReport,
@@ -93,7 +94,7 @@ def describe_risks(forecast: Forecast) -> list[str]:
             size=byte_size(each.trimmed),
         )
         for each in forecast.disks
-        if each.excess and each.lives_at_threshold
+        if each.excess and not each.is_overfilled
     ]
     if forecast.unknown:
         warnings.append(

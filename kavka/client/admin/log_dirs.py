@@ -1,5 +1,6 @@
 """Locates replicas in log directories and moves them between a broker's directories."""
 
+import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
@@ -65,15 +66,20 @@ async def move_replicas(
     remembers the requested directory and creates the replica in that directory later.
     """
     results: dict[TopicPartitionReplica, KafkaError | None] = {}
-    for broker in sorted({replica.broker for replica in targets}):
+
+    async def move_on(broker: int) -> None:
         own = {replica: path for replica, path in targets.items() if replica.broker == broker}
         try:
-            results |= await _move(cluster, broker, own)
+            results.update(await _move(cluster, broker, own))
         except BrokerUnavailable as error:
-            results |= dict.fromkeys(own, KafkaError(ErrorCode.BROKER_NOT_AVAILABLE, str(error)))
+            results.update(
+                dict.fromkeys(own, KafkaError(ErrorCode.BROKER_NOT_AVAILABLE, str(error)))
+            )
         except KafkaError as error:
-            results |= dict.fromkeys(own, error)
-    return results
+            results.update(dict.fromkeys(own, error))
+
+    await asyncio.gather(*map(move_on, {replica.broker for replica in targets}))
+    return dict(sorted(results.items()))
 
 
 async def _move(

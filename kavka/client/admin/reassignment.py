@@ -1,26 +1,24 @@
-"""Partition reassignment: plan, review, start, monitor and cancel.
-
-Also sets and clears the replication throttles of a reassignment (KIP-73).
-"""
+"""Partition reassignment: plan, review, start, monitor and cancel."""
 
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import AsyncExitStack, suppress
-from typing import Final
+from contextlib import suppress
+from typing import Final, NamedTuple
 
 import msgspec
 
 from kavka.client.admin import disk_space
 from kavka.client.admin.broker_rules import describe_gaps
 from kavka.client.admin.brokers import describe_cluster, find_machines, log_directories
-from kavka.client.admin.configs import Change, ConfigResource, Operation, alter_configs
 from kavka.client.admin.log_dirs import TopicPartitionReplica
 from kavka.client.admin.placement import ReplicaPlacer
+from kavka.client.admin.throttles import RATES, Moves, brokers_of, clear_throttles, throttle_moves
 from kavka.client.admin.topics import describe_topics
 from kavka.client.connection import ClusterClient
 from kavka.client.errors import error_or_none, raise_on_error, unwrap
-from kavka.placement.move_planner import Forecast, ReplicaMove, forecast
+from kavka.placement.disk_layout import ReplicaMove
+from kavka.placement.move_planner import FIRST_WAVE, Forecast, Schedule, forecast
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k45_alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
@@ -36,76 +34,6 @@ from kavka.protocol.messages.k46_list_partition_reassignments import (
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr
 from kavka.wire_client import BrokerUnavailable
-
-RATES: Final = ("leader.replication.throttled.rate", "follower.replication.throttled.rate")
-DIRECTORY_RATE: Final = "replica.alter.log.dirs.io.max.bytes.per.second"
-_REPLICAS: Final = (
-    "leader.replication.throttled.replicas",
-    "follower.replication.throttled.replicas",
-)
-
-Moves = Mapping[TopicPartition, tuple[Iterable[int], Iterable[int]]]
-"""Source and destination brokers of each partition."""
-
-
-async def throttle_moves(cluster: ClusterClient, moves: Moves, rate: int) -> None:
-    """Limit the replication traffic of the moving partitions.
-
-    ``rate`` is in bytes per second per broker. Raises KafkaError.
-    """
-    topics: dict[str, tuple[set[str], set[str]]] = {}
-    brokers: set[int] = set()
-    for tp, (sources, targets) in moves.items():
-        leaders, followers = topics.setdefault(tp.topic, (set(), set()))
-        leaders.update(f"{tp.partition}:{broker}" for broker in sources)
-        followers.update(f"{tp.partition}:{broker}" for broker in targets)
-        brokers.update(sources, targets)
-    of_topics = {
-        topic: [
-            Change(name, ",".join(sorted(replicas)))
-            for name, replicas in zip(_REPLICAS, both, strict=True)
-        ]
-        for topic, both in topics.items()
-    }
-    await _alter_throttles(cluster, ConfigResource.TOPIC, of_topics)
-    await _throttle(cluster, brokers, RATES, rate)
-
-
-async def throttle_directories(cluster: ClusterClient, brokers: Iterable[int], rate: int) -> None:
-    """Throttle moves between log directories to ``rate`` bytes per second on each broker."""
-    await _throttle(cluster, brokers, (DIRECTORY_RATE,), rate)
-
-
-async def _throttle(
-    cluster: ClusterClient, brokers: Iterable[int], names: Iterable[str], rate: int
-) -> None:
-    changes = [Change(name, str(rate)) for name in names]
-    await _alter_throttles(
-        cluster, ConfigResource.BROKER, {str(broker): changes for broker in sorted(brokers)}
-    )
-
-
-async def clear_throttles(
-    cluster: ClusterClient, topics: Iterable[str], brokers: Iterable[int]
-) -> None:
-    """Remove the replication throttles from topics and brokers. Raises KafkaError."""
-    rates = [Change(name, operation=Operation.DELETE) for name in (*RATES, DIRECTORY_RATE)]
-    replicas = [Change(name, operation=Operation.DELETE) for name in _REPLICAS]
-    of_topics = dict.fromkeys(topics, replicas)
-    async with AsyncExitStack() as steps:  # so that a broker that is down stops no other step
-        steps.push_async_callback(_alter_throttles, cluster, ConfigResource.TOPIC, of_topics)
-        for broker in sorted(brokers):
-            of_broker = {str(broker): rates}
-            steps.push_async_callback(_alter_throttles, cluster, ConfigResource.BROKER, of_broker)
-
-
-async def _alter_throttles(
-    cluster: ClusterClient, kind: ConfigResource, changes: Mapping[str, list[Change]]
-) -> None:
-    for error in (await alter_configs(cluster, kind, changes)).values():
-        if isinstance(error, KafkaError):
-            raise error
-
 
 Plan = Mapping[TopicPartition, Sequence[int]]
 """Target replicas of each partition, preferred leader first."""
@@ -269,21 +197,31 @@ async def make_room(
     force: bool,
     directories: Directories | None = None,
     in_waves: bool = True,
-) -> Forecast:
+    earlier: Schedule = FIRST_WAVE,
+) -> tuple[Forecast, Directories]:
     """Free the space of deleted replicas if a plan needs it, and return the plan's waves.
 
+    The second result has the log directories of new replicas, as the user or the planner chose.
     Raises KafkaError, which is NoRoom for a plan that does not fit and is not forced.
     """
-    _, found = await _forecast(cluster, plan, directories or {}, in_waves)
+    moves, found = await _forecast(cluster, plan, directories or {}, in_waves, earlier)
     shortage = disk_space.describe_shortage(found)
     if shortage is not None and not force:
         raise disk_space.NoRoom(shortage)
     await disk_space.capacity_reports(cluster, found.brokers_to_clean, remove_deleted=True)
-    return found
+    chosen = {TopicPartitionReplica(*replica): path for replica, path in found.directories.items()}
+    for move in moves:
+        for broker in move.directories.keys() - move.before:
+            chosen[TopicPartitionReplica(broker, move.tp)] = move.directories[broker]
+    return found, chosen
 
 
 async def _forecast(
-    cluster: ClusterClient, plan: Plan, directories: Directories, in_waves: bool
+    cluster: ClusterClient,
+    plan: Plan,
+    directories: Directories,
+    in_waves: bool,
+    earlier: Schedule = FIRST_WAVE,
 ) -> tuple[list[ReplicaMove], Forecast]:
     current = await _validate_plan(cluster, plan)
     active: dict[TopicPartition, Reassignment] = {}
@@ -304,7 +242,9 @@ async def _forecast(
         running.append(ReplicaMove(tp, sizes[tp], (), continued))
     reports = await disk_space.capacity_reports(cluster, await cluster.brokers())
     # Thousands of partitions on nearly full disks take seconds.
-    found = await asyncio.to_thread(forecast, reports, moves, running, in_waves=in_waves)
+    found = await asyncio.to_thread(
+        forecast, reports, moves, running, in_waves=in_waves, earlier=earlier
+    )
     unknown = {node for tp in unmeasured for node in plan[tp] if node not in current[tp]}
     return moves, found._replace(unknown=sorted(unknown.union(found.unknown)))
 
@@ -401,44 +341,68 @@ async def begin_reassignment(
     """Start a reassignment. Return an error for each partition, or None if its move has started.
 
     ``throttle`` is in bytes per second per broker. The caller must remove the throttle afterwards
-    with :func:`clear_throttles`. If the plan names an unknown partition or broker, KafkaError is
+    with :func:`release_throttles`. If the plan names an unknown partition or broker, KafkaError is
     raised and nothing is changed. With ``keep_factor``, a change of the replication factor fails.
     """
     current = await _validate_plan(cluster, plan)
-    moves: dict[TopicPartition, tuple[set[int], set[int]]] = {}
-    running: dict[TopicPartition, tuple[set[int], set[int]]] = {}
-    if throttle is not None:
-        running = {
-            TopicPartition(each.topic, each.partition): (
-                set(each.replicas) - set(each.adding),
-                set(each.adding),
-            )
-            for each in await list_reassignments(cluster)
-        }
-        moves = dict(running)
-        for tp, after in plan.items():
-            sources = running[tp][0] if tp in running else set(current[tp])
-            moves[tp] = sources, set(after) - sources
-        await throttle_moves(cluster, moves, throttle)
-    results = await _alter(cluster, plan, keep_factor)
-    if throttle is not None and not running and all(results.values()):  # every partition failed
-        brokers = {broker for both in moves.values() for each in both for broker in each}
-        await clear_throttles(cluster, {tp.topic for tp in plan}, brokers)
+    if throttle is None:
+        return await submit(cluster, plan, keep_factor)
+    running = await list_reassignments(cluster)
+    moves = copies_of(plan, current, running)
+    await throttle_moves(cluster, moves, throttle)
+    results = await submit(cluster, plan, keep_factor)
+    if not running and all(results.values()):  # every partition failed
+        await release_throttles(cluster, {tp.topic for tp in plan}, brokers_of(moves))
     return results
+
+
+def copies_of(plan: Plan, current: Plan, running: Iterable[Reassignment]) -> Moves:
+    """Return the sources and destinations of a plan and of the ``running`` reassignments."""
+    moves = {}
+    for each in running:
+        adding = set(each.adding)
+        moves[TopicPartition(each.topic, each.partition)] = set(each.replicas) - adding, adding
+    for tp, after in plan.items():
+        sources = moves[tp][0] if tp in moves else set(current.get(tp, ()))
+        moves[tp] = sources, set(after) - sources
+    return moves
+
+
+class Throttled(NamedTuple):
+    """The topics and brokers that have a throttle."""
+
+    topics: list[str]
+    brokers: list[int]
+
+
+async def release_throttles(
+    cluster: ClusterClient, topics: Iterable[str], brokers: Iterable[int]
+) -> Throttled:
+    """Remove the replication throttles that no move needs, and return those that stay.
+
+    All moves share a broker's rates, whoever started them. A rate that stays slows only the
+    replicas that a topic lists. Raises KafkaError.
+    """
+    copying = {each.topic for each in await list_reassignments(cluster) if each.adding}
+    named = set(topics)
+    running = sorted(set(await cluster.brokers()).intersection(brokers))
+    await clear_throttles(cluster, named - copying, () if copying else running, RATES)
+    return Throttled(sorted(named & copying), running if copying else [])
 
 
 async def cancel_reassignment(
     cluster: ClusterClient, tps: Iterable[TopicPartition]
 ) -> dict[TopicPartition, KafkaError | None]:
     """Cancel reassignments, which restores the partitions' original replicas."""
-    return await _alter(cluster, dict.fromkeys(tps))
+    return await submit(cluster, dict.fromkeys(tps))
 
 
-async def _alter(
+async def submit(
     cluster: ClusterClient,
     plan: Mapping[TopicPartition, Sequence[int] | None],
     keep_factor: bool = False,
 ) -> dict[TopicPartition, KafkaError | None]:
+    """Send target replicas, or None to cancel, and return each partition's error or None."""
     topics: defaultdict[str, list[ReassignablePartition]] = defaultdict(list)
     for tp, replicas in plan.items():
         partition = ReassignablePartition(

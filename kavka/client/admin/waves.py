@@ -1,17 +1,20 @@
 """Reassignments in waves that fit on the disks, for callers that wait for their moves."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
-from contextlib import AsyncExitStack
-from typing import Final, NamedTuple
+from collections.abc import Iterable
+from types import MappingProxyType
+from typing import Final, NamedTuple, Protocol
 
-from kavka.client.admin import reassignment
+from kavka.client.admin import reassignment, throttles
 from kavka.client.admin.disk_space import NoRoom
-from kavka.client.admin.reassignment import Plan, Progress
+from kavka.client.admin.landing import Landing
+from kavka.client.admin.reassignment import Directories, Plan, Progress, Throttled
 from kavka.client.connection import ClusterClient
+from kavka.placement.move_planner import FIRST_WAVE, Schedule
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr
+from kavka.wire_client import BrokerUnavailable
 
 _POLL_SECONDS: Final = 0.5
 _SHORTAGE_RETRIES: Final = 10
@@ -24,47 +27,75 @@ class MoveOptions(NamedTuple):
     throttle: int | None = None  # bytes per second on each broker
     force: bool = False  # move even if a disk passes its threshold
     keep_factor: bool = False
+    directories: Directories = MappingProxyType({})  # of new replicas
 
 
 class Wave(NamedTuple):
     """The part of a plan to start now."""
 
     plan: Plan
-    unknown: list[int]  # the brokers that could not be checked when the plan began
+    waiting: Plan  # for later waves
+    directories: Directories  # of the new replicas
+    schedule: Schedule
+    is_first: bool
+
+
+class Observer(Protocol):
+    """The receiver of the events of :func:`move_in_waves`."""
+
+    async def started(self, wave: Wave) -> None:
+        """Handle the start of a wave."""
+
+    def progressed(self, statuses: list[Progress]) -> None:
+        """Handle the progress of the current wave."""
+
+    def warn(self, text: str) -> None:
+        """Handle a problem that does not stop the moves."""
+
+    def left_throttled(self, throttled: Throttled) -> None:
+        """Handle throttles that stay because moves may still be running."""
 
 
 async def next_wave(
-    cluster: ClusterClient, waiting: Plan, unknown: list[int] | None, *, force: bool
+    cluster: ClusterClient, waiting: Plan, earlier: Schedule, options: MoveOptions
 ) -> Wave:
-    """Measure the disks, and choose the next wave. Raises KafkaError.
+    """Measure the disks, and choose the next wave, without deleted topics. Raises KafkaError.
 
-    ``unknown`` is that of the previous wave, or None for the first. Later waves wait for any other
-    broker that cannot be checked, because all remaining moves would seem to fit on it.
+    ``earlier`` is the previous wave's schedule. Later waves wait for a broker that can no longer
+    be checked, because all remaining moves would seem to fit on it.
     """
     attempts = 0
-    while True:
+    while waiting:
         try:
-            return await _choose_wave(cluster, waiting, unknown, force)
-        except NoRoom:
-            # Brokers delete the previous wave's replicas only after it is reported as complete.
-            if attempts >= _SHORTAGE_RETRIES:
-                raise
+            return await _choose_wave(cluster, waiting, earlier, options)
         except KafkaError as error:
-            may_return = unknown is not None and error.code is ErrorCode.BROKER_NOT_AVAILABLE
-            if not may_return or attempts >= _OUTAGE_RETRIES:
+            if attempts >= _retries(error, earlier):
                 raise
+            if error.code is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                waiting = await still_existing(cluster, waiting)
         attempts += 1
         await asyncio.sleep(_POLL_SECONDS)
         cluster.invalidate_metadata()
+    return Wave({}, {}, {}, earlier, is_first=False)
+
+
+def _retries(error: KafkaError, earlier: Schedule) -> int:
+    if isinstance(error, NoRoom):
+        # Brokers delete the previous wave's replicas only after it is reported as complete.
+        return _SHORTAGE_RETRIES
+    is_deleted = error.code is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    may_return = error.code is ErrorCode.BROKER_NOT_AVAILABLE and earlier != FIRST_WAVE
+    return _OUTAGE_RETRIES if is_deleted or may_return else 0
 
 
 async def _choose_wave(
-    cluster: ClusterClient, waiting: Plan, unknown: list[int] | None, force: bool
+    cluster: ClusterClient, waiting: Plan, earlier: Schedule, options: MoveOptions
 ) -> Wave:
-    found = await reassignment.make_room(cluster, waiting, force=force)
-    if unknown is None:
-        unknown = found.unknown
-    if unchecked := set(found.unknown).difference(unknown):
+    found, directories = await reassignment.make_room(
+        cluster, waiting, force=options.force, directories=options.directories, earlier=earlier
+    )
+    schedule = found.schedule(earlier)
+    if unchecked := set(found.unknown).difference(schedule.unknown or ()):
         raise KafkaError(
             ErrorCode.BROKER_NOT_AVAILABLE,
             tr(
@@ -72,7 +103,61 @@ async def _choose_wave(
                 broker=min(unchecked),
             ),
         )
-    return Wave({tp: waiting[tp] for tp in found.waves[0]}, unknown)
+    plan = {tp: waiting[tp] for tp in found.waves[0]}
+    return Wave(
+        plan=plan,
+        waiting={tp: replicas for tp, replicas in waiting.items() if tp not in plan},
+        directories={each: path for each, path in directories.items() if each.tp in plan},
+        schedule=schedule,
+        is_first=earlier == FIRST_WAVE,
+    )
+
+
+async def begin_wave(
+    cluster: ClusterClient, wave: Wave, options: MoveOptions, landing: Landing
+) -> dict[TopicPartition, KafkaError]:
+    """Start a wave, and return the errors of the rejected partitions. Raises KafkaError."""
+    if options.throttle is not None:
+        await _throttle(cluster, wave, options.throttle)
+    await landing.announce()
+    results = await reassignment.submit(cluster, wave.plan, options.keep_factor)
+    return {
+        tp: error
+        for tp, error in results.items()
+        if error is not None and error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    }
+
+
+async def _throttle(cluster: ClusterClient, wave: Wave, rate: int) -> None:
+    """Throttle a wave's replicas. The first wave sets the rates for the whole plan."""
+    remaining = {**wave.plan, **wave.waiting}
+    statuses, running = await asyncio.gather(
+        reassignment.progress(cluster, remaining), reassignment.list_reassignments(cluster)
+    )
+    current = {TopicPartition(each.topic, each.partition): each.replicas for each in statuses}
+    topics = _topics(wave.plan)
+    of_same_topics = [each for each in running if each.topic in topics]
+    moves = reassignment.copies_of(wave.plan, current, of_same_topics)
+    await throttles.throttle_replicas(cluster, moves)
+    if wave.is_first:
+        brokers = [node for each in statuses for node in (*each.replicas, *each.target)]
+    else:  # an operator may have changed the rates, or another tool removed them between waves
+        alive = throttles.brokers_of(moves).intersection(await cluster.brokers())
+        brokers = await throttles.without_rates(cluster, alive)
+    await throttles.set_rates(cluster, brokers, rate)
+
+
+def _topics(plan: Plan) -> set[str]:
+    return {tp.topic for tp in plan}
+
+
+def unfinished(statuses: Iterable[Progress]) -> set[TopicPartition]:
+    """Return the partitions that are not on their target brokers, except deleted ones."""
+    return {
+        TopicPartition(each.topic, each.partition)
+        for each in statuses
+        if each.replicas and set(each.replicas) != set(each.target)
+    }
 
 
 async def still_existing(cluster: ClusterClient, plan: Plan) -> Plan:
@@ -87,58 +172,74 @@ async def still_existing(cluster: ClusterClient, plan: Plan) -> Plan:
 
 
 async def move_in_waves(
-    cluster: ClusterClient,
-    plan: Plan,
-    options: MoveOptions,
-    on_wave: Callable[[Plan, Plan], Awaitable[None]],
-    on_progress: Callable[[list[Progress]], None],
+    cluster: ClusterClient, plan: Plan, options: MoveOptions, observer: Observer
 ) -> None:
     """Reassign partitions, and wait until their replicas are in sync. Raises KafkaError.
 
-    ``on_wave`` gets each wave when it has started, and the partitions that still wait. On an error
-    or a cancellation, the unfinished partitions return to their previous replicas.
+    On an error or a cancellation, the unfinished partitions return to their previous replicas.
     """
-    waiting = plan
-    unknown: list[int] | None = None
-    while waiting:
-        wave, unknown = await next_wave(cluster, waiting, unknown, force=options.force)
-        waiting = {tp: replicas for tp, replicas in waiting.items() if tp not in wave}
-        async with AsyncExitStack() as cleanup:
-            if options.throttle is not None:
-                topics = {tp.topic for tp in wave}
-                brokers = list(await cluster.brokers())
-                cleanup.push_async_callback(reassignment.clear_throttles, cluster, topics, brokers)
-            cleanup.push_async_callback(_cancel_unfinished, cluster, wave)
-            results = await reassignment.begin_reassignment(
-                cluster, wave, options.throttle, keep_factor=options.keep_factor
-            )
-            raise_first(results.values())
-            await on_wave(wave, waiting)
-            await _follow(cluster, wave, on_progress)
-        waiting = await still_existing(cluster, waiting)
+    wave = await next_wave(cluster, plan, FIRST_WAVE, options)
+    brokers = sorted(await cluster.brokers())
+    topics: set[str] = set()  # that may list throttled replicas
+    running: Plan = {}
+    try:
+        while wave.plan:
+            running = wave.plan
+            topics |= _topics(running)
+            await _run_wave(cluster, wave, options, observer)
+            running = {}
+            if options.throttle is not None:  # in-sync replicas would use up the rate
+                topics = set((await reassignment.release_throttles(cluster, topics, ())).topics)
+            wave = await next_wave(cluster, wave.waiting, wave.schedule, options)
+    finally:
+        throttled = None if options.throttle is None else Throttled(sorted(topics), brokers)
+        await _clean_up(cluster, running, throttled, observer)
 
 
-async def _follow(
-    cluster: ClusterClient, wave: Plan, on_progress: Callable[[list[Progress]], None]
+async def _run_wave(
+    cluster: ClusterClient, wave: Wave, options: MoveOptions, observer: Observer
 ) -> None:
+    landing = Landing(cluster, wave.directories, observer.warn, options.directories)
+    raise_first((await begin_wave(cluster, wave, options, landing)).values())
+    await observer.started(wave)
     while True:
         await asyncio.sleep(_POLL_SECONDS)
-        statuses = await reassignment.progress(cluster, wave)
-        if not any(each.moving for each in statuses):
+        statuses = await reassignment.progress(cluster, wave.plan)
+        is_landing = await landing.check()
+        if not is_landing and not any(each.moving for each in statuses):
             break
-        on_progress(statuses)
-    for each in statuses:
-        if not set(each.target) <= set(each.replicas):
-            raise KafkaError(
-                ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
-                f"The reassignment of {each.topic}-{each.partition} was cancelled",
-            )
+        observer.progressed(statuses)
+    if cancelled := unfinished(statuses):
+        raise KafkaError(
+            ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
+            f"The reassignment of {min(cancelled)} was cancelled",
+        )
 
 
-async def _cancel_unfinished(cluster: ClusterClient, plan: Plan) -> None:
-    if running := await reassignment.list_reassignments(cluster, plan):
-        tps = [TopicPartition(each.topic, each.partition) for each in running]
-        await reassignment.cancel_reassignment(cluster, tps)
+async def _clean_up(
+    cluster: ClusterClient, running: Plan, throttled: Throttled | None, observer: Observer
+) -> None:
+    """Cancel the ``running`` moves, and only then remove their throttles."""
+    try:
+        if running and not await _cancel(cluster, running):
+            observer.warn("Failed to cancel the moves. See kavka reassign --list")
+        elif throttled is not None:
+            throttled = await reassignment.release_throttles(cluster, *throttled)
+    finally:
+        if throttled is not None and throttled.brokers:
+            observer.left_throttled(throttled)
+
+
+async def _cancel(cluster: ClusterClient, plan: Plan) -> bool:
+    """Cancel moves, and return whether the controller has decided on them."""
+    try:
+        # Also those that are not listed: a request that timed out may be waiting to start them.
+        await reassignment.cancel_reassignment(cluster, plan)
+    except KafkaError as error:
+        return error.code is ErrorCode.CLUSTER_AUTHORIZATION_FAILED  # as was their start
+    except BrokerUnavailable:
+        return False
+    return True
 
 
 def raise_first(results: Iterable[KafkaError | None]) -> None:

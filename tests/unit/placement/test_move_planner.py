@@ -2,7 +2,10 @@
 
 import random
 
-from kavka.placement.move_planner import ReplicaMove, forecast
+import pytest
+
+from kavka.placement.disk_layout import ReplicaMove
+from kavka.placement.move_planner import FIRST_WAVE, forecast
 from kavka.protocol.messages.k30007_describe_health import (
     CapacityReport,
     DirectoryCapacity,
@@ -101,8 +104,11 @@ def test_each_log_directory_is_judged_by_itself():
     held = move(0, 10, [1], [1], {1: "/b"})
     reports = {1: CapacityReport(directories=[directory("a", 10, [held]), directory("b", 90)])}
     assert forecast(reports, [held]).overfilled
-    assert forecast(reports, [move(1, 10, [2], [1])]).overfilled  # it has the fewest partitions
-    assert not forecast(reports, [move(1, 10, [2], [1], {1: "/a"})]).overfilled
+    new = move(1, 10, [2], [1])
+    found = forecast(reports, [new])
+    assert found.directories == {(1, new.tp): "/a"} and not found.overfilled
+    assert forecast(reports, [move(1, 10, [2], [1], {1: "/b"})]).overfilled
+    assert not forecast({1: broker("a", 10)}, [new]).directories
 
 
 def test_no_wave_of_an_accepted_plan_passes_a_threshold():
@@ -133,3 +139,63 @@ def test_directories_of_one_device_share_it_unless_their_quotas_differ():
     reports[2].directories[0].usage.total -= 512  # measured a moment later, on ZFS
     reports[3].directories[0].usage.total *= 2
     assert [each.brokers for each in forecast(reports, []).disks] == [[1, 2], [3]]
+
+
+def test_small_partitions_are_divided_among_disks_with_similar_room():
+    reports = {1: CapacityReport(directories=[directory("a", 10), directory("b", 15)])}
+    found = forecast(reports, [move(n, 0, [2], [1])._replace(size=1000) for n in range(10)])
+    assert sorted(found.directories.values()) == ["/a"] * 5 + ["/b"] * 5
+
+
+def test_cloned_machines_do_not_share_a_volume():
+    reports = {n: broker("a", used, [move(n, used, [], [])]) for n, used in ((1, 90), (2, 20))}
+    assert not forecast(reports, [move(3, 50, [3], [2])]).overfilled
+    reports[1] = broker("a", 90)  # measured just before files were removed
+    assert len(forecast(reports, []).disks) == 1
+
+
+@pytest.mark.parametrize(
+    ("on_source", "on_replica", "on_target", "after"),
+    [
+        (True, True, True, 15),
+        (False, True, False, 15),
+        (False, False, True, 15),
+        (True, False, True, 13),
+    ],
+)
+def test_preallocated_segments_count(on_source, on_replica, on_target, after):
+    moved = move(0, 3, [1], [2])
+    reports = {1: broker("a", 10, [moved]), 2: broker("b", 10)}
+    (replica,) = reports[1].directories[0].replicas
+    replica.segment_bytes = 2 * GB
+    replica.preallocates = on_replica
+    reports[1].preallocates = on_source
+    reports[2].preallocates = on_target
+    assert figures(forecast(reports, [moved]))[1] == (10, after, after)
+
+
+def test_a_trimmed_disk_takes_only_what_fits_beside_the_records_that_stay():
+    reports = {2: broker("b", 90, [move(8, 50, [], []), move(9, 40, [], [])], at_threshold=True)}
+    reports[2].directories[0].replicas[0].is_kept = True
+    assert not forecast(reports, [move(n, 11, [1], [2]) for n in range(4)]).overfilled
+    assert forecast(reports, [move(n, 12, [1], [2]) for n in range(4)]).overfilled
+
+
+@pytest.mark.parametrize("was_at_threshold", [False, True])
+def test_only_the_first_wave_decides_which_disks_may_be_trimmed(was_at_threshold):
+    moves = [move(0, 10, [1], [2])]
+    held = [move(9, 80, [], [])]
+    first = forecast({2: broker("b", 80, held, at_threshold=was_at_threshold)}, moves)
+    reports = {2: broker("b", 90, held, at_threshold=not was_at_threshold)}
+    later = forecast(reports, moves, earlier=first.schedule(FIRST_WAVE))
+    assert bool(later.overfilled) != was_at_threshold
+
+
+def test_disks_do_not_await_each_others_departures_while_another_has_room():
+    moves = [move(0, 50, [1], [2]), move(1, 50, [2], [1])]
+    reports = {
+        1: CapacityReport(directories=[directory("a", 50, moves[:1]), directory("b", 40)]),
+        2: broker("c", 50, moves[1:]),
+    }
+    found = forecast(reports, moves)
+    assert found.directories == {(1, moves[1].tp): "/b"} and not found.overfilled
