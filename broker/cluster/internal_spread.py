@@ -1,8 +1,8 @@
 """The spreading of internal topics that were created while one machine was the whole cluster.
 
 With ``brokers.per.machine``, a single machine satisfies a replication factor. Its first broker
-therefore reassigns such partitions as other machines join. It does so through the znode that
-Kafka's older tools use, which needs no ACL.
+therefore reassigns such partitions to the other machines that have joined and stayed. It does so
+through the znode that Kafka's older tools use, which needs no ACL.
 
 A znode of the machine lists these partitions, with the replicas that it has moved away. A
 partition that differs from the list was placed by an operator, and stays where it is.
@@ -17,7 +17,8 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.cluster.inter_broker_client import InterBrokerClient
-from kavka.placement.move_planner import ReplicaMove, forecast
+from kavka.placement.disk_layout import ReplicaMove
+from kavka.placement.move_planner import forecast
 from kavka.protocol.messages.k30007_describe_health import (
     CapacityReport,
     DescribeHealthRequest,
@@ -45,7 +46,9 @@ if TYPE_CHECKING:
 
 log = get_logger("kavka.cluster")
 
-_SETTLE_SECONDS: Final = 0.5  # in which the other brokers of a new machine can register
+# A new machine may be a mistake, or still lack its certificates and addresses.
+_PROBATION_SECONDS: Final = 30 * 60.0
+_SETTLE_SECONDS: Final = 0.5  # in which related changes can arrive
 _FIRST_RETRY_SECONDS: Final = 0.5
 _RETRY_SECONDS: Final = 60.0
 
@@ -114,14 +117,23 @@ def first_wave(
     sizes = _sizes_on(own, reports)
     measured = {tp: replicas for tp, replicas in partitions.items() if tp in sizes}
     usable = {node for node in targets if node in reports and reports[node].directories}
+    # The brokers choose the directories, because naming them needs an ACL. So assume the worst.
+    fullest = {node: _fullest_directory(reports[node]) for node in usable}
     while plan := spread_replicas(measured, own, brokers, usable):
-        moves = [ReplicaMove(tp, sizes[tp], partitions[tp], plan[tp]) for tp in plan]
+        moves = []
+        for tp, replicas in plan.items():
+            paths = {node: fullest[node] for node in replicas if node not in partitions[tp]}
+            moves.append(ReplicaMove(tp, sizes[tp], partitions[tp], replicas, paths))
         found = forecast(reports, moves)
         too_full = {node for disk in found.disks if disk.excess for node in disk.brokers}
         if not too_full and not found.brokers_to_clean:
             return {tp: plan[tp] for tp in found.waves[0]}
         usable -= too_full | found.brokers_to_clean
     return {}
+
+
+def _fullest_directory(report: CapacityReport) -> str:
+    return min(report.directories, key=lambda each: each.usage.limit - each.usage.used).path
 
 
 def _sizes_on(
@@ -147,6 +159,7 @@ class InternalSpread:
         self._metadata = metadata
         self._peers = peers
         self._path = f"{znodes.INTERNAL_SPREAD}/{own[0]}"
+        self._alive_since: dict[int, float] = {}
 
     async def run(self) -> None:
         """Check whenever the brokers or internal topics change, and regularly while moves wait."""
@@ -176,10 +189,17 @@ class InternalSpread:
             log.info("Failed to check the placement of internal topics: %s", error)
             return False
 
-    def _view(self) -> tuple[int, list[tuple[int, ...]]]:
+    def _view(self) -> tuple[int, list[tuple[int, ...]], set[int]]:
         topics = filter(None, map(self._metadata.topics.get, FACTOR_SETTINGS))
         replicas = [each.replicas for topic in topics for each in topic.partitions.values()]
-        return self._metadata.brokers_version, replicas
+        return self._metadata.brokers_version, replicas, self._established()
+
+    def _established(self) -> set[int]:
+        """Note which brokers are alive, and return those that have been for long enough."""
+        now = asyncio.get_running_loop().time()
+        since = {node: self._alive_since.get(node, now) for node in self._metadata.brokers}
+        self._alive_since = since
+        return {node for node in since if now - since[node] >= _PROBATION_SECONDS}
 
     async def _check(self) -> bool:
         """Start the next wave, and return whether nothing is left to do. Raises StoreError."""
@@ -272,10 +292,11 @@ class InternalSpread:
     def _targets(
         self, known: Mapping[int, znodes.Registration], brokers: Mapping[int, CandidateBroker]
     ) -> list[int]:
-        """Return the brokers of other machines, which must encrypt if this one does."""
+        """Return the brokers of established machines, which must encrypt if this one does."""
         this = known[self._own[0]]
-        machine = this.find_machine(self._peers.listener)
-        targets = [node for node, each in brokers.items() if each.machine != machine]
+        machines = {brokers[node].machine for node in self._established() if node in brokers}
+        machines.discard(this.find_machine(self._peers.listener))
+        targets = [node for node, each in brokers.items() if each.machine in machines]
         if this.encrypts:
             targets = [node for node in targets if known[node].encrypts]
         return targets

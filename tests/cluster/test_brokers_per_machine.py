@@ -282,6 +282,31 @@ def on_own_machine(machine, number):
     return created
 
 
+def with_probation(created, seconds):
+    """Shorten the time for which other machines must stay before they get internal topics."""
+    hooks = created.data_dir.with_name("hooks")
+    hooks.mkdir()
+    (hooks / "sitecustomize.py").write_text(
+        "from kavka.broker.cluster import internal_spread\n"
+        f"internal_spread._PROBATION_SECONDS = {seconds}\n"
+        "internal_spread._RETRY_SECONDS = 0.5\n"
+    )
+
+    def launch():
+        settings = (f"--set={name}={value}" for name, value in created.settings.items())
+        with created.log_path.open("a") as log:
+            created.process = subprocess.Popen(
+                [sys.executable, "-m", "kavka", "serve", *settings],
+                env={**os.environ, "PYTHONPATH": str(hooks)},
+                stdout=subprocess.PIPE,
+                stderr=log,
+                text=True,
+            )
+
+    created.launch = launch
+    return created
+
+
 def replicas_of(broker, topic):
     metadata = wait_for("metadata", lambda: read_metadata(broker.port))
     partitions = metadata.topics[topic].partitions
@@ -291,7 +316,7 @@ def replicas_of(broker, topic):
 def test_internal_topics_leave_the_first_machine_as_others_join(machine, tmp_path):
     one, two, three = (on_own_machine(machine, number) for number in (1, 2, 3))
     crowded = [1, 101, 201]
-    one.run(3)
+    with_probation(one, 1).run(3)
     for topic in ("orders", OFFSETS):
         one.create(topic, crowded, crowded)
     two.start()
@@ -312,10 +337,31 @@ def test_an_internal_topic_that_gained_its_replicas_later_is_spread_too(machine)
     one, two = (on_own_machine(machine, number) for number in (1, 2))
     one.run(1).create(OFFSETS, [1])
     assert one.stop() == 0
-    one.run(2)
+    with_probation(one, 1).run(2)
     assert kavka(one, "cluster replicate --internal --replication-factor 2").returncode == 0
     two.start()
     wait_for("two machines", lambda: replicas_of(one, OFFSETS) == [[1, 2]])
+
+
+@pytest.mark.long
+def test_a_new_machine_gets_internal_topics_only_on_request_and_there_is_a_way_back(
+    machine, tmp_path
+):
+    one, two = (on_own_machine(machine, number) for number in (1, 2))
+    one.settings["min.insync.replicas"] = "2"
+    one.run(2).create(OFFSETS, [1, 101])
+    two.start()
+    time.sleep(5)  # in which nothing must happen
+    assert replicas_of(one, OFFSETS) == [[1, 101]]
+    assert kavka(one, "cluster spread").returncode == 0
+    wait_for("the move", lambda: replicas_of(one, OFFSETS) == [[1, 2]])
+
+    two.stop()
+    wait_for("the advice", lambda: "--broker-list 1,101 " in kavka(one, "doctor").stdout)
+    _, commands = kavka(one, "cluster unregister --id 2").stderr.split("running brokers:")
+    script = commands.replace("kavka reassign", f"{sys.executable} -m kavka reassign")
+    subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True)
+    wait_for("the way back", lambda: replicas_of(one, OFFSETS) == [[1, 101]])
 
 
 def test_an_empty_broker_takes_no_share_of_a_flavour(machine):

@@ -316,10 +316,16 @@ def unregister(connection: ConnectionOptions, broker_id: int) -> int:
     from kavka.client.admin.brokers import stopped_neighbours, unregister_broker
     from kavka.client.admin.topics import list_topics
     from kavka.client.diagnostics.checks import format_list
+    from kavka.client.diagnostics.stranded import movable_topics, move_commands
 
+    topics = [
+        topic
+        for topic in connection.run(list_topics)
+        if any(broker_id in each.replicas for each in topic.partitions)
+    ]
     held = [
         f"{topic.name}-{each.index}"
-        for topic in connection.run(list_topics)
+        for topic in topics
         for each in topic.partitions
         if broker_id in each.replicas
     ]
@@ -343,6 +349,10 @@ def unregister(connection: ConnectionOptions, broker_id: int) -> int:
             "moved them with kavka reassign. Starting the broker registers it again",
             err=True,
         )
+        running = list(connection.run(lambda cluster: cluster.brokers()))
+        if names := movable_topics(topics, running):
+            lines = move_commands(names, running, shell_words(*connection.arguments()))
+            click.echo("\n  ".join(["To move replicas to the running brokers:", *lines]), err=True)
     return 0
 
 

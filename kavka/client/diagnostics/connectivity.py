@@ -36,6 +36,7 @@ from kavka.client.diagnostics.risks import (
     check_oldest_segments,
 )
 from kavka.client.diagnostics.spread import check_spread
+from kavka.client.diagnostics.stranded import check_stranded
 from kavka.client.settings import (
     ClientSettings,
     connector,
@@ -161,6 +162,7 @@ async def _check_cluster(
         *check_oldest_segments(reports),
         *await check_machine_loss(cluster, metadata, reports),
         *check_spread(racks, reports, topics_of(metadata)),
+        *check_stranded(topics_of(metadata), racks.keys()),
         *await check_internal_topics(cluster, metadata, reports),
         *await check_dead_letter_topics(cluster, reports),
     ]

@@ -37,3 +37,11 @@ def report(node, percent):
 def test_replicas_go_only_where_there_is_known_to_be_room(usage, expected):
     reports = {node: report(node, percent) for node, percent in {1: 99, **usage}.items()}
     assert first_wave({TP: OWN}, OWN, BROKERS, [2, 102, 3], reports).get(TP) == expected
+
+
+def test_a_replica_must_fit_in_whichever_directory_the_broker_chooses():
+    reports = {1: report(1, 50), 2: report(2, 0)}
+    (full,) = report(3, 90).directories
+    full.path = "/full"
+    reports[2].directories.append(full)
+    assert not first_wave({TP: OWN}, OWN, BROKERS, [2], reports)
