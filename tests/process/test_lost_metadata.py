@@ -2,8 +2,10 @@
 
 import asyncio
 import shutil
+from contextlib import closing
 
 import pytest
+from confluent_kafka import Consumer, TopicPartition
 
 from kavka.replication import znodes
 from kavka.replication.store.local import LocalStore
@@ -69,6 +71,21 @@ def test_a_topic_outlives_its_metadata_and_can_be_restored(data, is_recreated):
             client.create_topics("t", retention_ms="-1")
         assert values(client, "t") == [b"old"]
         assert f"applied no retention to it path={data}/t-0" in broker.log()
+
+
+def test_a_restored_topic_keeps_its_groups_offsets_although_its_id_is_new(data):
+    def consumer_of(broker):
+        return closing(Consumer({"bootstrap.servers": f"127.0.0.1:{broker.port}", "group.id": "g"}))
+
+    with running_broker(data, SETTINGS) as broker, consumer_of(broker) as consumer:
+        consumer.committed([TopicPartition("t", 0)], 30)  # waits for the coordinator
+        consumer.commit(offsets=[TopicPartition("t", 0, 1)], asynchronous=False)
+    for path in [data / "metadata.db", *data.glob("*/partition.metadata")]:
+        path.unlink()
+    with running_broker(data, SETTINGS) as broker, WireClient(broker.port) as client:
+        client.create_topics("t", retention_ms="-1")
+        with consumer_of(broker) as consumer:
+            assert consumer.committed([TopicPartition("t", 0)], 30)[0].offset == 1
 
 
 def test_a_topic_with_an_invalid_config_gets_no_default_retention(data):

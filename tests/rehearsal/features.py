@@ -358,6 +358,37 @@ class Emptied(Feature, name="emptied"):
         topic.recorder = Recorder()
 
 
+class Recreated(Feature, name="recreated"):
+    """A topic that is recreated after every step, and one without a record, each with a group."""
+
+    generation = 0
+
+    def populate(self, site):
+        site.create_topic(Topic("unwritten", 1))
+        site.kavka("groups reset-offsets waiting --topic unwritten --to-earliest --execute")
+        self._create(site)
+
+    def use(self, site):
+        site.kavka("topics delete recreated")
+        self._create(site)
+
+    def _create(self, site):
+        """Commit only for the last partition, so that an inherited offset would show."""
+        self.generation += 1
+        topic = Topic("recreated", 1 + self.generation % 3)
+        fill(site, topic, 3 * topic.partitions)
+        last = f"recreated:{topic.partitions - 1}"
+        site.kavka(f"groups reset-offsets restarted --topic {last} --to-offset 2 --execute")
+
+    def check(self, site):
+        last = site.topics["recreated"].partitions - 1
+        for name, expected in (("waiting", {0: 0}), ("restarted", {last: 2})):
+            (group,) = json.loads(site.kavka(f"groups describe {name} --json"))
+            offsets = {each["partition"]: each["offset"] for each in group["partitions"]}
+            if offsets != expected:
+                yield f"the group {name} has the offsets {offsets} instead of {expected}"
+
+
 class ClassicGroups(Feature, name="classic-groups"):
     """A group at work, and one that has stopped half-way."""
 

@@ -94,6 +94,7 @@ def test_a_broker_that_was_frozen_uses_the_new_configs():
     replicas = [site.first, site.victim]
     site.create(OLD_ID, replicas, BRIEFLY)
     site.loop(site.victim).pause()
+    wait_until_missed(site, site.victim)
     site.delete()
     site.create(NEW_ID, replicas)
     site.loop(site.victim).resume()
@@ -213,7 +214,26 @@ def test_only_the_newest_deleted_ids_are_kept_across_controllers(monkeypatch):
     assert set(map(znodes.decode_uuid, listed)) == set(ids[-2:])
 
 
-# -- the ISR --------------------------------------------------------------------------------------
+# -- replication----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("is_new_controller", [False, True])
+def test_the_deleted_topics_follower_copies_nothing_of_the_new_one(is_new_controller):
+    """It would store the records with the old configs, or take its own for lost."""
+    site = Site(fast_failover_enable="false")
+    site.create(OLD_ID, [site.first, site.victim])
+    site.zookeeper.cut.add(site.victim)
+    site.loop(site.victim).pause()
+    site.network.block(site.first, site.victim)
+    site.delete()
+    if is_new_controller:
+        site.zookeeper.tree.delete(Delete(znodes.CONTROLLER))
+    site.create(NEW_ID, [site.first, site.victim])
+    assert site.produce(b"new", tp=ORDERS, to=site.first) is ErrorCode.NONE
+    site.loop(site.victim).resume()
+    pass_time(site, 3)
+    old_log = site.log(site.victim, ORDERS)
+    assert (old_log.topic_id, old_log.log_end_offset) == (OLD_ID, 0)
 
 
 def test_a_late_isr_change_does_not_overwrite_the_new_topics_state(monkeypatch):
