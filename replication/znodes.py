@@ -471,20 +471,32 @@ def encode_partitions(partitions: Iterable[TopicPartition]) -> bytes:
     )
 
 
-def encode_stale_replicas(broker_id: int, topic: str, partitions: Iterable[int]) -> bytes:
-    return dump_body(
-        {"version": 1, "broker": broker_id, "topic": topic, "partitions": sorted(partitions)}
-    )
+class StaleReplicasNode(NamedTuple):
+    """The partitions of one topic whose logs a broker must delete when it returns.
 
-
-def decode_stale_replicas(path: str, data: bytes) -> tuple[int, str, frozenset[int]]:
-    """Decode a list of postponed replica deletions into (broker id, topic, partitions).
-
-    Raises BadNode.
+    ``leader_epoch`` is the highest that the broker may know for them, or -1 if none was stored.
     """
+
+    broker: int
+    topic: str
+    partitions: frozenset[int]
+    leader_epoch: int
+
+
+def encode_stale_replicas(node: StaleReplicasNode) -> bytes:
+    return dump_body({"version": 1, **node._asdict(), "partitions": sorted(node.partitions)})
+
+
+def decode_stale_replicas(path: str, data: bytes) -> StaleReplicasNode:
+    """Decode a list of postponed replica deletions. Raises BadNode."""
     body = load_body(path, data)
     try:
-        return int(body["broker"]), str(body["topic"]), frozenset(map(int, body["partitions"]))
+        return StaleReplicasNode(
+            int(body["broker"]),
+            str(body["topic"]),
+            frozenset(map(int, body["partitions"])),
+            int(body.get("leader_epoch", -1)),
+        )
     except (KeyError, TypeError, ValueError) as error:
         raise BadNode(f"{path} does not list replicas: {error!r}") from None
 

@@ -245,6 +245,8 @@ class ActiveController:
                     outcomes[tp] = error
                 if choice is not None:
                     state = _next_state(partition, choice, minimum_of[tp.topic], self.epoch)
+                    if partition.state is None:
+                        state = state._replace(leader_epoch=self.cluster.first_leader_epoch(tp))
                     writes.append(_StateWrite(tp, partition, state))
                 elif tp not in reread:
                     again.append(tp)

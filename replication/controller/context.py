@@ -5,7 +5,7 @@ from typing import Final
 
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.controller.elections import NO_LEADER, LogEnd
-from kavka.replication.znodes import Registration, StateNode, TopicNode
+from kavka.replication.znodes import Registration, StaleReplicasNode, StateNode, TopicNode
 
 NO_STATE: Final = -1  # the version of a state znode that does not exist
 
@@ -124,12 +124,25 @@ class ControllerContext:
         self.deleting: set[str] = set()
         self.deleted_ids: set[bytes] = set()
         self.failed: set[Replica] = set()
-        self.stale: dict[int, dict[str, frozenset[int]]] = {}
+        self.stale: dict[int, dict[str, StaleReplicasNode]] = {}
         self.lost_heads: dict[Replica, int] = {}
 
     def is_stale(self, broker: int, partition: TopicPartition) -> bool:
         topics = self.stale.get(broker)
-        return topics is not None and partition.partition in topics.get(partition.topic, ())
+        node = None if topics is None else topics.get(partition.topic)
+        return node is not None and partition.partition in node.partitions
+
+    def first_leader_epoch(self, partition: TopicPartition) -> int:
+        """Return the leader epoch of a new partition, which is 0 unless it has stale namesakes.
+
+        Their brokers may still be running, and followers fetch by name. A higher epoch fences them.
+        """
+        epochs = (
+            topics[partition.topic].leader_epoch
+            for broker, topics in self.stale.items()
+            if self.is_stale(broker, partition)
+        )
+        return max(epochs, default=-1) + 1
 
     def is_offline(self, broker: int, partition: TopicPartition) -> bool:
         """Return whether a replica's broker is down, or its log cannot be used."""

@@ -14,6 +14,7 @@ from kavka.replication import znodes
 from kavka.replication.controller.active import ActiveController
 from kavka.replication.controller.context import Replica
 from kavka.replication.store.base import Create, Delete, Operation, SetData
+from kavka.replication.znodes import StaleReplicasNode
 from kavka.runtime.time_slicing import gather_in_batches
 
 TOPICS_PER_BROKER_MAX: Final = 10_000
@@ -48,8 +49,8 @@ class StaleReplicas:
         for path, node in zip(paths, await gather_in_batches(store.get, paths), strict=True):
             if isinstance(node, BaseException):
                 raise node
-            broker, topic, partitions = znodes.decode_stale_replicas(path, node[0])
-            self._stale.setdefault(broker, {})[topic] = partitions
+            listed = znodes.decode_stale_replicas(path, node[0])
+            self._stale.setdefault(listed.broker, {})[listed.topic] = listed
 
     def can_defer(self, broker: int) -> bool:
         """Return whether a broker is down and deleting its replicas may wait until it returns.
@@ -68,8 +69,8 @@ class StaleReplicas:
         return [
             (broker, TopicPartition(topic, index))
             for broker in self._controller.cluster.brokers
-            for topic, partitions in self._stale.get(broker, {}).items()
-            for index in sorted(partitions)
+            for topic, node in self._stale.get(broker, {}).items()
+            for index in sorted(node.partitions)
         ]
 
     async def add(self, replicas: Iterable[Replica], along: Iterable[Operation] = ()) -> None:
@@ -95,26 +96,37 @@ class StaleReplicas:
         return cleared
 
     def _of(self, broker: int, topic: str) -> frozenset[int]:
-        return self._stale.get(broker, {}).get(topic, frozenset())
+        node = self._stale.get(broker, {}).get(topic)
+        return frozenset() if node is None else node.partitions
+
+    def _node(self, broker: int, topic: str, indexes: Collection[int]) -> StaleReplicasNode:
+        listed = self._stale.get(broker, {}).get(topic)
+        epoch = -1 if listed is None else listed.leader_epoch
+        for index in indexes:
+            partition = self._controller.cluster.find(TopicPartition(topic, index))
+            if partition is not None and partition.state is not None:
+                epoch = max(epoch, partition.state.leader_epoch)
+        return StaleReplicasNode(broker, topic, frozenset(indexes), epoch)
 
     async def _write(self, changes: _Changes, along: Iterable[Operation] = ()) -> None:
+        nodes = [self._node(*key, indexes) for key, indexes in changes.items()]
         operations: list[Operation] = []
-        for (broker, topic), partitions in changes.items():
-            path = znodes.stale_replicas_path(broker, topic)
-            body = znodes.encode_stale_replicas(broker, topic, partitions)
-            if not partitions:
+        for node in nodes:
+            path = znodes.stale_replicas_path(node.broker, node.topic)
+            if not node.partitions:
                 operations.append(Delete(path))
             else:
-                operations.append((SetData if self._of(broker, topic) else Create)(path, body))
+                write = SetData if self._of(node.broker, node.topic) else Create
+                operations.append(write(path, znodes.encode_stale_replicas(node)))
         await self._controller.write_in_parts([*operations, *along])
-        for (broker, topic), partitions in changes.items():
-            topics = self._stale.setdefault(broker, {})
-            if partitions:
-                topics[topic] = frozenset(partitions)
+        for node in nodes:
+            topics = self._stale.setdefault(node.broker, {})
+            if node.partitions:
+                topics[node.topic] = node
             else:
-                del topics[topic]
+                del topics[node.topic]
             if not topics:
-                del self._stale[broker]
+                del self._stale[node.broker]
 
 
 def _grouped(replicas: Iterable[Replica]) -> dict[tuple[int, str], set[int]]:

@@ -146,7 +146,7 @@ class StoreIsrWriter:
             data, _ = await self._store.get(path)
         except NoNode:
             return False
-        return topic_partition.partition in znodes.decode_stale_replicas(path, data)[2]
+        return topic_partition.partition in znodes.decode_stale_replicas(path, data).partitions
 
     async def _resolve_conflict(
         self, path: str, expected: StateNode, before: int
