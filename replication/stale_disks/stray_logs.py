@@ -84,7 +84,7 @@ async def _awaits_deletion(store: MetadataStore, broker_id: int, found: Log) -> 
         data, _ = await store.get(path)
     except NoNode:
         return False
-    return index in znodes.decode_stale_replicas(path, data)[2]
+    return index in znodes.decode_stale_replicas(path, data).partitions
 
 
 async def _set_aside_diverged(store: MetadataStore, broker_id: int, logs: LogManager) -> None:
