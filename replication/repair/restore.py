@@ -67,16 +67,20 @@ class Restore:
         return [*damage_in(self._log.segments, self._log.log_end_offset)]
 
     async def _read(self, peer: PeerReader, offset: int, end: int) -> Batches:
+        now = asyncio.get_running_loop().time
+        began = now()
         batches = await peer.read(offset, end)
+        elapsed = now() - began
         # Like in-sync followers, patches and leaders only count towards the replication throttles,
         # because clients wait for them.
         if self._is_rebuilding and not self._partition.is_leader and peer.pause:
             await asyncio.sleep(peer.pause)
-        await self._throttle(sum(len(data) for _, data in batches))
+        await self._throttle(sum(len(data) for _, data in batches), elapsed)
         return batches
 
-    async def _throttle(self, size: int) -> None:
-        await asyncio.sleep(size / self._config.get_int(RATE))
+    async def _throttle(self, size: int, elapsed: float = 0.0) -> None:
+        """Wait for the time that the rate gives ``size`` bytes, less what their transfer took."""
+        await asyncio.sleep(max(size / self._config.get_int(RATE) - elapsed, 0))
         self._require_wanted()
 
     def _require_wanted(self) -> None:
