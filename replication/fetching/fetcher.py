@@ -172,6 +172,7 @@ class Fetcher:
                 "A replica fetch timed out error=%s partitions=%d", error, len(self.partitions)
             )
         self._on_disconnect(connection)
+        connection.close()  # one that has merely rejected the request is still open
 
     def _on_disconnect(self, connection: LeaderConnection) -> None:
         if self._connection is not connection:
@@ -180,7 +181,7 @@ class Fetcher:
         self.has_contact = False
         self._session.reset()
         self._in_flight = 0
-        self.partitions.restart_reconciliation()
+        self._reconciliation.restart()
         self._not_before = self._context.clock.monotonic() + INITIAL_BACKOFF_S
         self._wake()
 

@@ -15,6 +15,7 @@ from enum import Enum, auto
 from functools import partial
 from typing import Final, NamedTuple, Protocol
 
+from kavka.config.limits import IN_FLIGHT_REQUESTS_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k23_offset_for_leader_epoch import EpochEndOffset as EpochResult
 from kavka.protocol.schema import Message
@@ -43,6 +44,7 @@ from kavka.storage.maintenance.truncated import TruncatedRecords
 
 UNDEFINED_EPOCH: Final = -1
 UNDEFINED_OFFSET: Final = -1
+_BATCH_REQUESTS_MAX: Final = IN_FLIGHT_REQUESTS_MAX // 2
 
 
 class EpochHistory(Protocol):
@@ -147,6 +149,12 @@ class LogReconciler:
         self._partitions = partitions
         self._send = send
         self._truncated = truncated
+        self._batch_requests = 0  # in flight, one for each partition
+
+    def restart(self) -> None:
+        """Queue the partitions again whose requests were lost with the connection."""
+        self._batch_requests = 0
+        self._partitions.restart_reconciliation()
 
     def begin(self) -> None:
         """Ask the leader for the offsets that are needed to truncate the queued partitions' logs.
@@ -215,12 +223,21 @@ class LogReconciler:
             if not self._partitions.is_at(state, FetchStage.COMPARING):
                 return
         if decision.offset < partition_log.high_watermark <= result.end_offset:
-            request = batch_request(self._node_id, state, decision.offset)
-            self._send(request, FETCH_VERSION, partial(self._take_batch, state, decision))
+            self._request_batch(state, decision)
             return
         state.stage = FetchStage.COMPARE
         state.succeeded()
         self._truncate(state, decision.offset, done=decision.done)
+
+    def _request_batch(self, state: PartitionFetchState, decision: Truncation) -> None:
+        if self._batch_requests >= _BATCH_REQUESTS_MAX:
+            # The response to its next comparison arrives after those that are in flight.
+            state.stage = FetchStage.COMPARE
+            self._partitions.reconcile(state)
+            return
+        self._batch_requests += 1
+        request = batch_request(self._node_id, state, decision.offset)
+        self._send(request, FETCH_VERSION, partial(self._take_batch, state, decision))
 
     def _take_batch(
         self, state: PartitionFetchState, decision: Truncation, body: memoryview
@@ -230,6 +247,7 @@ class LogReconciler:
         A leader that has copied a compacted log lacks the epochs of which no batch was left. If it
         has only a gap where these records were, nothing is lost.
         """
+        self._batch_requests -= 1
         found = read_base_offset(body)
         yield
         if not self._partitions.is_at(state, FetchStage.COMPARING):
