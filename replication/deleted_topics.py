@@ -15,6 +15,7 @@ from kavka.replication.store.base import (
     Delete,
     MetadataStore,
     MultiFailed,
+    NodeExists,
     NoNode,
     Operation,
 )
@@ -22,9 +23,15 @@ from kavka.runtime.time_slicing import map_in_batches
 
 
 async def read_ids(store: MetadataStore) -> set[bytes]:
-    """Return the listed ids. Raises StoreError."""
+    """Return the listed ids. Create the list if an operator has removed it. Raises StoreError."""
+    try:
+        names = await store.children(znodes.DELETED_TOPICS)
+    except NoNode:
+        with suppress(NodeExists):  # another broker was faster
+            await store.create(znodes.DELETED_TOPICS)
+        return set()
     ids = set()
-    for name in await store.children(znodes.DELETED_TOPICS):
+    for name in names:
         with suppress(ValueError):  # a foreign znode names no topic
             ids.add(znodes.decode_uuid(name))
     return ids

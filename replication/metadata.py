@@ -6,7 +6,7 @@ lookups are served from it. Entries are replaced, never modified, so the holder 
 """
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.config import limits
@@ -282,13 +282,15 @@ class MetadataCache:
         )
 
     def retire_ids(
-        self, stored: Iterable[TopicMetadata], deleted_ids: Iterable[bytes] = ()
+        self, stored: Iterable[TopicMetadata], deleted_ids: Collection[bytes] = ()
     ) -> None:
         """Remember the cached and the deleted ids that are not among the metadata store's topics.
 
         The controller's backlog for this broker may still name them. That must not count as the
         deletion of a newer topic of the same name, which would lose its committed offsets.
         """
+        for topic_id in deleted_ids:
+            self._note_deleted(topic_id)
         self._retired_ids |= {*self._names, *deleted_ids} - {topic.topic_id for topic in stored}
 
     def forget_retired_ids(self) -> None:

@@ -187,7 +187,7 @@ class GroupCoordinator:
             offload_from(loop),
             partition_count,
             partial(_random_id, rng),
-            topics=MetadataTopics(metadata),
+            topics=MetadataTopics(metadata, has_current_ids=not config.has_fixed_protocol),
             consumer_settings=ConsumerGroupSettings.from_config(config, group_config),
             share_services=share_services,
         )

@@ -18,6 +18,7 @@ from kavka.broker.groups.deletion_markers import MarkerReader
 from kavka.broker.groups.model import GroupImage
 from kavka.broker.groups.offsets.committed import GroupOffsets
 from kavka.protocol.records import consumer_groups
+from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
 
 if TYPE_CHECKING:
@@ -80,7 +81,10 @@ class GroupReplay(StateReplay):
             group.offsets.remove(subject.partition)
             return
         committed = records.read_offset(value)
-        topic_id = records.read_topic_id(committed, headers)
+        topic_id = records.read_topic_id(headers)
+        if topic_id == ZERO_UUID and committed.topic_id != ZERO_UUID:
+            topic_id = committed.topic_id
+            committed = committed._replace(needs_same_id=True)
         self.deletion_markers.read_offset(subject.partition, topic_id, offset)
         if producer_id is None:
             group.offsets.put(subject.partition, committed, offset)

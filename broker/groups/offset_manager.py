@@ -161,7 +161,7 @@ class OffsetManager:
             (
                 records.offset_key(group.group_id, partition),
                 records.offset_value(value),
-                records.offset_headers(value, self._topics.id_of(partition.topic)),
+                records.offset_headers(self._topics.id_of(partition.topic)),
             )
             for partition, value in offsets
         ]

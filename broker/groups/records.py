@@ -70,22 +70,16 @@ def read_offset(data: bytes) -> CommittedOffset:
     )
 
 
-def offset_headers(value: CommittedOffset, topic_id: bytes) -> tuple[Header, ...]:
-    """Return the headers that hold the topic id of an offset whose value has none.
+def offset_headers(topic_id: bytes) -> tuple[Header, ...]:
+    """Return the headers of an offset record, which hold its topic id.
 
     Only version 4 of the value has that field, and Kafka 2.3 and some lag monitors cannot read it.
     """
-    if value.topic_id != ZERO_UUID or topic_id == ZERO_UUID:
-        return ()
-    return ((_TOPIC_ID_HEADER, topic_id),)
+    return () if topic_id == ZERO_UUID else ((_TOPIC_ID_HEADER, topic_id),)
 
 
-def read_topic_id(value: CommittedOffset, headers: bytes) -> bytes:
-    """Return the topic id of an offset record, which is zero if it has none."""
-    return value.topic_id if value.topic_id != ZERO_UUID else _topic_id_in(headers)
-
-
-def _topic_id_in(headers: bytes) -> bytes:
+def read_topic_id(headers: bytes) -> bytes:
+    """Return the topic id in an offset record's headers, which is zero if they have none."""
     try:
         return dict(parse_headers(headers)).get(_TOPIC_ID_HEADER) or ZERO_UUID
     except (KafkaError, IndexError):

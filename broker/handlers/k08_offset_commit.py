@@ -14,8 +14,8 @@ Versions:
 * v9: Can return the errors of the consumer protocol (KIP-848).
 * v10: Identifies topics by id instead of by name.
 
-Only v10 stores the topic id in the record's value. Older versions store it in a header, so that
-Kafka 2.3 can read their commits.
+The topic id is stored in a record header. Only v10 also stores it in the value, so Kafka 2.3 can
+read the commits of older versions.
 
 A commit of up to 1,000 partitions is atomic, even across a crash. Larger commits are written in
 chunks of that size so that they do not block the event loop.

@@ -181,8 +181,8 @@ def _group_by_id(
 ) -> SlicedWork[OffsetFetchResponseGroup]:
     """Fetch a group's offsets for a request that identifies topics by id.
 
-    Unlike in Kafka, an offset with another id still counts. The coordinator removes the offsets of
-    deleted topics, so this topic got a new id when its metadata was rebuilt.
+    Unlike in Kafka, an offset with another id usually counts. The coordinator removes the offsets
+    of deleted topics, so this topic got a new id when its metadata was rebuilt.
     """
     metadata = broker.metadata
     known_topics = metadata.topics  # a snapshot, since the metadata may change between time slices
@@ -197,8 +197,9 @@ def _group_by_id(
     results: defaultdict[bytes, list[OffsetFetchResponsePartitions]] = defaultdict(list)
     for (name, index), value, code in offsets:
         topic_id = known_topics[name].topic_id if name in known_topics else ZERO_UUID
-        if topic_id != ZERO_UUID:
-            results[topic_id].append(_partition_result(index, value, code))
+        outdated = value is not None and value.needs_same_id and value.topic_id != topic_id
+        if topic_id != ZERO_UUID and not (outdated and known is None):
+            results[topic_id].append(_partition_result(index, None if outdated else value, code))
         yield
     for each in group.topics or ():
         if not each.name:

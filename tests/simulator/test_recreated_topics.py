@@ -2,6 +2,7 @@
 
 import pytest
 
+from kavka.broker.groups import records
 from kavka.config import limits
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages import k08_offset_commit as k08
@@ -81,6 +82,24 @@ class Site(Cluster):
             node.start_unless_up()
         self.wait(lambda: all(node.is_ready for node in self.nodes.values()), 40)
         pass_time(self, 2)
+
+    def elect(self, number):
+        """Make a broker the controller."""
+        rivals = [self.loop(each) for each in self.nodes if each != number]
+        for rival in rivals:
+            rival.pause()
+        self.zookeeper.tree.delete(Delete(znodes.CONTROLLER))
+        self.zookeeper.fire_watches()
+        self.wait(lambda: self.controller() == number)
+        for rival in rivals:
+            rival.resume()
+        pass_time(self, 1)
+
+    def restart_with_new_id(self):
+        self.kill(*self.nodes)
+        body = znodes.encode_topic(TopicNode(NEW_ID, {0: [self.first]}))
+        self.zookeeper.tree.set(SetData(znodes.topic_path(ORDERS.topic), body), 0)
+        self.start_all()
 
     def loop(self, number):
         return self.nodes[number].process.loop
@@ -181,11 +200,59 @@ def test_a_topic_that_got_a_new_id_without_a_deletion_keeps_its_offsets(version)
     site = Site()
     site.create(OLD_ID, [site.first])
     site.commit(60, version)
-    site.kill(*site.nodes)
-    body = znodes.encode_topic(TopicNode(NEW_ID, {0: [site.first]}))
-    site.zookeeper.tree.set(SetData(znodes.topic_path(ORDERS.topic), body), 0)
-    site.start_all()
+    site.restart_with_new_id()
     assert site.offsets(version) == [60]
+
+
+def test_an_offset_that_an_older_release_hid_stays_hidden(monkeypatch):
+    """That release wrote no header, and did not list the topics that it deleted."""
+    monkeypatch.setattr(records, "offset_headers", lambda *_: ())
+    site = Site()
+    site.create(OLD_ID, [site.first])
+    site.commit(60, version=10)
+    site.restart_with_new_id()
+    assert site.offsets(version=10) == []
+
+
+def test_a_next_coordinator_that_read_of_the_deletion_in_zookeeper_drops_the_offsets():
+    site = Site()
+    site.create(OLD_ID, [site.first])
+    site.commit(60)
+    site.network.block(site.first, site.other)
+    pass_time(site, 8)
+    site.loop(site.victim).pause()
+    site.delete()
+    site.create(NEW_ID, [site.first])
+    pass_time(site, 8)
+    site.network.heal_all()
+    site.wait(lambda: site.leads(site.other, OFFSETS))
+    pass_time(site, 1)
+    assert site.offsets() == []
+
+
+def test_a_coordinator_that_gets_no_ids_does_not_store_an_outdated_one():
+    site = Site(fast_failover_enable="false", **OLD_PROTOCOL)
+    site.create(OLD_ID, [site.first])
+    site.elect(site.victim)  # only a controller learns the ids
+    site.elect(site.first)
+    site.network.block(site.first, site.victim)
+    site.delete()
+    site.create(NEW_ID, [site.first])
+    site.elect(site.other)
+    site.network.heal_all()
+    site.commit(7)
+    site.kill(site.victim)
+    site.wait(lambda: site.leads(site.other, OFFSETS), 30)
+    pass_time(site, 1)
+    assert site.offsets() == [7]
+
+
+def test_a_deletion_works_after_an_operator_removed_the_list_of_deleted_ids():
+    site = Site()
+    site.create(OLD_ID, [site.first])
+    site.zookeeper.tree.delete(Delete(znodes.DELETED_TOPICS))
+    site.delete()
+    assert site.zookeeper.tree.children(znodes.DELETED_TOPICS) == [znodes.encode_uuid(OLD_ID)]
 
 
 def test_a_deleted_id_that_a_recovery_brought_back_keeps_its_offsets_and_its_isr():

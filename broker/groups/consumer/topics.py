@@ -56,9 +56,14 @@ class NoTopics:
 
 
 class MetadataTopics:
-    """``TopicSource`` backed by the broker's metadata cache."""
+    """``TopicSource`` backed by the broker's metadata cache.
 
-    def __init__(self, metadata: "MetadataCache") -> None:
+    If the controller's requests have no topic ids, the cached ids may be those of deleted topics.
+    ``has_current_ids`` is then false.
+    """
+
+    def __init__(self, metadata: "MetadataCache", *, has_current_ids: bool = True) -> None:
+        self._has_current_ids = has_current_ids
         self._metadata = metadata
         self._regexes = RegexCache(metadata)
 
@@ -78,6 +83,8 @@ class MetadataTopics:
         return self._metadata.topic_name(topic_id)
 
     def id_of(self, name: str) -> bytes:
+        if not self._has_current_ids:
+            return ZERO_UUID
         return self._metadata.topic_id(name) or ZERO_UUID
 
     def is_deleted(self, topic_id: bytes) -> bool:

@@ -23,6 +23,9 @@ class CommittedOffset(NamedTuple):
 
     ``expire_timestamp`` is set only if the client sent a retention time. ``topic_id`` is set only
     if the client identified the topic by id.
+
+    ``needs_same_id`` is set if Kafka or a release before 0.9.0 stored that id. They keep no list of
+    deleted topics, so another id is the only sign that this offset's topic was deleted.
     """
 
     offset: int
@@ -31,6 +34,7 @@ class CommittedOffset(NamedTuple):
     commit_timestamp: int = -1
     expire_timestamp: int = NO_EXPIRY
     topic_id: bytes = ZERO_UUID
+    needs_same_id: bool = False
 
 
 class _Entry(NamedTuple):

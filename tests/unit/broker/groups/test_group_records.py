@@ -48,7 +48,11 @@ def test_group_record_round_trip(image: GroupImage) -> None:
     assert records.read_group(records.group_value(image)) == image
 
 
-@given(st.builds(CommittedOffset, int64, int32, texts, int64, st.just(NO_EXPIRY), topic_ids))
+@given(
+    st.builds(
+        CommittedOffset, int64, int32, texts, int64, st.just(NO_EXPIRY), topic_ids, st.just(False)
+    )
+)
 def test_offset_record_round_trip(value: CommittedOffset) -> None:
     assert records.read_offset(records.offset_value(value)) == value
 
