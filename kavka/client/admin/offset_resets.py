@@ -1,5 +1,6 @@
 """Plans and applies offset resets of inactive consumer and share groups, and deletes offsets."""
 
+import asyncio
 import time
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
@@ -137,8 +138,10 @@ async def plan_reset(
     else:
         chosen = sorted(current) if tps is None else list(tps)
         requested = await _target_offsets(cluster, target, chosen, committed)
-    starts = await list_offsets(cluster, dict.fromkeys(requested, EARLIEST))
-    ends = await list_offsets(cluster, dict.fromkeys(requested, LATEST))
+    starts, ends = await asyncio.gather(
+        list_offsets(cluster, dict.fromkeys(requested, EARLIEST)),
+        list_offsets(cluster, dict.fromkeys(requested, LATEST)),
+    )
     moves = []
     for tp, offset in sorted(requested.items()):
         low, high = unwrap(starts, tp).offset, unwrap(ends, tp).offset
