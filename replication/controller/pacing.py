@@ -13,6 +13,7 @@ from typing import Final, TypeVar
 
 from kavka.replication.controller.channels import BrokerChannel
 from kavka.replication.controller.event_queue import EventQueue
+from kavka.runtime.supervision import start_restarting
 
 T = TypeVar("T")
 
@@ -45,8 +46,15 @@ class Pacer:
 
     async def wait_for(self, brokers: Iterable[int], seconds: float) -> None:
         """Handle failures until these brokers have responded to all requests, or time is up."""
-        waits = asyncio.gather(*(self._settled(broker, seconds) for broker in sorted(brokers)))
-        await self._events.run_urgent(until=waits)
+
+        async def wait() -> None:
+            await asyncio.gather(*(self._settled(broker, seconds) for broker in sorted(brokers)))
+
+        waiting = start_restarting(wait)
+        try:
+            await self._events.run_urgent(until=waiting)
+        finally:
+            waiting.cancel()
 
     def responded(self, broker_id: int) -> None:
         """Note that a broker has responded to a request."""

@@ -293,8 +293,9 @@ def test_concurrent_changes_keep_their_order():
         site.call("ACLs", 0, k30.CreateAclsRequest(creations=creations), k30.CreateAclsResponse, 1)
     assert tree.exists("/kafka-acl/Topic/new").mzxid < tree.exists("/kafka-acl/Topic/old").mzxid
 
-    request = k49.AlterClientQuotasRequest(entries=[quota("app", n) for n in range(1, 21)])
-    site.call("quotas", 0, request, k49.AlterClientQuotasResponse, 0)
+    request = k49.AlterClientQuotasRequest(entries=[quota("app", n) for n in range(1, 51)])
+    site.call("quotas", 0, request, k49.AlterClientQuotasResponse, 0, fixed=110)
+    assert not site.too_slow  # they take turns, instead of conflicting with each other
     assert site.broker(site.first).override_store.cached("clients") == {
-        "app": {"producer_byte_rate": "20"}
+        "app": {"producer_byte_rate": "50"}
     }
