@@ -7,6 +7,7 @@ of its state.
 
 import asyncio
 from asyncio import Future
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from random import Random
 from typing import Final, NamedTuple
@@ -393,27 +394,28 @@ class ActiveController:
                     topics[write.path].node_version += 1
         return rejected
 
-    async def subtree_deletion(self, path: str, *also: str) -> list[Operation]:
-        """Return the store operations that delete the znode ``path`` and all its descendants.
+    async def delete_trees(self, paths: Sequence[str], last: Sequence[str] = ()) -> None:
+        """Delete those of ``paths`` and then of ``last`` that exist, with all their descendants.
 
-        They are followed by operations that delete each znode in ``also`` that exists.
+        Name the expected descendants too, because looking for them takes a request per parent.
         """
-        level, found = [path], [path]
+        level = await read_stats(self.store, [*paths, *last])
+        found = set(level)
         while level:
-            children = await gather_in_batches(self.store.children, level)
-            level = [
+            known = Counter(path.rpartition("/")[0] for path in found)
+            parents = [path for path, stat in level.items() if stat.num_children > known[path]]
+            listings = await gather_in_batches(self.store.children, parents)
+            children = {
                 f"{parent}/{name}"
-                for parent, names in zip(level, children, strict=True)
+                for parent, names in zip(parents, listings, strict=True)
                 if not isinstance(names, BaseException)  # already deleted
                 for name in names
-            ]
-            found += level
-        paths = [*reversed(found), *also]
-        stats = await gather_in_batches(self.store.exists, paths)
-        for stat in stats:
-            if isinstance(stat, BaseException):
-                raise stat
-        return [Delete(each) for each, stat in zip(paths, stats, strict=True) if stat is not None]
+            }
+            level = await read_stats(self.store, sorted(children - found))
+            found.update(level)
+        ordered = sorted(found.difference(last), reverse=True)  # children before their parent
+        ordered += [path for path in last if path in found]
+        await self.write_in_parts([Delete(path) for path in ordered])
 
     async def _min_isrs(self, topics: Iterable[str]) -> dict[str, int]:
         """Return each topic's ``min.insync.replicas``, for computing the ELR.

@@ -13,8 +13,7 @@ would only produce one more replica to delete.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping
-from functools import partial
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from kavka.config import limits
@@ -25,17 +24,17 @@ from kavka.protocol.topics import TopicPartition
 from kavka.replication import deleted_topics, znodes
 from kavka.replication.controller.active import ActiveController
 from kavka.replication.controller.context import Replica
+from kavka.replication.controller.event_queue import Backlog
 from kavka.replication.controller.request_batch import RequestBatch
 from kavka.replication.controller.stale_replicas import StaleReplicas
 from kavka.replication.metadata import LEADER_DURING_DELETE
 from kavka.replication.store.base import StoreError
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
-from kavka.runtime.time_slicing import iterate_timed
+from kavka.runtime.time_slicing import iterate_timed, map_in_batches
 
 logger = get_logger("kavka.controller")
 
-_FINISH_BATCH_SIZE: Final = 20  # topics
 _METADATA_TIMEOUT_SECONDS: Final = 10.0  # the Java client waits for 30 s, and librdkafka for 60
 
 
@@ -57,6 +56,7 @@ class TopicDeletion:
         self._in_flight: set[Replica] = set()
         # brokers whose metadata may still have the topic, by topic id
         self._unaware: dict[bytes, set[int]] = {}
+        self._finishing = Backlog(controller.enqueue, self._finish_those_done)
         self._pruning: asyncio.Task[None] | None = None
 
     async def load(self) -> None:
@@ -100,21 +100,28 @@ class TopicDeletion:
                 self._unaware[topic_id] = self._cluster.brokers.keys() - self._cluster.isolated
                 begun[topic_id] = topic
             if self._is_done(topic):
-                self._controller.enqueue(partial(self._finish, topic))
+                self._finishing.add(topic)
             due.update(each for each in self._left[topic] if each[0] in self._cluster.brokers)
         if begun:
             loop = asyncio.get_running_loop()
             loop.call_later(_METADATA_TIMEOUT_SECONDS, self._metadata_timed_out, begun)
-        now = sorted(due - self._in_flight)
+        await self._send(batch)
+        brokers_of: dict[TopicPartition, list[int]] = {}
+        async for broker, tp in iterate_timed(sorted(due - self._in_flight), clock):
+            brokers_of.setdefault(tp, []).append(broker)
+        async for part in self._controller.pacer.parts(sorted(brokers_of)):
+            alive = self._cluster.brokers
+            await self._delete_logs([(b, tp) for tp in part for b in brokers_of[tp] if b in alive])
+
+    async def _delete_logs(self, replicas: Sequence[Replica]) -> None:
+        self._in_flight.update(replicas)
+        batch = self._controller.batch()
         # Stop all replicas before deleting any, so that no follower fetches from a leader without a
         # log.
-        async for broker, tp in iterate_timed(now, clock):
-            batch.add_stop_replica([broker], tp, delete=False)
-        await self._send(batch)
-        self._in_flight.update(now)
-        for broker, tp in now:
-            batch.add_stop_replica([broker], tp, delete=True)
-        await self._send(batch)
+        for delete in (False, True):
+            for broker, tp in replicas:
+                batch.add_stop_replica([broker], tp, delete=delete)
+            await self._send(batch)
 
     def broker_gone(self, broker_id: int) -> None:
         """Forget the requests in flight to a broker that has died, and what it has confirmed.
@@ -136,15 +143,11 @@ class TopicDeletion:
         """Stop waiting for a broker that has removed deleted topics from its metadata."""
         if not self._unaware:
             return
-        done = []
         for topic in request.topic_states:
             is_removal = topic.partition_states[0].leader == LEADER_DURING_DELETE
             if is_removal and topic.topic_id in self._unaware:
                 self._unaware[topic.topic_id].discard(broker_id)
-                if self._is_done(topic.topic_name):
-                    done.append(topic.topic_name)
-        if done:
-            self._controller.enqueue(partial(self._finish_those_done, done))
+                self._finishing.add(topic.topic_name)
 
     def _metadata_timed_out(self, names: Mapping[bytes, str]) -> None:
         late = {broker for topic_id in names for broker in self._unaware.pop(topic_id, ())}
@@ -154,7 +157,8 @@ class TopicDeletion:
                 "brokers=%s",
                 sorted(late),
             )
-            self._controller.enqueue(partial(self._finish_those_done, names.values()))
+            for name in names.values():
+                self._finishing.add(name)
 
     async def replicas_stopped(
         self, broker_id: int, request: StopReplicaRequest, response: StopReplicaResponse
@@ -193,13 +197,13 @@ class TopicDeletion:
             left = self._left.get(tp.topic)
             if left is not None:
                 left.discard((broker_id, tp))
-        await self._finish_those_done({tp.topic for tp in deleted})
+                self._finishing.add(tp.topic)
         return cleared
 
     async def _finish_those_done(self, topics: Iterable[str]) -> None:
         done = [topic for topic in sorted(topics) if self._is_done(topic)]
-        for start in range(0, len(done), _FINISH_BATCH_SIZE):
-            await asyncio.gather(*map(self._finish, done[start : start + _FINISH_BATCH_SIZE]))
+        async for part in self._controller.pacer.parts(done):
+            await self._finish([topic for topic in part if self._is_done(topic)])
 
     def _is_done(self, topic: str) -> bool:
         left = self._left.get(topic)
@@ -207,20 +211,33 @@ class TopicDeletion:
             return False
         return all(self._stale.can_defer(broker) for broker, _ in left)
 
-    async def _finish(self, topic: str) -> None:
-        """Remove a topic from the store once no live broker has a replica of it."""
-        if not self._is_done(topic):
-            return  # finished by an earlier event
-        deletion = await self._controller.subtree_deletion(
-            znodes.topic_path(topic),
-            znodes.config_path("topics", topic),
-            znodes.delete_topic_path(topic),
+    async def _finish(self, names: Sequence[str]) -> None:
+        """Remove topics from the store, now that no live broker has a replica of them."""
+        topics = [self._cluster.topics[name] for name in names]
+        # An earlier controller may have listed an id.
+        ids = sorted({topic.topic_id for topic in topics} - self._cluster.deleted_ids)
+        left = [replica for name in names for replica in self._left[name]]
+        # This comes first: a half-deleted topic does not show which brokers still have its logs.
+        await self._stale.add(left, along=map(deleted_topics.add_id, ids))
+        self._cluster.deleted_ids.update(ids)
+        partitions = [(topic.name, index) for topic in topics for index in topic.partitions]
+        async for part in self._controller.pacer.parts(partitions):
+            parents = [znodes.partition_path(*tp) for tp in part]
+            states = [znodes.state_path(*tp) for tp in part]
+            await self._controller.delete_trees([*parents, *states])
+        await map_in_batches(self._free_name, names)
+
+    async def _free_name(self, topic: str) -> None:
+        """Delete a topic's last znodes atomically, so that a new topic inherits none of them."""
+        await self._controller.delete_trees(
+            [znodes.partitions_path(topic)],
+            last=[
+                znodes.topic_path(topic),
+                znodes.config_path("topics", topic),
+                znodes.delete_topic_path(topic),
+            ],
         )
         topic_id = self._cluster.topics[topic].topic_id
-        if topic_id not in self._cluster.deleted_ids:  # an earlier controller may have listed it
-            deletion.insert(0, deleted_topics.add_id(topic_id))
-        await self._stale.add(self._left[topic], along=deletion)
-        self._cluster.deleted_ids.add(topic_id)
         self._controller.override_store.forget_topic(topic, topic_id)
         self._left.pop(topic, None)
         self._cluster.forget(topic)

@@ -12,6 +12,7 @@ topic id for which they were read.
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Mapping
+from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Final, get_args
 
@@ -402,9 +403,13 @@ class OverrideStore:
             stored, cached = await self.read_all(kind), self._cache[kind]
             # A topic without a znode is being deleted, and must not get the default retention.
             names = stored if kind == "topics" else {**cached, **stored}
-            async for name in iterate_in_slices(names, _ENTITIES_PER_STEP):
-                if stored.get(name, _NO_OVERRIDES) != cached.get(name, _NO_OVERRIDES):
-                    await self._reread(kind, name)  # ``stored`` may be outdated by now
+            changed = [
+                name
+                async for name in iterate_in_slices(names, _ENTITIES_PER_STEP)
+                if stored.get(name, _NO_OVERRIDES) != cached.get(name, _NO_OVERRIDES)
+            ]
+            # ``stored`` may be outdated by now.
+            await map_in_batches(partial(self._reread, kind), changed)
 
     async def _reread(self, entity_type: str, name: str) -> None:
         for known in _ENTITY_TYPES:

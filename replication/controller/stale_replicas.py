@@ -76,10 +76,7 @@ class StaleReplicas:
     async def add(self, replicas: Iterable[Replica], along: Iterable[Operation] = ()) -> None:
         """Record in the store that ``replicas`` must be deleted when their brokers return.
 
-        ``along`` holds further store operations, such as the deletion of the topic's znodes. They
-        are applied last, because the writes may need several transactions. If they came first, a
-        new controller could find a half-deleted topic and not know which brokers still have its
-        logs.
+        ``along`` holds further store operations, which are applied last.
         """
         changes = {key: self._of(*key) | new for key, new in _grouped(replicas).items()}
         await self._write(changes, along)

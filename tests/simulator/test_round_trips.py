@@ -172,7 +172,7 @@ def test_topics(site):
     succeeded(site.call("add partitions", 0.6, request, k37.CreatePartitionsResponse, 2).results)
 
     request = k20.DeleteTopicsRequest(topic_names=site.names, timeout_ms=10**6)
-    succeeded(site.call("delete topics", 2, request, k20.DeleteTopicsResponse, 4).responses)
+    succeeded(site.call("delete topics", 0.4, request, k20.DeleteTopicsResponse, 4).responses)
     assert not site.too_slow
 
 

@@ -117,7 +117,7 @@ async def begin(harness, prepare):
     [
         *(
             (each, kill)
-            for each in (starting, cancelling, completing, creating, extending, electing)
+            for each in (starting, cancelling, completing, creating, extending, deleting, electing)
         ),
         (starting, isolate),
         (starting, break_disk),
@@ -195,3 +195,14 @@ def test_the_moves_that_fit_into_the_znode_start(harness):
         assert len(await harness.controller.list_reassignments(None)) == 3
 
     run(harness, scenario, 2)
+
+
+def test_a_deletion_removes_unexpected_znodes(harness):
+    async def scenario():
+        await create(harness, "t", [1])
+        paths = ("x", "x/y", "partitions/7", "partitions/7/state", "partitions/0/state/z")
+        await harness.store.multi([Create(f"/brokers/topics/t/{path}") for path in paths])
+        assert await harness.controller.delete_topics(["t"], timeout_ms=TIMEOUT_MS) == {"t": None}
+        assert await harness.store.children(znodes.TOPICS) == []
+
+    run(harness, scenario)
