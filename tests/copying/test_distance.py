@@ -9,9 +9,11 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from kavka.cli.connection import ConnectionOptions
 from kavka.client.admin import topics
+from kavka.client.connection import ClusterClient
 from kavka.client.copy.cluster import ClusterSide
 from kavka.client.copy.topic_changes import TopicChanges
-from tests.copying.helpers import Side, copy, create, producer
+from kavka.protocol.messages.k01_fetch import FetchRequest, FetchResponse
+from tests.copying.helpers import Side, commit, copy, create, producer
 from tests.support.broker_process import BrokerProcess
 from tests.support.round_trips import count_round_trips
 
@@ -35,6 +37,8 @@ def test_topics_partitions_and_groups_share_round_trips(
             assert copy(source, target, "--topic", f"{topic}.*", *options)["groups"] == names
         return traffic.round_trips
 
+    create(new, "other")
+    commit(new, "other", "other", 0)  # a coordinator that is still starting would cause retries
     names = [f"{topic}-{n:02}" for n in range(20)]
     admin = AdminClient({"bootstrap.servers": old.bootstrap, "log_level": 0})
     for name, created in admin.create_topics([NewTopic(each, 5) for each in names]).items():
@@ -90,6 +94,25 @@ def test_records_do_not_pile_up_before_a_slow_target(
     copy(old, new, "--topic", topic)
     assert size < most < 10 * MIB
     copy(old, new, "--topic", topic, "--verify")
+
+
+def test_requests_shrink_while_a_quota_withholds_their_responses(
+    old: BrokerProcess, topic: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    real, withheld = ClusterClient.send, []
+
+    async def send(self, request, *args, **kwargs):
+        if isinstance(request, FetchRequest) and request.max_bytes > MIB // 2:
+            assert request.max_bytes not in withheld
+            withheld.append(request.max_bytes)
+            return FetchResponse(throttle_time_ms=1)
+        return await real(self, request, *args, **kwargs)
+
+    create(old, topic)
+    add_records(old, [topic], 1, 100)
+    monkeypatch.setattr(ClusterClient, "send", send)
+    assert copy(old, tmp_path, "--topic", topic)["topics"][topic]["records"] == 1
+    assert withheld
 
 
 def test_shared_requests_stay_within_the_partition_limit(new: BrokerProcess) -> None:

@@ -31,6 +31,7 @@ _REQUESTS_MAX: Final = 4  # in flight; they divide the budget
 _PARTITIONS_MAX: Final = 1_000  # in one request
 _WAIT_MS: Final = 500  # reads from tiered storage need some time
 _SIZE_GROWTH: Final = 8
+_THROTTLED_BYTES_MIN: Final = 64 << 10
 _READ_COMMITTED: Final = 1
 
 
@@ -56,10 +57,12 @@ class ClusterReader:
         # The last response predicts the next one.
         self._response_bytes = budget.limit
         self._partitions_per_request = _PARTITIONS_MAX
+        self._quota_bytes = budget.limit  # the response size that the source's quota lets through
+        self._served = 0  # responses with records
 
     @property
     def _request_bytes(self) -> int:
-        return self._budget.limit // _REQUESTS_MAX
+        return min(self._budget.limit // _REQUESTS_MAX, self._quota_bytes)
 
     async def read(
         self, tp: TopicPartition, topic_id: str | None, start: int, stop: int, size: int
@@ -76,7 +79,7 @@ class ClusterReader:
 
     async def _dispatch(self) -> None:
         while self._queue:
-            size = max(self._request_bytes, self._response_bytes)
+            size = max(self._budget.limit // _REQUESTS_MAX, self._response_bytes)
             await self._budget.wait_for(size)
             task = asyncio.create_task(self._serve(self._take(), size))
             self._requests.add(task)
@@ -93,15 +96,24 @@ class ClusterReader:
         return list(taken)
 
     async def _serve(self, reads: list[_Read], size: int) -> None:
+        served_before = self._served
         with self._budget.holding(size):
             try:
                 await self._client.with_retries(partial(self._attempt, reads))
             except Exception as error:
-                self._partitions_per_request = _PARTITIONS_MAX  # the rest may as well fail together
-                for read in reads:
-                    settle(read.result, error)
+                was_empty = (
+                    isinstance(error, KafkaError) and error.code is ErrorCode.OFFSET_NOT_AVAILABLE
+                )
+                others_took_quota = was_empty and self._served > served_before
+                if not others_took_quota:
+                    self._fail(reads, error)
         self._queue[:0] = _unfinished(reads)
         self._wake()
+
+    def _fail(self, reads: list[_Read], error: Exception) -> None:
+        self._partitions_per_request = _PARTITIONS_MAX  # the rest may as well fail together
+        for read in reads:
+            settle(read.result, error)
 
     async def _attempt(self, reads: list[_Read]) -> None:
         """Fetch from one leader. Raises a retriable error unless that finishes a read."""
@@ -144,7 +156,11 @@ class ClusterReader:
         outcomes = {each: errors[each.tp] or _outcome(each, found.get(each.tp)) for each in reads}
         sizes = [len(each.data) for each in outcomes.values() if isinstance(each, Fetched)]
         if sizes:
+            self._served += 1
             self._adapt(reads, sizes)
+            self._quota_bytes = self._request_bytes + _THROTTLED_BYTES_MIN
+        elif response.throttle_time_ms:  # the pause grows with the response that was withheld
+            self._quota_bytes = max(self._request_bytes // 2, _THROTTLED_BYTES_MIN)
         return outcomes
 
     def _request(self, reads: list[_Read]) -> FetchRequest:
