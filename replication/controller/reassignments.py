@@ -16,6 +16,7 @@ from kavka.replication import znodes
 from kavka.replication.assignment import check_replicas
 from kavka.replication.controller.active import ActiveController
 from kavka.replication.controller.context import ControllerContext, Replica
+from kavka.replication.controller.event_queue import Backlog
 from kavka.replication.controller.leadership import LeaderElector
 from kavka.replication.controller.operations import Outcome, Reassignment, store_failure
 from kavka.replication.controller.request_batch import RequestBatch
@@ -62,6 +63,7 @@ class ReassignmentManager:
         self.on_progress: Callable[[TopicPartition], None] = lambda tp: None
         """The callback for writes to the state znode of a partition that is being reassigned."""
         self._watched: set[TopicPartition] = set()
+        self._started = Backlog[TopicPartition](controller.enqueue, self.advance)
 
     def in_progress(self, partitions: Iterable[TopicPartition] | None) -> list[Reassignment]:
         """Return the reassignments in progress for these partitions, or for all if None."""
@@ -107,12 +109,17 @@ class ReassignmentManager:
         return outcomes
 
     async def advance(self, partitions: Iterable[TopicPartition] | None) -> None:
-        """Complete the reassignments of these partitions, or of all, whose targets are in sync."""
+        """Complete the reassignments of these partitions, or of all, whose targets are in sync.
+
+        Watch the state znodes of the others. The watch reveals an ISR change sooner than the
+        leader's notification, which is sent with a delay.
+        """
         moving = [each.partition for each in self.in_progress(partitions)]
         async for part in self._controller.pacer.parts(moving):
             batch = self._controller.batch()
-            await self._finish_or_watch(part, batch)
+            unfinished = await self._finish(part, batch)
             await self._send(batch)
+            await map_in_batches(self._watch, unfinished)
 
     def _checked(
         self, tp: TopicPartition, target: Sequence[int] | None, known: set[int], keep_factor: bool
@@ -183,19 +190,9 @@ class ReassignmentManager:
         outcomes |= await self._leadership.bump_leader_epoch(copying, batch)
         # A dropped replica may have been the leader.
         await self._leadership.elect_missing_leaders([*empty, *copying], batch)
-        await self._finish_or_watch(copying, batch)  # these steps may have found a newer ISR
+        for tp in copying:  # each watch takes a request, which the client need not wait for
+            self._started.add(tp)
         return outcomes
-
-    async def _finish_or_watch(
-        self, partitions: Sequence[TopicPartition], batch: RequestBatch
-    ) -> None:
-        """Complete reassignments where possible, and watch the state znodes of the others.
-
-        The watch reveals an ISR change sooner than the leader's notification, which is sent with a
-        delay.
-        """
-        unfinished = await self._finish(partitions, batch)
-        await map_in_batches(self._watch, unfinished)
 
     async def _finish(
         self, partitions: Sequence[TopicPartition], batch: RequestBatch

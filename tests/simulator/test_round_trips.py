@@ -230,7 +230,7 @@ def test_reassignments(site):
     cluster = site.cluster
     site.create(site.second)
     take_down(cluster, site.third)
-    site.reassign("start moves", 0.2, [site.third])
+    site.reassign("start moves", 0.05, [site.third])
     site.reassign("cancel moves", 0.1, None)
     controller = site.broker(site.first).controller
     site.reassign(
