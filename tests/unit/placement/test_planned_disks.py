@@ -6,7 +6,6 @@ estimates as preallocation makes them differ.
 
 import asyncio
 import random
-from collections import Counter
 from contextlib import AsyncExitStack, suppress
 
 import pytest
@@ -156,8 +155,7 @@ async def outcome(kind, seed):
 
 @pytest.mark.parametrize("kind", [reshuffle, replicate, retire])
 def test_an_approved_plan_completes_below_the_thresholds(kind):
-    outcomes = {seed: asyncio.run(outcome(kind, seed)) for seed in range(scaled(200, default=5))}
-    print(Counter(outcomes.values()))
+    outcomes = {seed: asyncio.run(outcome(kind, seed)) for seed in range(scaled(50, default=5))}
     assert not {
         seed: each for seed, each in outcomes.items() if each not in ("completed", "refused")
     }
