@@ -13,6 +13,7 @@ Versions:
 from typing import TYPE_CHECKING
 
 from kavka.audit.log import audit, audit_in_steps
+from kavka.broker.security.acl.bulk_changes import change_patterns
 from kavka.broker.security.acl.wire import NO_AUTHORIZER, binding_from, description
 from kavka.broker.security.authorization import DENIED_MESSAGES, Operation, require_cluster
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -21,8 +22,7 @@ from kavka.protocol.messages.k30_create_acls import (
     CreateAclsRequest,
     CreateAclsResponse,
 )
-from kavka.replication.store.sizes import CONCURRENT_CHANGES
-from kavka.runtime.time_slicing import iterate_in_slices, iterate_results
+from kavka.runtime.time_slicing import iterate_in_slices
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -60,7 +60,8 @@ async def handle(
             for index in bindings:
                 _fail(results[index], error)
 
-    async for pattern, _ in iterate_results(add, [*by_pattern], CONCURRENT_CHANGES):
+    added = {pattern: bindings.values() for pattern, bindings in by_pattern.items()}
+    async for pattern, _ in change_patterns(add, added):
         bindings = by_pattern[pattern]
         audit_entries = (
             (description(bindings[index]), results[index].error_code) for index in bindings

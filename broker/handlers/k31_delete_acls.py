@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from kavka.audit.log import audit, audit_in_steps
 from kavka.broker.requests.time_slicing import SlicedWork
+from kavka.broker.security.acl.bulk_changes import change_patterns
 from kavka.broker.security.acl.nodes import is_valid_znode_name
 from kavka.broker.security.acl.wire import NO_AUTHORIZER, description, filter_from
 from kavka.broker.security.authorization import DENIED_MESSAGES, Operation, require_cluster
@@ -24,8 +25,6 @@ from kavka.protocol.messages.k31_delete_acls import (
     DeleteAclsRequest,
     DeleteAclsResponse,
 )
-from kavka.replication.store.sizes import CONCURRENT_CHANGES
-from kavka.runtime.time_slicing import iterate_results
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -62,7 +61,7 @@ async def handle(
         except KafkaError as error:
             return entries, error
 
-    async for pattern, removal in iterate_results(remove, [*by_pattern], CONCURRENT_CHANGES):
+    async for pattern, removal in change_patterns(remove, by_pattern):
         await _report(broker, request, pattern, by_pattern[pattern], removal)
     return DeleteAclsResponse(filter_results=results)
 

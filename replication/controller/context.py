@@ -106,6 +106,7 @@ class ControllerContext:
     """All brokers and partitions known to the controller (Kafka's ``ControllerContext``).
 
     * ``machines``: the machine of each broker that this controller has seen alive.
+    * ``joining``: brokers that have registered, but whose event has not had its turn.
     * ``shutting_down``: brokers in controlled shutdown, which are alive but must not be elected.
     * ``isolated``: brokers that are cut off from the others, and must not be elected either.
     * ``deleting``: topics marked for deletion.
@@ -118,6 +119,7 @@ class ControllerContext:
     def __init__(self) -> None:
         self.brokers: dict[int, LiveBroker] = {}
         self.machines: dict[int, str | None] = {}
+        self.joining: set[int] = set()
         self.shutting_down: set[int] = set()
         self.isolated: set[int] = set()
         self.topics: dict[str, ControllerTopic] = {}

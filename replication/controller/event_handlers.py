@@ -135,7 +135,7 @@ class EventHandlers:
         await self._record_brokers(cluster.brokers.values())
         await self.admin_znodes.directories_failed()
         await self.deletion.resume()
-        await self.reassignments.advance(None)
+        await self.reassignments.resume()
         await self.admin_znodes.start()
         self.rebalance.start()
         logger.info(
@@ -219,6 +219,8 @@ class EventHandlers:
             for broker in self.cluster.brokers.values()
             if broker.id not in registered or registered[broker.id].epoch != broker.epoch
         ]
+        staying = self.cluster.brokers.keys() - gone
+        self.cluster.joining |= registered.keys() - staying
         if gone:
             await self._on_broker_failure(gone)
             await self._isolated.update()
@@ -227,6 +229,8 @@ class EventHandlers:
         """Handle brokers that registered, died, restarted or changed their registration."""
         now = await self._read_brokers()
         await self._remove_dead(now)
+        was_any_joining = bool(self.cluster.joining)
+        self.cluster.joining.clear()
         known = self.cluster.brokers
         started = now.keys() - known.keys()
         updated = [id_ for id_ in known if now[id_].registration != known[id_].registration]
@@ -241,6 +245,8 @@ class EventHandlers:
         if started:
             await self._on_broker_startup([now[id_] for id_ in sorted(started)])
             await self._isolated.update()
+        elif was_any_joining:  # it has gone again, and elections may have waited for it
+            await self.resume_elections([tp for tp, _ in self.cluster.partitions()])
 
     async def _on_broker_failure(self, broker_ids: Sequence[int]) -> None:
         logger.info("Brokers went offline brokers=%s", list(broker_ids))
@@ -450,7 +456,7 @@ class EventHandlers:
                 enqueue = partial(self._controller.enqueue, urgent=True)
                 enqueue(lambda: self.leaders_applied(broker_id, request, response))
                 if reported := self.leadership.log_ends.note(broker_id, request, response):
-                    enqueue(lambda: self.log_ends_reported(reported))
+                    enqueue(lambda: self.resume_elections(reported))
             case UpdateMetadataRequest(), _ if response.error_code == ErrorCode.NONE:
                 self.deletion.metadata_applied(broker_id, request)
             case StopReplicaRequest(), StopReplicaResponse():
@@ -503,8 +509,8 @@ class EventHandlers:
             return  # the request was outdated, which says nothing about the replicas
         await self._failed.update(broker_id, request, response)
 
-    async def log_ends_reported(self, partitions: Sequence[TopicPartition]) -> None:
-        """Resume the leader elections that waited for replicas to report where their logs end."""
+    async def resume_elections(self, partitions: Sequence[TopicPartition]) -> None:
+        """Resume the leader elections that waited for replicas to join or report their logs."""
         batch = self._controller.batch()
         await self.leadership.recover(self._in_use(filter(self.cluster.find, partitions)), batch)
         await self._send(batch)
@@ -518,12 +524,17 @@ class EventHandlers:
         if partitions is None:
             partitions = self._in_use(tp for tp, _ in self.cluster.partitions())
         batch = self._controller.batch()
+        outcomes: dict[TopicPartition, Outcome] = dict.fromkeys(partitions)
         if election is ElectionType.UNCLEAN:
-            brokers = self.leadership.log_ends.request(self._in_use(partitions), batch)
+            existing = self._in_use(filter(self.cluster.find, partitions))
+            # The operator has not accepted a loss in a partition whose leader fails from now on.
+            not_needed = KafkaError(ErrorCode.ELECTION_NOT_NEEDED, "Leader election not needed.")
+            outcomes |= dict.fromkeys(filter(self.leadership.has_leader, existing), not_needed)
+            brokers = self.leadership.log_ends.request(existing, batch)
             await self._send(batch)
             await self.leadership.log_ends.wait_for(brokers)
-        outcomes: dict[TopicPartition, Outcome] = {}
-        async for part in self._pacer.parts([*dict.fromkeys(partitions)], STATES_PER_PART):
+        undecided = [tp for tp, outcome in outcomes.items() if outcome is None]
+        async for part in self._pacer.parts(undecided, STATES_PER_PART):
             outcomes |= await self.leadership.elect(election, part, batch)
             await self._send(batch)
         return outcomes

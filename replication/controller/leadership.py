@@ -146,8 +146,14 @@ class LeaderElector:
         )
 
     def _best(self, tp: TopicPartition, ends: Mapping[int, LogEnd]) -> ElectionResult | None:
-        """Choose the replica with the best log, although it may lack acknowledged records."""
-        state = self._cluster.get(tp).state
+        """Choose the replica with the best log, although it may lack acknowledged records.
+
+        Choose none while a replica's broker is joining, because its log may be better.
+        """
+        partition = self._cluster.get(tp)
+        if not self._cluster.joining.isdisjoint(partition.replicas):
+            return None
+        state = partition.state
         assert state is not None
         choice = elections.elect_offline(elections.rank_by_log(state, ends), (), ends, unclean=True)
         if choice is not None and (state.isr or any(end.offset for end in ends.values())):

@@ -108,8 +108,16 @@ class ReassignmentManager:
             await self._send(batch)
         return outcomes
 
-    async def advance(self, partitions: Iterable[TopicPartition] | None) -> None:
-        """Complete the reassignments of these partitions, or of all, whose targets are in sync.
+    async def resume(self) -> None:
+        """Start all stored reassignments again. The last controller may only have recorded them."""
+        moving = [each.partition for each in self.in_progress(None)]
+        async for part in self._controller.pacer.parts(moving):
+            batch = self._controller.batch()
+            await self._start(part, batch)
+            await self._send(batch)
+
+    async def advance(self, partitions: Iterable[TopicPartition]) -> None:
+        """Complete the reassignments of those of these partitions whose targets are in sync.
 
         Watch the state znodes of the others. The watch reveals an ISR change sooner than the
         leader's notification, which is sent with a delay.

@@ -152,13 +152,11 @@ class AclStore:
                 f"The ACLs of {pattern} would take {len(body)} bytes, but the limit is "
                 f"{ACL_NODE_BYTES_MAX}: remove some ACLs first",
             )
-        # Only a new znode can fail this check. But if all changes take the same steps, those that
-        # start together are written in order, and an Allow does not pass the Deny before it.
-        await check_child_limit(self._store, path)
         write: Operation
         if not entries:
             write = Delete(path, version)
         elif version == _ABSENT:
+            await check_child_limit(self._store, path)
             write = Create(path, body)
         else:
             write = SetData(path, body, version)
