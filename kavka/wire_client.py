@@ -36,6 +36,7 @@ from kavka.protocol.messages.k36_sasl_authenticate import (
     SaslAuthenticateRequest,
     SaslAuthenticateResponse,
 )
+from kavka.protocol.messages.k58_envelope import EnvelopeRequest
 from kavka.protocol.sasl.client import PlainClient, SaslClient, SaslClientError, ScramClient
 from kavka.protocol.sasl.scram import MECHANISMS
 from kavka.protocol.schema import Message
@@ -97,14 +98,30 @@ OnBody = Callable[[memoryview], None]
 OnFailure = Callable[[Exception], None]
 
 
+def _is_transfer(request: Message) -> bool:
+    if isinstance(request, EnvelopeRequest):  # the inner request starts with its API key
+        return int.from_bytes(request.request_data[:2]) in _TRANSFERS
+    return request.API_KEY in _TRANSFERS
+
+
 class _Call:
     """An in-flight request."""
 
-    __slots__ = ("correlation_id", "deadline", "key", "on_body", "on_failure", "timeout", "version")
+    __slots__ = (
+        "correlation_id",
+        "deadline",
+        "is_transfer",
+        "key",
+        "on_body",
+        "on_failure",
+        "timeout",
+        "version",
+    )
 
     def __init__(
         self,
         key: int,
+        is_transfer: bool,
         version: int,
         correlation_id: int,
         timeout: float,
@@ -113,6 +130,7 @@ class _Call:
         on_failure: OnFailure,
     ) -> None:
         self.key = key
+        self.is_transfer = is_transfer
         self.version = version
         self.correlation_id = correlation_id
         self.timeout = timeout
@@ -271,10 +289,13 @@ class BrokerClient(asyncio.BufferedProtocol):
         deadline = self._loop.time() + timeout
         if not self._calls:
             self._extended_until = 0.0
-        self._calls.append(_Call(key, version, number, timeout, deadline, on_body, on_failure))
+        is_transfer = _is_transfer(request)
+        self._calls.append(
+            _Call(key, is_transfer, version, number, timeout, deadline, on_body, on_failure)
+        )
         if self._timer is None:
             self._timer = self._loop.call_at(deadline, self._on_timer)
-        is_upload = key in _TRANSFERS and len(frame) > _BUFFER
+        is_upload = is_transfer and len(frame) > _BUFFER
         if is_upload or self._unsent or self._is_writing_paused:
             self._unsent.append(memoryview(frame))
             self._write()
@@ -349,7 +370,7 @@ class BrokerClient(asyncio.BufferedProtocol):
 
     def _extend_deadline(self, size: int) -> None:
         """Give a transfer the time that ``size`` bytes may take, up to one timeout from now."""
-        if not self._calls or (call := self._calls[0]).key not in _TRANSFERS:
+        if not self._calls or not (call := self._calls[0]).is_transfer:
             return
         earned = max(call.deadline, self._extended_until) + size / FRAME_BYTES_PER_SECOND_MIN
         self._extended_until = min(earned, self._loop.time() + call.timeout)

@@ -235,6 +235,9 @@ class Transport(asyncio.Transport):
         if not self.closed:
             self.link.deliver(self.link.server, bytes(data))
 
+    def is_closing(self) -> bool:
+        return self.closed
+
     def abort(self) -> None:
         if not self.closed:
             self.closed = True

@@ -7,8 +7,10 @@ from contextlib import asynccontextmanager, closing
 
 import pytest
 
+from kavka.protocol.headers import encode_request
 from kavka.protocol.messages.k01_fetch import FetchRequest
 from kavka.protocol.messages.k12_heartbeat import HeartbeatRequest
+from kavka.protocol.messages.k58_envelope import EnvelopeRequest
 from kavka.protocol.messages.k30014_append_copy import AppendCopyRequest
 from kavka.protocol.schema import Message
 from kavka.wire_client import BrokerAddress, BrokerClient, ClientSecurity, RequestTimedOut
@@ -114,6 +116,18 @@ def test_other_slow_responses_time_out(request_type, first_rate: int, later_rate
         error = link.outcomes.get_nowait()
         assert isinstance(error, RequestTimedOut)
         assert "bytes of its response" in str(error)
+
+    play(scenario)
+
+
+@pytest.mark.parametrize(("inner", "arrives"), [(FetchRequest, True), (HeartbeatRequest, False)])
+def test_an_envelope_has_the_deadline_of_its_request(inner, arrives: bool) -> None:
+    async def scenario(link: Link) -> None:
+        frame = encode_request(inner.API_KEY, inner.MIN_VERSION, 0, "me", inner())
+        link.request(EnvelopeRequest(request_data=frame[4:]))
+        link.begin_response(0, SIZE)
+        await link.run(100, sends=RATE)
+        assert isinstance(await link.outcomes.get(), int if arrives else RequestTimedOut)
 
     play(scenario)
 
