@@ -48,7 +48,7 @@ class BatchSizer:
         self.limit = self._initial
 
     async def _largest(self) -> int:
-        """Return the size that fits into a request to each broker that reveals its limit.
+        """Return the size that fits into a request to each broker, or else the initial one.
 
         A batch that is too large for its topic is rejected and split, but a request that is too
         large only closes the connection.
@@ -67,7 +67,7 @@ class BatchSizer:
         largest = _GROWN_BYTES_MAX
         for settings in found.values():
             if isinstance(settings, KafkaError):
-                continue
+                return self._initial
             for each in settings:
                 if each.name == _REQUEST_LIMIT and each.value:
                     largest = min(largest, int(each.value) // 2)

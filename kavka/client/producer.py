@@ -7,11 +7,11 @@ Without a producer id, a lost response is reported as an error and the batch is 
 import asyncio
 import time
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from kavka.client.connection import ClusterClient, ResponseLost
+from kavka.client.connection import DEFAULT_TIMEOUT, ClusterClient, ResponseLost
 from kavka.client.errors import error_for_code, raise_on_error
 from kavka.client.internal_topics import Action, require_allowed
 from kavka.client.partitioner import Partitioner
@@ -48,6 +48,7 @@ from kavka.runtime.texts import tr
 ACKS_ALL: Final = -1
 TOO_LARGE_ERRORS: Final = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE)
 _PRODUCE_TIMEOUT_MS: Final = 20_000
+_UPLOAD_SECONDS_MIN: Final = DEFAULT_TIMEOUT + 1  # a stalled request times out before that
 _CREATION_SECONDS: Final = 10.0
 _PAUSE: Final = 0.1
 _ZSTD: Final = 4
@@ -112,6 +113,22 @@ def encode_batch(
     )
 
 
+async def _until_overdue(
+    sending: Awaitable[ProduceResponse], is_overdue: Callable[[], bool]
+) -> ProduceResponse:
+    """Return the response, or raise ResponseLost if a long upload becomes overdue."""
+    task = asyncio.ensure_future(sending)
+    try:
+        await asyncio.wait([task], timeout=_UPLOAD_SECONDS_MIN)
+        while not task.done():
+            if is_overdue():
+                raise ResponseLost("the request did not finish in time")
+            await asyncio.wait([task], timeout=_PAUSE)
+        return task.result()
+    finally:
+        task.cancel()
+
+
 class Producer:
     """Writes record batches, with at most one in flight per partition."""
 
@@ -160,14 +177,20 @@ class Producer:
         return await asyncio.to_thread(encode) if self._codec else encode()
 
     async def send(
-        self, batches: Mapping[TopicPartition, bytes], retry_policy: RetryPolicy
+        self,
+        batches: Mapping[TopicPartition, bytes],
+        retry_policy: RetryPolicy,
+        is_overdue: Callable[[], bool] | None = None,
     ) -> dict[TopicPartition, int | KafkaError]:
-        """Send prepared batches. They can be sent again until :meth:`complete` is called."""
+        """Send prepared batches. They can be sent again until :meth:`complete` is called.
+
+        A request that outlasts its timeout on a narrow link is given up once ``is_overdue()``.
+        """
 
         async def send(
             node: int, tps: list[TopicPartition]
         ) -> Mapping[TopicPartition, int | KafkaError]:
-            return await self._send(node, {tp: batches[tp] for tp in tps})
+            return await self._send(node, {tp: batches[tp] for tp in tps}, is_overdue)
 
         return await send_to_leaders(self._cluster, batches, send, retry_policy)
 
@@ -218,7 +241,10 @@ class Producer:
         return response.producer_id, response.producer_epoch
 
     async def _send(
-        self, node: int, batches: Mapping[TopicPartition, bytes]
+        self,
+        node: int,
+        batches: Mapping[TopicPartition, bytes],
+        is_overdue: Callable[[], bool] | None,
     ) -> Mapping[TopicPartition, int | KafkaError]:
         topics: defaultdict[str, list[PartitionProduceData]] = defaultdict(list)
         for tp, batch in batches.items():
@@ -230,10 +256,9 @@ class Producer:
             topic_data=[TopicProduceData(name=t, partition_data=p) for t, p in topics.items()],
         )
         min_version = _ZSTD_SINCE if self._codec == _ZSTD else 3
+        sending = self._cluster.send(request, ProduceResponse, node, min_version=min_version)
         try:
-            response = await self._cluster.send(
-                request, ProduceResponse, node, min_version=min_version
-            )
+            response = await (_until_overdue(sending, is_overdue) if is_overdue else sending)
         except ResponseLost as error:
             if self._id[0] >= 0:
                 raise

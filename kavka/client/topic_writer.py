@@ -76,7 +76,7 @@ class TopicWriter:
         return self._partitioner is not None
 
     def stop_retrying(self, seconds: float) -> None:
-        """End all retries after this time."""
+        """End all retries and long uploads after this time."""
         self._closes_at = self._now() + seconds
 
     async def write(self, records: Sequence[ProducerRecord]) -> AsyncIterator[list[Written]]:
@@ -159,7 +159,9 @@ class TopicWriter:
         retries = dict.fromkeys(batches, self._properties.retries)
         for attempt in count(1):
             try:
-                results |= await self._producer.send(batches, NO_RETRIES)
+                results |= await self._producer.send(
+                    batches, NO_RETRIES, lambda: self._time_left(deadline) < 0
+                )
             except KafkaError as error:
                 results |= dict.fromkeys(batches, error)
             except BrokerUnavailable as error:
@@ -200,10 +202,13 @@ class TopicWriter:
                 ):
                     raise
 
+    def _time_left(self, deadline: float) -> float:
+        return min(deadline, self._closes_at) - self._now()
+
     async def _back_off(self, error: Exception, attempt: int, deadline: float) -> bool:
         """Wait before a retry, or return False if no time is left for one."""
         delay = backoff(attempt, 0.1, 1.0)
-        if self._now() + delay > min(deadline, self._closes_at):
+        if delay > self._time_left(deadline):
             return False
         if attempt > 2:  # a new topic or a leader change needs no warning
             self._on_retry(error)

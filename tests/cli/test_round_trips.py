@@ -9,12 +9,18 @@ import pytest
 
 from kavka.client.admin.groups import committed_offsets
 from kavka.client.admin.topics import NewTopic, create_topics, metadata
+from kavka.client.connection import ClusterClient
 from kavka.client.consumer.subscription import Subscription
 from kavka.client.consumer.tail import TailReader
 from kavka.client.pipelining import Window, pipelined
 from kavka.client.producer import Producer, ProducerRecord
+from kavka.client.properties import producer_properties
 from kavka.client.registry.transport import HttpTransport
+from kavka.client.topic_writer import TopicWriter
+from kavka.protocol.messages.k00_produce import ProduceRequest
+from kavka.protocol.messages.k01_fetch import FetchRequest
 from kavka.protocol.topics import TopicPartition
+from tests.copying.helpers import await_end, transact, transactional
 from tests.support import secured
 from tests.support.admin import run_admin
 from tests.support.broker_process import free_port, running_broker
@@ -154,6 +160,50 @@ def test_small_fetches_alternate_between_busy_partitions(broker, topic):
     assert run_admin(broker, read) == [8, 9, 8, 9]
 
 
+def delay(monkeypatch, request_type, seconds):
+    """Make requests of one type take longer, as transfers do on a narrow link."""
+    send = ClusterClient.send
+
+    async def delayed(cluster, request, *args, **kwargs):
+        if isinstance(request, request_type):
+            await asyncio.sleep(seconds)
+        return await send(cluster, request, *args, **kwargs)
+
+    monkeypatch.setattr(ClusterClient, "send", delayed)
+
+
+def test_a_consumer_that_skips_aborted_records_is_not_idle(broker, topic, monkeypatch):
+    kavka(broker, f"topics create {topic} -p 1").check_returncode()
+    writer = transactional(broker, topic)
+    transact(writer, topic, 1, aborts=True)
+    transact(writer, topic, 1, value="committed")
+    await_end(broker, topic, 4)
+    writer.begin_transaction()  # records that cannot be read yet do not keep it waiting
+    writer.produce(topic, "open")
+    writer.flush(60)
+    delay(monkeypatch, FetchRequest, 0.3)
+    options = "--isolation-level read_committed --command-property fetch.max.bytes=1"
+    lines, _ = counted(broker, f"consume {topic} --from-beginning --timeout-ms 500 {options}")
+    assert lines == ["committed"]
+
+
+@pytest.mark.parametrize("ending", ["delivery timeout", "signal", None])
+def test_a_long_upload_ends_with_the_time_for_retries(broker, topic, monkeypatch, ending):
+    async def write(cluster):
+        values = {"delivery.timeout.ms": "1"} if ending == "delivery timeout" else {}
+        writer = TopicWriter(cluster, topic, producer_properties(values), print)
+        if ending == "signal":
+            asyncio.get_running_loop().call_later(0.1, writer.stop_retrying, 0)
+        return [each.result async for [each] in writer.write([ProducerRecord(b"slow")])]
+
+    fill(broker, topic, [0], 1)
+    monkeypatch.setattr("kavka.client.producer._UPLOAD_SECONDS_MIN", 0)
+    monkeypatch.setattr("kavka.client.producer._PAUSE", 0.01)
+    delay(monkeypatch, ProduceRequest, 10 if ending else 0.2)
+    [result] = run_admin(broker, write)
+    assert ("did not finish in time" in str(result)) if ending else (result == 1)
+
+
 @pytest.fixture
 def bulk_input(tmp_path):
     """A function that makes a 5 MB file the standard input, and returns its lines."""
@@ -188,6 +238,18 @@ def test_batches_grow_within_the_limits(tmp_path, bulk_input, limit, options, re
         _, traffic = counted(broker, f"produce bulk {options}")
         assert traffic.requests["Produce"] in requests, traffic
         assert counted(broker, "consume bulk --from-beginning -n 5000")[0] == lines
+
+
+def test_batches_fit_a_request_limit_that_the_user_cannot_read(tmp_path, bulk_input):
+    settings = {"super.users": "User:ANONYMOUS", "socket.request.max.bytes": "200000"}
+    with running_broker(tmp_path / "data", secured.settings(["alice"]) | settings) as broker:
+        kavka(broker, "acls add --allow-principal User:alice --producer -t bulk").check_returncode()
+        kavka(broker, "topics create bulk -p 1").check_returncode()
+        file = secured.client_file("alice", tmp_path / "alice.properties")
+        login = f"-b {secured.sasl_address(broker)} --command-config {file}"
+        bulk_input()
+        done = run(*f"produce bulk {login} --command-property delivery.timeout.ms=10000".split())
+        assert done.returncode == 0, done.stderr
 
 
 def test_schemas_are_listed_in_pages_if_the_registry_can(tmp_path, monkeypatch):

@@ -169,7 +169,7 @@ class _Delivery(NamedTuple):
     type=click.IntRange(min=0),
     metavar="BYTES",
     help="Send a batch once it reaches this size. By default, batches grow from 128 KiB to 900 kB "
-    "during a bulk load.",
+    "during a bulk load, if you may describe the brokers' configs.",
 )
 @click.option("--sync", is_flag=True, help="Send messages one at a time.")
 @click.option(

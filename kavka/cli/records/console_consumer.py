@@ -137,10 +137,13 @@ class ConsoleConsumer:
         await self._waiting.check_start(self._cluster)
         while not self._printer.done:
             self._printed = {}
+            backlog_reads = self._reader.backlog_reads
             batches = await self._waiting.limited((self._group or self._reader).poll())
             warn(self._reader.problem)
             if batches:
                 await self._print_all(batches)
+                self._waiting.restart()
+            elif self._reader.backlog_reads > backlog_reads:  # records may follow aborted ones
                 self._waiting.restart()
             elif self._waiting.is_over(self._reader.outage):
                 break

@@ -101,6 +101,8 @@ class TailReader:
         self._window = Window(PARTITION_FETCH_BYTES, min(broker_bytes, FETCH_BYTES))
         self._partition_bytes = partition_bytes
         self._has_read = False
+        self.backlog_reads = 0
+        """The number of polls that advanced, if only past aborted records, and left a backlog."""
         self._idle = False
         self._states: dict[TopicPartition, _State] = {}
         self._existing: set[TopicPartition] = set()
@@ -323,6 +325,9 @@ class TailReader:
                 self._states[tp].last_epoch = _epoch(result.batches[-1])
         records = {tp: each for tp, each in fetched.items() if each.batches}
         self._idle = not records
+        has_advanced = any(each.next_offset > requested[tp] for tp, each in fetched.items())
+        if has_advanced and any(each.next_offset < each.stable_end for each in fetched.values()):
+            self.backlog_reads += 1
         # Many callers want only the first records, and their commit would wait behind the fetch.
         if self._has_read and any(each.next_offset < each.end for each in records.values()):
             requested = self._requested()
