@@ -245,6 +245,34 @@ def test_a_timeout_leaves_the_throttle_and_the_commands_that_remove_it(start, mo
     assert not any(is_throttled(cluster, each) for each in resources)
 
 
+def test_a_plan_that_starts_only_in_part_keeps_its_throttle_and_its_rollback(
+    start, tmp_path, monkeypatch
+):
+    parts = []
+
+    async def fail_second_part(client, topics):
+        parts.append(topics)
+        if len(parts) == 2:
+            raise KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR)
+
+    cluster = start()
+    create(cluster, 1, t=8, u=0, v=0)
+    monkeypatch.setattr(reassignment, "_MOVES_PER_REQUEST", 1)
+    after_each_submission(monkeypatch, fail_second_part)
+    path = tmp_path / "plan.json"
+    moves = [{"topic": name, "partition": 0, "replicas": [2]} for name in "tuv"]
+    path.write_text(json.dumps({"version": 1, "partitions": moves}))
+    execute = f"reassign --execute --reassignment-json-file {path}"
+    failed = kavka(cluster[1], f"{execute} --throttle 1000")
+    assert failed.returncode == 1 and parts == [["t"], ["u"]]
+    assert "may have started" in failed.stderr and "--verify" in failed.stderr
+    assert is_throttled(cluster, "--broker 2") and is_throttled(cluster, "--topic t")
+
+    path.write_text(failed.stdout.splitlines()[2])
+    assert kavka(cluster[1], f"{execute} --additional").returncode == 0
+    wait_for("the rollback", lambda: all(replicas(cluster, name) == [1] for name in "tuv"))
+
+
 def test_deleted_topics_do_not_end_the_later_waves(start, monkeypatch):
     cluster = start(second=SMALL_BUDGET)
     create(cluster, 1, t=1, u=1, v=1)

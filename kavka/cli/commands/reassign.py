@@ -435,7 +435,7 @@ async def _start(
     cluster: "ClusterClient", file: _ReassignmentFile, execution: _Execution, rollback: str
 ) -> None:
     """Start all moves at once, as Kafka's tool does."""
-    from kavka.client.admin.reassignment import begin_reassignment
+    from kavka.client.admin.reassignment import begin_reassignment, may_have_started
     from kavka.client.admin.throttles import DIRECTORY_RATE, set_rates
     from kavka.protocol.errors import KafkaError
     from kavka.wire_client import BrokerUnavailable
@@ -447,8 +447,11 @@ async def _start(
         results = await begin_reassignment(
             cluster, plan, throttle, keep_factor=execution.options.keep_factor
         )
-    except (KafkaError, BrokerUnavailable):
-        if throttle is not None and not is_script():  # after a timeout, the moves can still start
+    except (KafkaError, BrokerUnavailable) as failure:
+        if may_have_started(plan, failure):
+            click.echo(rollback)  # a second run can no longer print it
+            warn("Some moves may have started. Run the command again with --additional to finish")
+        if throttle is not None and not is_script():
             click.echo(_VERIFY, err=True)
         raise
     click.echo(rollback)

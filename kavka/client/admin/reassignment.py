@@ -42,6 +42,7 @@ Directories = Mapping[TopicPartitionReplica, str]
 """Target log directories, for the replicas whose directory the user has chosen."""
 
 _WAIT_MS: Final = 20_000
+_MOVES_PER_REQUEST: Final = 500  # so that a plan of any size starts within the timeouts
 
 _STALE_METADATA_RETRIES: Final = 20
 _STALE_METADATA_BACKOFF: Final = 0.1
@@ -403,6 +404,23 @@ async def submit(
     keep_factor: bool = False,
 ) -> dict[TopicPartition, KafkaError | None]:
     """Send target replicas, or None to cancel, and return each partition's error or None."""
+    moves = list(plan.items())
+    results: dict[TopicPartition, KafkaError | None] = {}
+    for start in range(0, len(moves), _MOVES_PER_REQUEST):
+        part = dict(moves[start : start + _MOVES_PER_REQUEST])
+        results |= await _submit_part(cluster, part, keep_factor)
+    return results
+
+
+def may_have_started(plan: Plan, error: KafkaError | BrokerUnavailable) -> bool:
+    """Return whether moves of a plan may run although :func:`submit` has raised ``error``."""
+    is_refusal = isinstance(error, KafkaError) and error.code is not ErrorCode.REQUEST_TIMED_OUT
+    return len(plan) > _MOVES_PER_REQUEST or not is_refusal
+
+
+async def _submit_part(
+    cluster: ClusterClient, plan: Mapping[TopicPartition, Sequence[int] | None], keep_factor: bool
+) -> dict[TopicPartition, KafkaError | None]:
     topics: defaultdict[str, list[ReassignablePartition]] = defaultdict(list)
     for tp, replicas in plan.items():
         partition = ReassignablePartition(
