@@ -17,10 +17,27 @@ if TYPE_CHECKING:
 _TIMEOUT_SECONDS: Final = 3.0  # meanwhile, producers keep filling the volume
 
 
+async def context_switches() -> int:
+    """Return the kernel's count of context switches since its boot, or 0 if it is unknown."""
+    return await asyncio.to_thread(_read_context_switches)
+
+
+def _read_context_switches() -> int:
+    with suppress(OSError, ValueError), open("/proc/stat", "rb") as file:
+        for line in file:
+            name, _, count = line.partition(b" ")
+            if name == b"ctxt":
+                return int(count)
+    return 0
+
+
 class HostNeighbours:
     """The ``Neighbours`` of a broker in a cluster.
 
     Any other broker may be on this host, because each container has a host name of its own.
+    The boot id does not tell, because a machine that was cloned while it ran has the same. So a
+    broker with another host name must report a count of context switches that lies between this
+    kernel's counts before and after the request.
     """
 
     def __init__(
@@ -30,9 +47,14 @@ class HostNeighbours:
         self._node_id = node_id
         self._peers = peers
         self._metadata = metadata
+        self._elsewhere: set[int] = set()  # on other machines, so that no trim waits for them
+        metadata.on_brokers_changed(self._forget_stopped)
+
+    def _forget_stopped(self) -> None:
+        self._elsewhere.intersection_update(self._metadata.brokers)
 
     def ids(self) -> list[int]:
-        return [node for node in self._metadata.brokers if node != self._node_id]
+        return sorted(self._metadata.brokers.keys() - self._elsewhere - {self._node_id})
 
     def lacks_sibling(self, present: Collection[int]) -> bool:
         step = self._config.get_int(siblings.STEP)
@@ -44,13 +66,31 @@ class HostNeighbours:
     ) -> dict[int, TrimVolumeResponse]:
         responses = {}
         client = InterBrokerClient(self._peers, self._metadata)
+        before = await context_switches()
 
         async def send_to(node: int) -> None:
             response = await client.send(node, requests[node], TrimVolumeResponse, 0)
-            if response is not None and not response.error_code:
+            if response is None or response.error_code:
+                return
+            if self._has_same_host(node) or await self._check_kernel(node, before, response):
                 responses[node] = response
 
         with closing(client), suppress(TimeoutError):
             async with asyncio.timeout(_TIMEOUT_SECONDS):
                 await asyncio.gather(*map(send_to, requests))
         return responses
+
+    def _has_same_host(self, node: int) -> bool:
+        own = self._peers.address(self._metadata, self._node_id)
+        other = self._peers.address(self._metadata, node)
+        return own is not None and other is not None and own.host == other.host
+
+    async def _check_kernel(self, node: int, before: int, response: TrimVolumeResponse) -> bool:
+        """Return whether a broker is known to share this kernel, and note one that does not."""
+        after = await context_switches()
+        if 0 in (before, response.context_switches, after):
+            return False
+        is_shared = before <= response.context_switches <= after
+        if not is_shared:
+            self._elsewhere.add(node)
+        return is_shared

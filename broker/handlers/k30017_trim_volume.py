@@ -6,6 +6,7 @@ from a principal that has ClusterAction.
 
 from typing import TYPE_CHECKING
 
+from kavka.broker.cluster.neighbours import context_switches
 from kavka.broker.console_host.trust import is_from_cluster
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30017_trim_volume import TrimVolumeRequest, TrimVolumeResponse
@@ -20,7 +21,9 @@ async def handle(
 ) -> TrimVolumeResponse:
     if not is_from_cluster(broker, request):
         raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
-    return await broker.capacity.trimmer.serve(body, broker.capacity.rules)
+    response = await broker.capacity.trimmer.serve(body, broker.capacity.rules)
+    response.context_switches = await context_switches()
+    return response
 
 
 def error_response(code: ErrorCode, body: TrimVolumeRequest) -> TrimVolumeResponse:

@@ -28,4 +28,4 @@ class TrimVolumeResponse(Message, key=30_017, versions=(0, 0), flexible=0):
     data_bytes: int = int64()  # of the broker's logs on the volume
     deletable_bytes: int = int64()
     oldest: list[OldSegment] = array(OldSegment)  # those of a partition are in offset order
-    used_bytes: int = int64(tag=0)  # of the volume, as this broker measures it; 0 if unknown
+    context_switches: int = int64(tag=0)  # of the broker's kernel since its boot; 0 if unknown

@@ -6,9 +6,6 @@ its part of the oldest 10%. Two brokers that do so at once delete no more than o
 
 * A deletion names its segments, so repeating it changes nothing.
 * A list waits for deletions in progress, and the volume is measured again after the lists are in.
-
-A volume's id consists of the kernel's boot id and the device number. A machine that was cloned
-while it ran has the same id, so the neighbour must also measure the same usage.
 """
 
 import asyncio
@@ -50,8 +47,6 @@ log = get_logger("kavka.storage.directories.capacity")
 
 _SELF: Final = -1  # in place of this broker's id
 _REMOVAL_SECONDS: Final = 2.0  # one slow disk must not hold up the others
-_COMPARISONS: Final = 3  # of usage, which must all fail before a neighbour counts as a clone
-_USAGE_TOLERANCE: Final = 0.002  # of the volume
 
 
 class Neighbours(Protocol):
@@ -66,7 +61,7 @@ class Neighbours(Protocol):
     async def send(
         self, requests: Mapping[int, TrimVolumeRequest]
     ) -> dict[int, TrimVolumeResponse]:
-        """Send each broker its request, and return the responses that arrive in time."""
+        """Send each broker its request, and return the timely responses from this machine."""
 
 
 class _SharedVolume:
@@ -143,8 +138,12 @@ class Trimmer:
     ) -> bool:
         """List the oldest segments of ``own`` and the neighbours, choose among them, and delete."""
         most = to_free(max(gauge.used, sum(each.size for each in own)))
-        lists = await self._collect(gauge, own, shared, most)
+        lists = {} if shared is None else await shared.lists(gauge, most)
         if lists is None:
+            return False
+        lists[_SELF] = await self._list(own, most)
+        await self._measure()
+        if not gauge.full:
             return False
         deletable = sum(each.deletable_bytes for each in lists.values())
         would_help = can_help(gauge, deletable, rules)
@@ -164,26 +163,6 @@ class Trimmer:
             _mark_stuck(gauge, deletable)
         return has_deleted
 
-    async def _collect(
-        self, gauge: CapacityGauge, own: list[Log], shared: _SharedVolume | None, size: int
-    ) -> dict[int, TrimVolumeResponse] | None:
-        """Return the oldest ``size`` bytes of each broker on the volume, or None to not trim."""
-        confirmed: set[int] = set()
-        lists: dict[int, TrimVolumeResponse] = {}
-        for _ in range(_COMPARISONS):
-            before = gauge.used
-            of_others = {} if shared is None else await shared.lists(gauge, size)
-            if of_others is None:
-                return None
-            lists = {**of_others, _SELF: await self._list(own, size)}
-            await self._measure()
-            if not gauge.full:
-                return None
-            confirmed.update(node for node in lists if _sees_same_usage(lists[node], before, gauge))
-            if confirmed.issuperset(lists):
-                break
-        return {node: lists[node] for node in lists if node in confirmed}
-
     async def serve(self, request: TrimVolumeRequest, rules: CapacityRules) -> TrimVolumeResponse:
         """List or delete segments for a neighbour, if this broker's own rules call for it too."""
         is_due = rules.threshold_percent <= request.threshold_percent < 100
@@ -200,13 +179,9 @@ class Trimmer:
     ) -> TrimVolumeResponse:
         await self._measure()
         volumes = await self._full_volumes(rules)
-        path = next((each for each in volumes if volumes[each] == request.volume), None)
-        if path is None:
-            return TrimVolumeResponse()
-        used = self._gauges[path].used  # before the listing frees space
-        found = await self._list(self._logs_on(request.volume, volumes), request.list_bytes)
-        found.used_bytes = used
-        return found
+        if request.volume not in volumes.values():
+            return TrimVolumeResponse()  # a listing would skip file.delete.delay.ms in vain
+        return await self._list(self._logs_on(request.volume, volumes), request.list_bytes)
 
     async def remove_deleted(self) -> None:
         """Remove the files that wait for ``file.delete.delay.ms``, and wait until they are gone."""
@@ -328,15 +303,6 @@ class Trimmer:
         partitions = {os.path.dirname(each.path) for each in deletions}
         for path in set(map(os.path.dirname, partitions)):
             note_trim(self._fs, path, now_ms)
-
-
-def _sees_same_usage(response: TrimVolumeResponse, before: int, gauge: CapacityGauge) -> bool:
-    """Return whether a neighbour's measurement, if any, is between ours before and after it."""
-    lowest, highest = sorted((before, gauge.used))
-    tolerance = _USAGE_TOLERANCE * gauge.total
-    return (
-        not response.used_bytes or lowest - tolerance <= response.used_bytes <= highest + tolerance
-    )
 
 
 def _can_wait(gauge: CapacityGauge, rules: CapacityRules) -> bool:

@@ -49,27 +49,6 @@ class VolumeWithQuotas(Volume):
         return DiskSpace(100 * UNIT, (100 - used) * UNIT)
 
 
-class ClonedVolume(Volume):
-    """Two volumes with one id, of which that of the older broker is just below its threshold."""
-
-    def disk_space(self, path):
-        if path.endswith("old"):
-            return DiskSpace(100 * UNIT, 6 * UNIT)
-        return super().disk_space(path)
-
-
-class FluctuatingVolume(Volume):
-    """A volume whose usage dips while the older broker first measures it for a trim."""
-
-    has_dipped = False
-
-    def disk_space(self, path):
-        if path.endswith("old") and self.other_files and not self.has_dipped:
-            self.has_dipped = True
-            return DiskSpace(100 * UNIT, 6 * UNIT)
-        return super().disk_space(path)
-
-
 class Sibling:
     """The other broker, as the only neighbour."""
 
@@ -155,13 +134,6 @@ def test_a_volume_whose_size_varies_is_trimmed(tmp_path):
 
 def test_a_full_quota_costs_another_directory_no_records(tmp_path):
     assert deleted(tmp_path, kind=VolumeWithQuotas) == (0, 2)
-
-
-@pytest.mark.parametrize(
-    ("kind", "expected"), [(ClonedVolume, (0, 2)), (FluctuatingVolume, (4, 0))]
-)
-def test_only_a_lasting_difference_in_usage_marks_a_clone(tmp_path, kind, expected):
-    assert deleted(tmp_path, kind=kind) == expected
 
 
 def test_no_broker_is_asked_for_its_segments_while_a_sibling_is_awaited(tmp_path, monkeypatch):
