@@ -133,7 +133,7 @@ def running_cluster(
     """Run Kavka brokers with a ZooKeeper of their own, or Kafka nodes that are also controllers."""
     with contextlib.ExitStack() as stack:
         if make is Kafka:
-            brokers = _kafka_nodes(size)
+            brokers = kafka_nodes(["127.0.0.1"] * size)
         else:
             shared = {"zookeeper.connect": stack.enter_context(_zookeeper()), **NO_CONSOLE}
             brokers = [make({**shared, "broker.id": str(at + 1)}) for at in range(size)]
@@ -161,20 +161,20 @@ def _zookeeper() -> Iterator[str]:
         yield zookeeper.chroot()
 
 
-def _kafka_nodes(size: int) -> list[Broker]:
-    ports = {number: (free_port(), free_port()) for number in range(1, size + 1)}
-    voters = ",".join(f"{number}@127.0.0.1:{quorum}" for number, (_, quorum) in ports.items())
+def kafka_nodes(hosts: Sequence[str]) -> list[Broker]:
+    """Return the nodes of a Kafka cluster, one at each address, without starting them."""
+    quorum = {number: f"{host}:{free_port()}" for number, host in enumerate(hosts, 1)}
+    voters = ",".join(f"{number}@{address}" for number, address in quorum.items())
     nodes: list[Broker] = []
-    for number, (port, quorum) in ports.items():
-        node = Kafka(
-            {
-                "node.id": str(number),
-                "controller.quorum.voters": voters,
-                "listeners": f"PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{quorum}",
-                "advertised.listeners": f"PLAINTEXT://127.0.0.1:{port}",
-                "offsets.topic.replication.factor": str(size),
-            }
-        )
-        node.port = port
+    for number, host in enumerate(hosts, 1):
+        node = Kafka()
+        node.host = host
+        node.settings |= {
+            "node.id": str(number),
+            "controller.quorum.voters": voters,
+            "listeners": f"PLAINTEXT://{node.bootstrap},CONTROLLER://{quorum[number]}",
+            "advertised.listeners": f"PLAINTEXT://{node.bootstrap}",
+            "offsets.topic.replication.factor": str(len(hosts)),
+        }
         nodes.append(node)
     return nodes

@@ -75,8 +75,8 @@ class Client(WireClient):
     def __init__(
         self, bootstrap: str, *, timeout: float = 120.0, source: str | None = None
     ) -> None:
-        port = int(bootstrap.rpartition(":")[2])
-        super().__init__(port, timeout=timeout, client_id="bench", source=source)
+        host, _, port = bootstrap.rpartition(":")
+        super().__init__(int(port), host=host, timeout=timeout, client_id="bench", source=source)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     def _exactly(self, size: int) -> bytes:

@@ -20,6 +20,8 @@ from bench.warmup import WarmUp
 from bench.wire import NEWEST_FETCH_VERSION, Client, batch_of, fetch_frame, produce_frame
 from bench.workload import Target, Workload, driving
 from kavka.protocol.messages.k01_fetch import FetchResponse
+from tests.drills import network
+from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the benchmarks need Linux")
 
@@ -103,6 +105,22 @@ def test_each_kind_of_state_is_built_and_measured(row: str, tmp_path: Path) -> N
     subprocess.run(command, cwd=chart.HERE.parent, check=True)
 
     assert f"| {state_growth.ROWS[row].label}, 10×" in results.read_text()
+
+
+@pytest.mark.long
+@pytest.mark.java
+@needs_zookeeper
+def test_an_acknowledgement_crosses_both_links_of_the_zones(tmp_path: Path) -> None:
+    if not network.is_available(with_zones=True):
+        pytest.skip("only root can create network namespaces and TAP devices")
+    results = tmp_path / "results.md"
+    options = ["--rounds", "1", "--scale", "0.1", "--peers", "", "--results", str(results)]
+    command = [sys.executable, "-m", "bench", "zones", *options]
+    subprocess.run(command, cwd=chart.HERE.parent, check=True)
+
+    medians = ResultsFile(results).medians("zones")
+    assert medians["one record at a time: acknowledgement p50, ms"]["kavka"] >= 42
+    assert medians["a new replica's catch-up: MB/s"]["kavka"] > 0
 
 
 def test_published_chart_matches_the_published_table() -> None:

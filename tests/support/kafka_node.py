@@ -19,6 +19,7 @@ class KafkaNode(KafkaProcess):
     def __init__(
         self, directory: Path, settings: Mapping[str, str], release: str = RELEASE
     ) -> None:
+        self.host = "127.0.0.1"
         self.port = free_port()
         controller = f"127.0.0.1:{free_port()}"
         roles = {
@@ -33,7 +34,7 @@ class KafkaNode(KafkaProcess):
 
     @property
     def bootstrap(self) -> str:
-        return f"127.0.0.1:{self.port}"
+        return f"{self.host}:{self.port}"
 
     def start(self) -> Self:
         """Start the node and wait until it responds."""
@@ -43,6 +44,9 @@ class KafkaNode(KafkaProcess):
 
     def is_responding(self) -> bool:
         """Return whether a Metadata response names a broker."""
-        with contextlib.suppress(OSError), WireClient(self.port, timeout=5) as client:
+        with (
+            contextlib.suppress(OSError),
+            WireClient(self.port, host=self.host, timeout=5) as client,
+        ):
             return bool(client.call(MetadataRequest(topics=[]), MetadataResponse, 4).brokers)
         return False
