@@ -6,6 +6,7 @@ and holds each one back. TCP's windows, congestion control and retransmissions a
 
 import contextlib
 import fcntl
+import itertools
 import os
 import pickle
 import random
@@ -14,8 +15,8 @@ import struct
 import subprocess
 import sys
 import time
-from collections import deque
 from collections.abc import Iterator, Mapping
+from heapq import heappop, heappush
 from pathlib import Path
 from typing import NamedTuple
 
@@ -58,30 +59,22 @@ Links = Mapping[tuple[int, int], Link]
 
 
 class Direction:
-    """The frames that are under way in one direction of a link."""
+    """One direction of a link."""
 
     def __init__(self, link: Link, rng: random.Random) -> None:
         self._link = link
         self._rng = rng
         self._busy_until = 0.0
-        self._frames: deque[tuple[float, bytes]] = deque()
 
-    @property
-    def next_arrival(self) -> float | None:
-        return self._frames[0][0] if self._frames else None
-
-    def send(self, frame: bytes, now: float) -> None:
+    def send(self, size: int, now: float) -> float | None:
+        """Return the time at which a frame of ``size`` bytes arrives, or None if it is dropped."""
         link = self._link
         is_full = self._busy_until - now > _QUEUE_SECONDS
         if is_full or self._rng.random() < link.loss:
-            return
-        transmission = len(frame) * 8 / (link.mbit * 1e6) if link.mbit else 0.0
+            return None
+        transmission = size * 8 / (link.mbit * 1e6) if link.mbit else 0.0
         self._busy_until = max(self._busy_until, now) + transmission
-        self._frames.append((self._busy_until + link.ms / 2000, frame))
-
-    def arrivals(self, now: float) -> Iterator[bytes]:
-        while self._frames and self._frames[0][0] <= now:
-            yield self._frames.popleft()[1]
+        return self._busy_until + link.ms / 2000
 
 
 class _Switch:
@@ -92,6 +85,8 @@ class _Switch:
         self._directions = {ends: Direction(link, rng) for ends, link in links.items()}
         self._taps = {source for source, _ in links}
         self._tap_of: dict[bytes, int] = {}
+        self._order = itertools.count()
+        self._under_way: list[tuple[float, int, int, bytes]] = []  # arrival, order, target, frame
 
     def run(self) -> None:
         """Forward frames until standard input ends, which it also does if the parent is killed."""
@@ -102,14 +97,18 @@ class _Switch:
                 return
             for tap in ready:
                 self._receive(tap)
-            now = time.monotonic()
-            for (_, target), direction in self._directions.items():
-                for frame in direction.arrivals(now):
-                    os.write(target, frame)
+            self._deliver()
 
     def _timeout(self) -> float | None:
-        times = [at for each in self._directions.values() if (at := each.next_arrival) is not None]
-        return max(min(times) - time.monotonic(), 0) if times else None
+        if not self._under_way:
+            return None
+        return max(self._under_way[0][0] - time.monotonic(), 0)
+
+    def _deliver(self) -> None:
+        now = time.monotonic()
+        while self._under_way and self._under_way[0][0] <= now:
+            _, _, target, frame = heappop(self._under_way)
+            os.write(target, frame)
 
     def _receive(self, tap: int) -> None:
         for _ in range(_READS_PER_TURN):
@@ -121,7 +120,9 @@ class _Switch:
             known = self._tap_of.get(frame[_DESTINATION])
             targets = self._taps if known is None else {known}
             for target in targets - {tap}:
-                self._directions[tap, target].send(frame, time.monotonic())
+                arrival = self._directions[tap, target].send(len(frame), time.monotonic())
+                if arrival is not None:
+                    heappush(self._under_way, (arrival, next(self._order), target, frame))
 
 
 def open_tap(name: str) -> int:
@@ -139,9 +140,11 @@ def switching(links: Links) -> Iterator[None]:
         # Frames of up to 64 kB cost far less CPU. Rate and loss need packets of the real size.
         for tap in taps:
             fcntl.ioctl(tap, _TUNSETOFFLOAD, _OFFLOADS)
-    # A high priority keeps the delays true while the cores are busy.
-    command = ["nice", "-n", "-15", sys.executable, "-P", __file__]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, pass_fds=taps) as switch:
+    # Linux shares the CPU by session, so its own keeps the delays truer while the servers are busy.
+    command = [sys.executable, "-P", __file__]
+    with subprocess.Popen(
+        command, stdin=subprocess.PIPE, pass_fds=taps, start_new_session=True
+    ) as switch:
         pickle.dump({ends: tuple(link) for ends, link in links.items()}, switch.stdin)
         switch.stdin.flush()
         yield

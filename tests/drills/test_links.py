@@ -12,22 +12,21 @@ from tests.drills import network
 from tests.drills.links import Direction, Link
 from tests.drills.network import Host, Zones, private_network
 
-FRAME = bytes(1250)  # takes 10 ms at 1 Mbit/s
+FRAME_BYTES = 1250  # take 10 ms at 1 Mbit/s
 
 
 def test_frames_queue_for_a_narrow_link_until_its_buffer_is_full() -> None:
     direction = Direction(Link.parse("ms=40,mbit=1"), Random(1))
-    for _ in range(100):
-        direction.send(FRAME, 0)
-    counts = [len([*direction.arrivals(now)]) for now in (0.029, 0.031, 0.051, 60)]
-    assert counts == [0, 1, 2, 8]
+    arrivals = [direction.send(FRAME_BYTES, 0) for _ in range(20)]
+    assert arrivals[:3] == pytest.approx([0.03, 0.04, 0.05])
+    assert set(arrivals[11:]) == {None}
+    assert direction.send(FRAME_BYTES, 1) == pytest.approx(1.03)
 
 
 def test_a_link_loses_its_share_of_frames() -> None:
     direction = Direction(Link(loss=0.1), Random(1))
-    for _ in range(1000):
-        direction.send(FRAME, 0)
-    assert 870 < len([*direction.arrivals(0)]) < 930
+    arrivals = [direction.send(FRAME_BYTES, 0) for _ in range(1000)]
+    assert 70 < arrivals.count(None) < 130
 
 
 @pytest.mark.parametrize("text", ["", "40", "ms=fast", "ms=-1", "jitter=1", "loss=1"])
