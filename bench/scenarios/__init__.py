@@ -9,7 +9,7 @@ SCENARIOS: Final = {
     "floor": 0.5,
     "batches": 2,
     "failover": 3,
-    "zones": 25,
+    "zones": 20,
     "startup": 0.5,
     "small_brokers": 4,
     "memory": 1,

@@ -1,8 +1,8 @@
 """Zones: acks=all and a new replica's catch-up, with brokers 2 ms apart and clients at 40 ms.
 
 Each of three zones has one broker, and one ZooKeeper server or KRaft controller. The links are
-those of the drills, so this needs root. Kafka runs twice: with its default socket buffers, which
-limit a distant connection, and *tuned*, with buffers that the kernel sizes, as Kavka's are.
+those of the drills, so this needs root. The kernel sizes all socket buffers, which is Kavka's
+default. Kafka's default of 100 kB would limit each distant connection.
 """
 
 import contextlib
@@ -27,8 +27,8 @@ from bench.zoned_clusters import running_ensemble, zoned_cluster
 from kavka.protocol.messages import k45_alter_partition_reassignments as k45
 from tests.drills.network import ZONES, Host, Zones, is_available, private_network
 
-SETTINGS: Final = {"min.insync.replicas": "2"}
-KERNEL_BUFFERS: Final = {
+SETTINGS: Final = {
+    "min.insync.replicas": "2",
     "socket.send.buffer.bytes": "-1",
     "socket.receive.buffer.bytes": "-1",
     "replica.socket.receive.buffer.bytes": "-1",
@@ -36,7 +36,6 @@ KERNEL_BUFFERS: Final = {
 TURN_SECONDS: Final = 3.0
 CATCH_UP_PARTITIONS: Final = 6
 CATCH_UP_BYTES: Final = 200_000_000
-_WARM_UP_REQUESTS: Final = 3000  # in each step, for each broker
 _UNUSED_PORT: Final = 9
 
 _FLAT_OUT: Final = Load(12, 1000, consumed=False)
@@ -66,9 +65,6 @@ def run(run: Run) -> None:
     if not (Kafka.available() and is_available(with_zones=True)):
         run.results.note("Skipped: this scenario needs a JDK, Maven, root, iproute2 and nftables.")
         return
-    contenders = [(make.name, make, SETTINGS) for make in run.full]
-    if Kafka in run.full:
-        contenders.append(("tuned kafka", Kafka, SETTINGS | KERNEL_BUFFERS))
     with (
         private_network(Zones()) as network,
         java_clients() as jvm,
@@ -77,10 +73,10 @@ def run(run: Run) -> None:
         hosts = [network.add_host(zone, zone) for zone in ZONES]
         ensemble = stack.enter_context(running_ensemble(hosts))
         sites = {}
-        for name, make, settings in contenders:
-            cluster = stack.enter_context(zoned_cluster(make, hosts, ensemble, settings))
-            _warm_request_path(run, name, cluster, hosts)
-            sites[name] = Site(Target(cluster, jvm), hosts[0], run.options.scale)
+        for make in run.full:
+            cluster = stack.enter_context(zoned_cluster(make, hosts, ensemble, SETTINGS))
+            _warm_request_path(run, cluster, hosts)
+            sites[make.name] = Site(Target(cluster, jvm), hosts[0], run.options.scale)
         loads = []
         for label, row in _ROWS.items():
             _measure(run, label, row, sites)
@@ -96,9 +92,12 @@ def run(run: Run) -> None:
 def _measure(run: Run, label: str, row: Row, sites: dict[str, Site]) -> None:
     with contextlib.ExitStack() as stack:
         turns = {name: stack.enter_context(row(site)) for name, site in sites.items()}
-        for name, turn in turns.items():
-            jvms = jvms_of(sites[name].target.cluster.brokers.values())
-            run.warm_up(f"{label}, {name}", lambda turn=turn: turn().cost, jvms)
+        # The clients are warmed together with Kafka, if it takes part.
+        lead = max(sites, key=lambda name: name == Kafka.name)
+        for name in sites.keys() - {lead}:
+            turns[name]()
+        jvms = sites[lead].target.jvm_pids("java" if label.startswith("Java") else "wire")
+        run.warm_up(label, lambda: turns[lead]().cost, jvms)
         names = list(turns)
         for number in range(run.rounds):
             first = number % len(names)  # each goes first equally often
@@ -108,25 +107,31 @@ def _measure(run: Run, label: str, row: Row, sites: dict[str, Site]) -> None:
                     print(f"    {name}, {label}: {what}: {value:.3g}", flush=True)
 
 
-def _warm_request_path(run: Run, name: str, cluster: Cluster, hosts: Sequence[Host]) -> None:
+def _warm_request_path(run: Run, cluster: Cluster, hosts: Sequence[Host]) -> None:
     """Warm each broker from its own host, because distant clients send too few requests."""
     topic = new_topic_name()
     cluster.create(topic, len(hosts))
     (found,) = (each for each in cluster.metadata().topics if each.name == topic)
-    count = math.ceil(_WARM_UP_REQUESTS * run.options.scale)
 
     def step() -> float:
         cpu = cluster.cpu_seconds()
+        requests = 0
         for partition in found.partitions:
             leader = partition.leader_id
             with hosts[leader - 1].entered(), Client(cluster.brokers[leader].bootstrap) as client:
                 key = client.id_or_name(topic)
                 frame = produce_frame(key, partition.partition_index, batch_of(500, 200))
-                client.pump([frame] * count, 5, key)
-        return cluster.cpu_seconds() - cpu
+                requests += client.pump(_repeated(frame, run.options.scale), 5, key)
+        return (cluster.cpu_seconds() - cpu) * 1e6 / requests
 
-    run.warm_up(f"many requests, {name}", step, jvms_of(cluster.brokers.values()))
+    run.warm_up(f"many requests, {cluster.name}", step, jvms_of(cluster.brokers.values()))
     cluster.erase(topic)
+
+
+def _repeated(frame: bytes, seconds: float) -> Iterator[bytes]:
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        yield frame
 
 
 def _round_trip_ms(source: Host, target: Host) -> float:

@@ -114,8 +114,8 @@ def test_an_acknowledgement_crosses_both_links_of_the_zones(tmp_path: Path) -> N
     if not network.is_available(with_zones=True):
         pytest.skip("only root can create network namespaces and TAP devices")
     results = tmp_path / "results.md"
-    options = ["--rounds", "1", "--scale", "0.1", "--peers", "", "--results", str(results)]
-    command = [sys.executable, "-m", "bench", "zones", *options]
+    options = ["--rounds", "1", "--scale", "0.1", "--warm-up", "0", "--peers", ""]
+    command = [sys.executable, "-m", "bench", "zones", *options, "--results", str(results)]
     subprocess.run(command, cwd=chart.HERE.parent, check=True)
 
     medians = ResultsFile(results).medians("zones")
