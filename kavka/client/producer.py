@@ -122,7 +122,7 @@ async def _until_overdue(
         await asyncio.wait([task], timeout=_UPLOAD_SECONDS_MIN)
         while not task.done():
             if is_overdue():
-                raise ResponseLost("the request did not finish in time")
+                raise ResponseLost(tr("The request timed out."))
             await asyncio.wait([task], timeout=_PAUSE)
         return task.result()
     finally:
