@@ -201,7 +201,7 @@ def test_a_long_upload_ends_with_the_time_for_retries(broker, topic, monkeypatch
     monkeypatch.setattr("kavka.client.producer._PAUSE", 0.01)
     delay(monkeypatch, ProduceRequest, 10 if ending else 0.2)
     [result] = run_admin(broker, write)
-    assert ("did not finish in time" in str(result)) if ending else (result == 1)
+    assert ("The request timed out" in str(result)) if ending else (result == 1)
 
 
 @pytest.fixture
