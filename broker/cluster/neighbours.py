@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from kavka.replication.metadata import MetadataCache
 
 _TIMEOUT_SECONDS: Final = 3.0  # meanwhile, producers keep filling the volume
+_SILENT_RETRY_SECONDS: Final = 60.0
 
 
 async def context_switches() -> int:
@@ -48,10 +49,12 @@ class HostNeighbours:
         self._peers = peers
         self._metadata = metadata
         self._elsewhere: set[int] = set()  # on other machines, so that no trim waits for them
+        self._here: set[int] = set()  # have taken part, so that every trim waits for them
         metadata.on_brokers_changed(self._forget_stopped)
 
     def _forget_stopped(self) -> None:
         self._elsewhere.intersection_update(self._metadata.brokers)
+        self._here.intersection_update(self._metadata.brokers)
 
     def ids(self) -> list[int]:
         return sorted(self._metadata.brokers.keys() - self._elsewhere - {self._node_id})
@@ -65,11 +68,13 @@ class HostNeighbours:
         self, requests: Mapping[int, TrimVolumeRequest]
     ) -> dict[int, TrimVolumeResponse]:
         responses = {}
+        silent = set(requests)
         client = InterBrokerClient(self._peers, self._metadata)
         before = await context_switches()
 
         async def send_to(node: int) -> None:
             response = await client.send(node, requests[node], TrimVolumeResponse, 0)
+            silent.remove(node)
             if response is None or response.error_code:
                 return
             if self._has_same_host(node) or await self._check_kernel(node, before, response):
@@ -78,7 +83,15 @@ class HostNeighbours:
         with closing(client), suppress(TimeoutError):
             async with asyncio.timeout(_TIMEOUT_SECONDS):
                 await asyncio.gather(*map(send_to, requests))
+        self._here.update(responses)
+        for node in silent - self._here:
+            if not self._has_same_host(node):
+                self._assume_elsewhere_for_now(node)
         return responses
+
+    def _assume_elsewhere_for_now(self, node: int) -> None:
+        self._elsewhere.add(node)
+        asyncio.get_running_loop().call_later(_SILENT_RETRY_SECONDS, self._elsewhere.discard, node)
 
     def _has_same_host(self, node: int) -> bool:
         own = self._peers.address(self._metadata, self._node_id)

@@ -500,9 +500,10 @@ class Controller:
         """
         began = self._clock.monotonic()
         leaders: dict[TopicPartition, int] = {}
+        led = set() if self._handlers is None else self._handlers.with_leaders(partitions)
 
         async def elect(handlers: EventHandlers) -> dict[TopicPartition, Outcome]:
-            outcomes = dict(await handlers.elect(election, partitions))
+            outcomes = dict(await handlers.elect(election, partitions, led))
             for tp, error in outcomes.items():
                 if error is None:
                     leaders[tp] = handlers.cluster.get(tp).leader

@@ -517,20 +517,33 @@ class EventHandlers:
 
     # -- admin requests -----------------------------------------------------------------------
 
+    def with_leaders(self, partitions: Sequence[TopicPartition] | None) -> set[TopicPartition]:
+        """Return those of these partitions, or of all if None, that have a leader now."""
+        if partitions is None:
+            partitions = [tp for tp, _ in self.cluster.partitions()]
+        existing = self._in_use(filter(self.cluster.find, partitions))
+        return set(filter(self.leadership.has_leader, existing))
+
     async def elect(
-        self, election: ElectionType, partitions: Sequence[TopicPartition] | None
+        self,
+        election: ElectionType,
+        partitions: Sequence[TopicPartition] | None,
+        led_at_request: Iterable[TopicPartition] = (),
     ) -> Mapping[TopicPartition, Outcome]:
-        """Elect leaders for these partitions, or for all if None."""
+        """Elect leaders for these partitions, or for all if None.
+
+        An unclean election spares a partition whose leader fails after the request, because the
+        operator has not accepted a loss there.
+        """
         if partitions is None:
             partitions = self._in_use(tp for tp, _ in self.cluster.partitions())
         batch = self._controller.batch()
         outcomes: dict[TopicPartition, Outcome] = dict.fromkeys(partitions)
         if election is ElectionType.UNCLEAN:
-            existing = self._in_use(filter(self.cluster.find, partitions))
-            # The operator has not accepted a loss in a partition whose leader fails from now on.
+            spared = self.with_leaders(partitions).union(led_at_request)
             not_needed = KafkaError(ErrorCode.ELECTION_NOT_NEEDED, "Leader election not needed.")
-            outcomes |= dict.fromkeys(filter(self.leadership.has_leader, existing), not_needed)
-            brokers = self.leadership.log_ends.request(existing, batch)
+            outcomes |= {tp: not_needed for tp in partitions if tp in spared}
+            brokers = self.leadership.log_ends.request(self._in_use(partitions), batch)
             await self._send(batch)
             await self.leadership.log_ends.wait_for(brokers)
         undecided = [tp for tp, outcome in outcomes.items() if outcome is None]

@@ -215,8 +215,13 @@ class LeaderElector:
         def decision(tp: TopicPartition, partition: ControllerPartition) -> ElectionResult | None:
             state = partition.state
             dropped = replicas[tp]
-            if state is None or dropped.isdisjoint((*state.complete, *state.last_known)):
+            if state is None:
                 return None
+            if dropped.isdisjoint((*state.complete, *state.last_known)):
+                if partition.leader == NO_LEADER:
+                    return None
+                # A new epoch fences them, even if this controller dies before it can stop them.
+                return ElectionResult(partition.leader, partition.isr)
             isr = tuple(replica for replica in partition.isr if replica not in dropped)
             isr = isr or tuple(replica for replica in partition.eligible if replica not in dropped)
             if not isr:

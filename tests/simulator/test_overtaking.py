@@ -52,9 +52,10 @@ class Site(Cluster):
 
     def start_slow_election(self, kind):
         self.network.block(self.first, self.slow)
-        self.create("leaderless", [9])
+        leaderless = TopicPartition(kind.name, 0)
+        self.create(leaderless.topic, [9])
         process = self.nodes[self.first].process
-        partitions = [TopicPartition("leaderless", 0), TP, ORDERS]
+        partitions = [leaderless, TP, ORDERS]
         election = process.broker.controller.elect_leaders(kind, partitions, timeout_ms=30_000)
         task = process.loop.start(election)
         pass_time(self, 0.1)
@@ -67,9 +68,12 @@ def site(monkeypatch):
     return Site()
 
 
-def test_an_unclean_election_spares_a_partition_that_had_a_leader_when_it_began(site):
+@pytest.mark.parametrize("is_queued", [False, True])
+def test_an_unclean_election_spares_a_partition_that_had_a_leader_at_the_request(site, is_queued):
     site.create("orders", [site.leader, site.empty])
     site.fall_behind(site.empty)
+    if is_queued:
+        site.start_slow_election(ElectionType.PREFERRED)
     election = site.start_slow_election(ElectionType.UNCLEAN)
     site.kill(site.leader)
     site.wait(election.done)
@@ -99,6 +103,22 @@ def test_a_new_controller_starts_the_moves_that_its_predecessor_only_recorded(si
         pass_time(site, 0.0005)
     site.kill(site.first)
     site.wait(lambda: site.isr(ORDERS) == {site.empty})
+
+
+def test_a_cancellation_that_a_dying_controller_only_recorded_stops_the_new_replica(site):
+    site.create("orders", [site.leader])
+    site.network.reject(site.empty, site.leader)
+    process, path = site.nodes[site.first].process, znodes.topic_path("orders")
+    process.loop.start(process.broker.controller.alter_reassignments({ORDERS: [site.empty]}))
+    pass_time(site, 1)
+    process.loop.start(process.broker.controller.alter_reassignments({ORDERS: None}))
+    while znodes.decode_topic(path, site.zookeeper.tree.get(path)[0]).adding:
+        pass_time(site, 0.0005)
+    site.kill(site.first)
+    pass_time(site, 2)
+    site.network.heal_all()
+    pass_time(site, 5)
+    assert site.isr(ORDERS) == {site.leader}
 
 
 def test_an_allow_does_not_pass_a_deny_that_meets_other_writers():

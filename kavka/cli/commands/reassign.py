@@ -435,6 +435,8 @@ async def _start(
     cluster: "ClusterClient", file: _ReassignmentFile, execution: _Execution, rollback: str
 ) -> None:
     """Start all moves at once, as Kafka's tool does."""
+    from asyncio import CancelledError
+
     from kavka.client.admin.reassignment import begin_reassignment, may_have_started
     from kavka.client.admin.throttles import DIRECTORY_RATE, set_rates
     from kavka.protocol.errors import KafkaError
@@ -453,6 +455,9 @@ async def _start(
             warn("Some moves may have started. Run the command again with --additional to finish")
         if throttle is not None and not is_script():
             click.echo(_VERIFY, err=True)
+        raise
+    except CancelledError:  # Ctrl-C
+        click.echo(rollback)
         raise
     click.echo(rollback)
     failed = [f"{tp}: {error}" for tp, error in sorted(results.items()) if error is not None]

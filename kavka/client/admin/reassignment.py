@@ -395,7 +395,8 @@ async def cancel_reassignment(
     cluster: ClusterClient, tps: Iterable[TopicPartition]
 ) -> dict[TopicPartition, KafkaError | None]:
     """Cancel reassignments, which restores the partitions' original replicas."""
-    return await submit(cluster, dict.fromkeys(tps))
+    # In one request, so that the controller cancels all of them even if the response is late.
+    return await _submit_part(cluster, dict.fromkeys(tps), keep_factor=False)
 
 
 async def submit(

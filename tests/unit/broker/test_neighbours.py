@@ -55,3 +55,13 @@ def test_a_broker_on_another_machine_is_not_asked_again_until_it_restarts(neighb
     metadata._set_brokers(dict.fromkeys(set(BROKERS) - {IDLE_CLONE}), OWN)
     metadata._set_brokers(dict.fromkeys(BROKERS), OWN)
     assert neighbours.ids() == [OLD_SIBLING, CONTAINER, IDLE_CLONE, OLD_CLONE]
+
+
+def test_a_silent_broker_is_asked_again_at_once_only_if_it_shares_the_machine(
+    neighbours, monkeypatch
+):
+    participants(neighbours)
+    monkeypatch.setattr("kavka.broker.cluster.neighbours._TIMEOUT_SECONDS", 0)
+    monkeypatch.setattr(InterBrokerClient, "send", lambda *_: asyncio.Event().wait())
+    assert participants(neighbours) == set()
+    assert neighbours.ids() == [OLD_SIBLING, CONTAINER]
