@@ -32,6 +32,7 @@ from kavka.management.http.signature import DRY_RUN, arguments
 from kavka.management.http.state import AppState
 from kavka.management.http.streams import guard
 from kavka.management.problems import Problem, problem_of, problem_response
+from kavka.management.web.cluster_name import instance_name
 from kavka.management.web.page import problem_page
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.texts import plain, tr
@@ -139,6 +140,8 @@ def _not_found(app: AppState) -> "ASGIApp":
                 call = await _authenticate(app, Request(scope, receive), needs_login=False)
             except Problem:
                 call = None
+            if call is not None:
+                call.instance_name = await instance_name()
             response = _plain_error(problem) if call is None else problem_page(call, problem)
         await response(scope, receive, send)
 
@@ -158,6 +161,8 @@ def _bind_route(app: AppState, route: Route, path: str, *, api: bool) -> _PathRo
             if call is None:
                 raise _not_logged_in(app)
             call.is_page = not api
+            if call.is_page:
+                call.instance_name = await instance_name()
             audit.user = ANONYMOUS if call.optional_user is None else call.optional_user.name
             # Only pages skip unresponsive brokers, because they show a warning. An API client would
             # mistake a partial result for a complete one.

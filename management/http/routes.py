@@ -52,6 +52,7 @@ class Call:
         "_request",
         "_sample",
         "app",
+        "instance_name",
         "is_page",
         "lacks_zookeeper",
         "optional_user",
@@ -66,6 +67,7 @@ class Call:
         self.app = app
         self.optional_user = user
         self.session = session  # ID of the session or token; empty without one
+        self.instance_name = ""  # for the pages of a cluster that is an instance
         self.is_page = False  # true for a console page, false for the API
         self.unresponsive: set[int] = set()  # brokers that the response omits
         self.lacks_zookeeper = False  # true if the response shows cached data

@@ -84,7 +84,7 @@ async def home(call: Call) -> Response:
     return page(
         call,
         "overview",
-        name=await asyncio.to_thread(_name),
+        name=call.instance_name or _DEFAULT_NAME,
         cluster=cluster,
         health=found,
         causes=_causes(found),
@@ -156,13 +156,6 @@ def _versions(facts: Facts) -> str:
     if len(names) > 1:
         return tr("Mixed versions: %(versions)s", versions=enumeration(names))
     return "".join(names) if all(versions) else ""
-
-
-def _name() -> str:
-    """Return the instance's name if it has been renamed, or else the default name. Blocks."""
-    folder = own_folder()
-    instance = None if folder is None else folder.try_read()
-    return _DEFAULT_NAME if instance is None or instance.name == instance.id else instance.name
 
 
 async def _instances(call: Call) -> list[Instance]:

@@ -23,6 +23,7 @@ from kavka.management.http.routes import FORM_TOKEN, Call, get
 from kavka.management.http.signature import segment
 from kavka.management.problems import Problem
 from kavka.management.web import formats
+from kavka.management.web.cluster_name import cluster_label
 from kavka.management.web.languages import LANGUAGES, catalogue, language_of
 from kavka.management.web.menu import MENU, entry_of
 from kavka.management.web.metric_charts import RecentCharts
@@ -83,6 +84,7 @@ def page(call: Call, template: str, *, status: int = 200, **values: Any) -> Resp
     text = environment.get_template(f"{template}.html").render(
         **values,
         **shared,
+        cluster_label=cluster_label(call),
         language=language,
         languages=LANGUAGES,
         menu=MENU,

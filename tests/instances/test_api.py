@@ -124,7 +124,7 @@ def test_instance_list_can_be_filtered(browser: Browser, instance: Folder) -> No
 
 def test_only_mutable_fields_can_be_edited(browser: Browser, instance: Folder) -> None:
     pid = (instance.path / "broker-1.pid").read_text()
-    assert "<h1>kafka_cluster</h1>" in browser.get("/").text
+    assert "<h1>orders</h1>" in browser.get("/").text
     at_once = {
         "name": "bills",
         "description": "=<b>of</b>\nthe shop",
@@ -138,6 +138,9 @@ def test_only_mutable_fields_can_be_edited(browser: Browser, instance: Folder) -
         found = browser.get(f"{INSTANCES}/bills").json
         assert at_once.items() <= found.items()
         assert "<h1>bills</h1>" in browser.get("/").text
+        for path in ("/topics", "/no-such-page"):
+            title, _, body = browser.get(path).text.partition("</title>")
+            assert "· bills@" in title and ">bills@" in body
         assert "edit" not in [each["operation"] for each in found["past"]]
     finally:
         browser.send("PATCH", f"{INSTANCES}/orders", {"name": "orders"})  # the id does not change
