@@ -11,6 +11,7 @@ wraps each request in an Envelope to send the request on behalf of a user.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 from kavka.protocol import codec
@@ -32,6 +33,7 @@ DEFAULT_TIMEOUT: Final = 30.0
 _FAST_RETRY_SECONDS: Final = 5.0  # enough for an election or a coordinator load
 _BACKOFF: Final = 0.05
 _BACKOFF_MAX: Final = 1.0
+_IDENTITY_VERSION: Final = 4  # of Metadata, which every supported Kafka release accepts
 _NO_API_VERSIONS: Final = tr(
     "no response: check that security.protocol matches the listener's TLS setting"
 )
@@ -116,6 +118,19 @@ class BrokerUnresponsive(BrokerUnavailable):
         super().__init__(tr("Broker %(broker)s is not responding", broker=broker))
 
 
+class WrongCluster(KafkaError):
+    """An advertised address leads to another cluster than the bootstrap server's."""
+
+    def __init__(self, address: BrokerAddress, found: str, expected: str) -> None:
+        super().__init__(
+            ErrorCode.INCONSISTENT_CLUSTER_ID,
+            f"The bootstrap server is in cluster {expected}, but its broker address "
+            f"{format_address(address.host, address.port)} leads to another cluster from here, "
+            f"{found}. If the port is forwarded, set advertised.listeners to the address that "
+            "clients use",
+        )
+
+
 _Endpoint = tuple[str, int]
 
 
@@ -125,6 +140,7 @@ class _Peer(NamedTuple):
     endpoint: _Endpoint
     connection: BrokerConnection
     versions: dict[int, tuple[int, int]]
+    cluster_id: str | None  # None unless it was requested
 
     def version(self, request: type[Message], at_most: int = NEWEST) -> int | None:
         """Return the highest version of ``request`` that both sides support, or None."""
@@ -151,6 +167,7 @@ class ClusterClient:
         has_registry: bool = False,
         no_response: str = _NO_API_VERSIONS,
         choose_broker: Callable[[], Awaitable[BrokerAddress]] | None = None,
+        verifies_cluster: bool = False,
     ) -> None:
         """Create a client without connecting.
 
@@ -161,7 +178,14 @@ class ClusterClient:
         a quick error is better than waiting for a dead broker. Requests to a broker that fails the
         check then raise :class:`BrokerUnresponsive`, and all retries use a shorter time limit.
         ``choose_broker`` optionally selects the broker for requests that any broker can handle.
+
+        With ``verifies_cluster``, a request for an address at which another cluster responds raises
+        :class:`WrongCluster` and is not sent.
         """
+        self.cluster_id: str | None = None
+        """The id in the latest metadata."""
+        self._verifies_cluster = verifies_cluster
+        self._bootstrap: _Endpoint | None = None  # the server that responded first
         self.accepts_partial = accepts_partial
         """Whether the caller prefers a quick, partial result to a complete one.
 
@@ -207,6 +231,11 @@ class ClusterClient:
 
     # -- metadata ---------------------------------------------------------------------------
 
+    @property
+    def hosts(self) -> set[str]:
+        """The hosts of the known brokers, or until there are any, of the bootstrap servers."""
+        return {each.host for each in self._known or self._servers}
+
     async def brokers(self) -> dict[int, BrokerAddress]:
         """Return the live brokers by id."""
         if not self._brokers:
@@ -233,6 +262,7 @@ class ClusterClient:
     def update_metadata(self, response: MetadataResponse) -> None:
         """Cache the brokers and the controller from a Metadata response."""
         self._has_metadata = True
+        self.cluster_id = response.cluster_id or self.cluster_id
         self._controller = response.controller_id
         self._brokers = {
             broker.node_id: BrokerAddress(broker.node_id, broker.host, broker.port)
@@ -374,9 +404,42 @@ class ClusterClient:
         return await asyncio.shield(task)  # other callers may be waiting for the same task
 
     async def _new_peer(self, address: BrokerAddress) -> _Peer:
+        endpoint = address.host, address.port
+        needs_check = (
+            self._verifies_cluster and bool(self.cluster_id) and endpoint != self._bootstrap
+        )
+        peer = await self._open(address, with_cluster_id=needs_check)
+        self._bootstrap = self._bootstrap or endpoint
+        if peer.cluster_id and peer.cluster_id != self.cluster_id:
+            try:
+                # An ephemeral broker has a new id after each restart.
+                current = await self._current_cluster_id()
+                if current and current != peer.cluster_id:
+                    raise WrongCluster(address, peer.cluster_id, current)
+            except BaseException:
+                peer.connection.close()
+                raise
+        return peer
+
+    async def _current_cluster_id(self) -> str | None:
+        """Request the id from the first bootstrap server that responds, on a new connection."""
+        for server in self._servers:
+            with suppress(BrokerUnavailable):
+                peer = await self._open(server, with_cluster_id=True)
+                peer.connection.close()
+                return peer.cluster_id
+        raise BrokerUnavailable("the cluster id has changed, and no bootstrap server responds")
+
+    async def _open(self, address: BrokerAddress, *, with_cluster_id: bool) -> _Peer:
+        """Connect, and learn the API versions and optionally the cluster id in one round trip."""
         connection = await self._connect(address)
         try:
-            body = await _exchange(connection, ApiVersionsRequest(), 0, self.timeout)
+            versions = _exchange(connection, ApiVersionsRequest(), 0, self.timeout)
+            cluster_id = None
+            if with_cluster_id:
+                body, cluster_id = await asyncio.gather(versions, self._cluster_id_at(connection))
+            else:
+                body = await versions
             response = codec.decode(ApiVersionsResponse, body, 0)
             if response.error_code != ErrorCode.NONE:
                 raise BrokerUnavailable(
@@ -388,14 +451,20 @@ class ClusterClient:
                 raise BrokerUnavailable(
                     tr("the server is not a Kafka broker: %(error)s", error=error)
                 ) from None
-            if isinstance(error, ResponseLost):  # only ApiVersions was sent, so a retry is safe
+            if isinstance(error, ResponseLost):  # nothing was changed, so a retry is safe
                 raise BrokerUnavailable(self._no_response) from None
             raise
         return _Peer(
             (address.host, address.port),
             connection,
             {each.api_key: (each.min_version, each.max_version) for each in response.api_keys},
+            cluster_id,
         )
+
+    async def _cluster_id_at(self, connection: BrokerConnection) -> str | None:
+        request = MetadataRequest(topics=[], allow_auto_topic_creation=False)
+        body = await _exchange(connection, request, _IDENTITY_VERSION, self.timeout)
+        return codec.decode(MetadataResponse, body, _IDENTITY_VERSION).cluster_id
 
 
 def _is_unusable(task: "asyncio.Task[_Peer]") -> bool:

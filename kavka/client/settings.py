@@ -67,6 +67,13 @@ class ClientSettings(NamedTuple):
     def authenticated(self) -> bool:
         return self.protocol.startswith("SASL_")
 
+    @property
+    def user_and_password(self) -> tuple[str, str] | None:
+        options = self.login.options if self.login is not None else {}
+        if "username" in options and "password" in options:
+            return options["username"], options["password"]
+        return None
+
 
 def read_file(path: str) -> dict[str, str]:
     """Read a client properties file. Raises ConfigError."""
@@ -154,7 +161,9 @@ def _login(mechanism: str, values: Mapping[str, str]) -> jaas.JaasEntry:
 
 def open_cluster(settings: ClientSettings, *, timeout: float = DEFAULT_TIMEOUT) -> ClusterClient:
     """Return a client for these settings. It connects on first use."""
-    return ClusterClient(settings.servers, connector(settings), timeout=timeout)
+    return ClusterClient(
+        settings.servers, connector(settings), timeout=timeout, verifies_cluster=True
+    )
 
 
 def connector(settings: ClientSettings) -> Connector:
@@ -267,6 +276,11 @@ def _encoded(part: Mapping[str, object]) -> str:
 def verifies_hostname(values: Mapping[str, str]) -> bool:
     """Return whether host name verification is enabled."""
     return bool(values.get("ssl.endpoint.identification.algorithm", "https"))
+
+
+def has_trust_store(values: Mapping[str, str]) -> bool:
+    """Return whether the settings trust their own CAs instead of the system's."""
+    return bool(values.get("ssl.truststore.location") or values.get("ssl.truststore.certificates"))
 
 
 def tls_context(settings: ClientSettings) -> "SSLContext":

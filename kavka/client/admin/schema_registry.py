@@ -3,7 +3,7 @@
 from typing import Final
 
 from kavka.client.admin.configs import ConfigResource, describe_configs
-from kavka.client.connection import ClusterClient
+from kavka.client.connection import ClusterClient, WrongCluster
 from kavka.config.listeners import ALL_INTERFACES, SCHEMA_REGISTRY_SETTING
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.addresses import format_address, split_address
@@ -27,6 +27,8 @@ async def registry_urls(cluster: ClusterClient) -> list[str]:
     )
     urls = []
     for broker_id, settings in described.items():
+        if isinstance(settings, WrongCluster):
+            raise settings
         if isinstance(settings, KafkaError):
             continue
         values = {each.name: each.value or "" for each in settings}

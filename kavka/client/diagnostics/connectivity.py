@@ -37,6 +37,7 @@ from kavka.client.diagnostics.risks import (
 )
 from kavka.client.diagnostics.spread import check_spread
 from kavka.client.diagnostics.stranded import check_stranded
+from kavka.client.identity import ids_differ
 from kavka.client.settings import (
     ClientSettings,
     connector,
@@ -108,7 +109,8 @@ async def diagnose(settings: ClientSettings) -> AsyncIterator[Finding]:
         for address, name in zip(addresses, names, strict=True):
             if not name.conclusive and (address.host, address.port) not in settings.servers:
                 yield name
-        outcomes = await asyncio.gather(*map(partial(_visit, settings, ids), addresses, names))
+        visit = partial(_visit, settings, sessions[0].metadata.cluster_id, ids)
+        outcomes = await asyncio.gather(*map(visit, addresses, names))
         visits = dict(zip(addresses, outcomes, strict=True))
         findings, reports = _check_addresses(sessions, visits)
         for finding in findings:
@@ -193,7 +195,9 @@ async def _certificates(
 
 
 def _client(settings: ClientSettings, host: str, port: int) -> ClusterClient:
-    return ClusterClient([(host, port)], connector(settings), timeout=SECONDS)
+    return ClusterClient(
+        [(host, port)], connector(settings), timeout=SECONDS, verifies_cluster=True
+    )
 
 
 async def _server(
@@ -411,7 +415,11 @@ def _certificate_advice(error: ssl.SSLCertVerificationError) -> str:
 
 
 async def _visit(
-    settings: ClientSettings, ids: list[int], address: BrokerAddress, name: Finding
+    settings: ClientSettings,
+    cluster_id: str | None,
+    ids: list[int],
+    address: BrokerAddress,
+    name: Finding,
 ) -> _Visit:
     """Check that the expected broker responds to requests at its advertised address.
 
@@ -432,11 +440,20 @@ async def _visit(
         except (KafkaError, BrokerUnavailable) as error:
             advice = "Repeat this check with this address as --bootstrap-server"
             return _Visit(Finding("log-in", "", False, str(error), advice))
-        identity = await identify(cluster, ids)
+        identity, found = await asyncio.gather(identify(cluster, ids), _cluster_id(cluster))
+    if ids_differ(found, cluster_id):
+        detail = f"it leads to another cluster ({found}, not {cluster_id}). Is the port forwarded?"
+        return _Visit(Finding("cluster", "", False, detail, _ADVERTISED_ADVICE))
     if identity.broker_id not in (None, address.node_id):
         detail = f"it belongs to broker {identity.broker_id}"
         return _Visit(Finding("cluster", "", False, detail, _ADVERTISED_ADVICE))
     return _Visit(None, identity)
+
+
+async def _cluster_id(cluster: ClusterClient) -> str | None:
+    with suppress(KafkaError, BrokerUnavailable):
+        await cluster.brokers()
+    return cluster.cluster_id
 
 
 def _advertised(address: BrokerAddress, visit: _Visit, *, is_running: bool) -> Finding:

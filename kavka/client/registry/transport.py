@@ -69,6 +69,15 @@ def setting(properties: Mapping[str, str], name: str) -> str:
     return (properties.get(PREFIX + name) or properties.get(name, "")).strip()
 
 
+def tls_properties(properties: Mapping[str, str]) -> dict[str, str]:
+    """Return the ``schema.registry.ssl.*`` properties as ``ssl.*``."""
+    return {
+        name.removeprefix(PREFIX): value
+        for name, value in properties.items()
+        if name.startswith(f"{PREFIX}ssl.")
+    }
+
+
 class HttpTransport:
     """A sender of HTTP requests to a schema registry, which may have several servers.
 
@@ -86,13 +95,14 @@ class HttpTransport:
         self._token = setting(properties, TOKEN)
         if not re.fullmatch(r"[!-~]*", self._token):
             raise ConfigError(TOKEN, tr("%(name)s must contain only the token", name=TOKEN))
-        self._tls_properties = {
-            name.removeprefix(PREFIX): value
-            for name, value in properties.items()
-            if name.startswith(f"{PREFIX}ssl.")
-        }
+        self._tls_properties = tls_properties(properties)
         self._tls: SSLContext | None = None
         self._first = 0  # index of the server to try first
+
+    @property
+    def url(self) -> str:
+        """The URL that the next request tries first, without credentials."""
+        return self._servers[self._first].url
 
     async def __call__(self, method: str, target: str, body: bytes) -> tuple[int, bytes]:
         """Send a request to the first server that responds. Raises Unavailable."""
