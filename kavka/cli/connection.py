@@ -12,8 +12,15 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 import click
 
+from kavka.cli.cluster_context import CONTEXT, CONTEXT_ENV, ClusterContext, selected_context
 from kavka.cli.output import ignore_broken_pipe, sanitize, shell_words
 from kavka.cli.script_mode import is_script
+from kavka.cli.service_variables import (
+    CONSOLE_ENV,
+    REGISTRY_URL_ENV,
+    named_services,
+    other_services,
+)
 from kavka.config.option import ConfigError
 from kavka.runtime.addresses import format_address
 
@@ -50,9 +57,22 @@ class ConnectionOptions(NamedTuple):
     servers: str | None
     file: str | None
     properties: dict[str, str]  # override the properties in the file
+    selected: ClusterContext | None = None  # which the other options may override
+
+    @property
+    def context(self) -> ClusterContext | None:
+        """The context that applies. Raises UsageError if ``--context`` has a rival."""
+        overrides = {
+            "bootstrap-server": self.servers,
+            "command-config": self.file,
+            "command-property bootstrap.servers": self.properties.get("bootstrap.servers"),
+        }
+        return self.selected and self.selected.unless(overrides)
 
     def arguments(self) -> list[str]:
         """Return the options with which another command reaches the same cluster."""
+        if self.context:
+            return self.context.arguments()
         words = []
         if self.servers:
             words += ["--bootstrap-server", self.servers]
@@ -64,9 +84,11 @@ class ConnectionOptions(NamedTuple):
         """Return the client settings for these options. Raises ConfigError if they are invalid."""
         from kavka.client.settings import parse_settings, read_file
 
-        file = self.file or os.environ.get(COMMAND_CONFIG_ENV)
-        values = read_file(file) if file else {}
-        values |= self.properties
+        if self.context:
+            values = self.context.values | self.properties
+        else:
+            file = self.file or os.environ.get(COMMAND_CONFIG_ENV)
+            values = (read_file(file) if file else {}) | self.properties
         uses_sasl = values.get("security.protocol", "").strip().upper().startswith("SASL_")
         if uses_sasl and "sasl.jaas.config" not in values:
             from kavka.config import images, variables
@@ -75,11 +97,37 @@ class ConnectionOptions(NamedTuple):
                 values["sasl.jaas.config"] = images.client_login(os.environ) or ""
         servers = self.servers
         if not (servers or values.get("bootstrap.servers", "").strip() or is_script()):
+            if self.selected:
+                raise click.UsageError(
+                    f"The client properties override {CONTEXT_ENV}, but name no brokers. Set "
+                    "bootstrap.servers, or add --bootstrap-server"
+                )
             servers = with_default_port(os.environ.get(BOOTSTRAP_SERVER_ENV, ""))
         return parse_settings(values, servers)
 
+    def names_brokers(self, settings: "ClientSettings") -> bool:
+        """Return whether the user chose the brokers in ``settings``, or they are the default."""
+        named = self.servers or settings.values.get("bootstrap.servers")
+        return bool(named or os.environ.get(BOOTSTRAP_SERVER_ENV))
+
+    async def warn_of_variables(self, settings: "ClientSettings") -> None:
+        """Name the brokers in ``settings`` if a variable suggests another cluster."""
+        if self.servers or self.context or is_script():
+            return
+        if _overrides_variable(settings):
+            warn_of_ignored(BOOTSTRAP_SERVER_ENV, settings.values["bootstrap.servers"])
+        elif not self.names_brokers(settings) and named_services():
+            from kavka.client.identity import probe_brokers
+
+            for variable in await other_services(await probe_brokers(settings)):
+                warn_of_ignored(variable, format_address(*settings.servers[0]))
+
     def run(
-        self, work: "Callable[[ClusterClient], Awaitable[T]]", *, timeout: float | None = None
+        self,
+        work: "Callable[[ClusterClient], Awaitable[T]]",
+        *,
+        timeout: float | None = None,
+        uses_brokers: bool = True,
     ) -> T:
         """Connect to the cluster and run ``work``. Raises click.ClickException on failure."""
         import asyncio
@@ -90,10 +138,10 @@ class ConnectionOptions(NamedTuple):
         from kavka.wire_client import BrokerUnavailable
 
         settings = self.settings()
-        if not (self.servers or is_script()) and _overrides_variable(settings):
-            warn_of_ignored(BOOTSTRAP_SERVER_ENV, settings.values["bootstrap.servers"])
 
         async def run() -> T:
+            if uses_brokers:
+                await self.warn_of_variables(settings)
             async with open_cluster(settings, timeout=timeout or DEFAULT_TIMEOUT) as cluster:
                 return await work(cluster)
 
@@ -105,7 +153,7 @@ class ConnectionOptions(NamedTuple):
                 str(error)
             ) from error
         except BrokerUnavailable as error:
-            raise click.ClickException(_unreachable_message(settings, self.file, error)) from error
+            raise click.ClickException(_unreachable_message(settings, self, error)) from error
         except MalformedFrame as error:
             raise click.ClickException(f"Cannot read the broker's response: {error}") from error
 
@@ -126,7 +174,33 @@ def _overrides_variable(settings: "ClientSettings") -> bool:
 
 def has_cluster_variable() -> bool:
     """Return whether the environment may name a cluster."""
+    return has_broker_variable() or bool(named_services())
+
+
+def has_broker_variable() -> bool:
+    """Return whether the environment may name brokers."""
     return bool(os.environ.get(BOOTSTRAP_SERVER_ENV) or os.environ.get(COMMAND_CONFIG_ENV))
+
+
+async def variable_of_running_cluster() -> str | None:
+    """Return a variable whose brokers or console accept connections, even if no login works."""
+    from kavka.client.identity import is_listening
+    from kavka.client.settings import parse_servers
+
+    addresses = {}
+    with suppress(ConfigError):
+        servers = with_default_port(os.environ.get(BOOTSTRAP_SERVER_ENV, ""))
+        addresses[BOOTSTRAP_SERVER_ENV] = parse_servers(servers)
+    if file := os.environ.get(COMMAND_CONFIG_ENV):
+        with suppress(ConfigError):
+            addresses[COMMAND_CONFIG_ENV] = ConnectionOptions(None, file, {}).settings().servers
+    if console := named_services().get(CONSOLE_ENV):
+        addresses[CONSOLE_ENV] = ((console.host, console.port),)
+    for variable, endpoints in addresses.items():
+        for host, port in endpoints:
+            if await is_listening(host, port):
+                return variable
+    return None
 
 
 async def other_clusters(cluster_id: str | None) -> dict[str, str | None]:
@@ -151,9 +225,33 @@ async def other_clusters(cluster_id: str | None) -> dict[str, str | None]:
     return {name: each for name, each in named.items() if each is None or each != cluster_id}
 
 
+async def warn_of_local_target(cluster_id: str | None, target: str) -> None:
+    """Name a command's local target for each variable that names another cluster."""
+    for variable in [*await other_clusters(cluster_id), *await other_services(cluster_id)]:
+        warn_of_ignored(variable, target)
+
+
 def warn_of_ignored(variable: str, target: str) -> None:
     """Name the target of a command that does not use the cluster in a variable."""
-    text = sanitize(f"Warning: this command ignores {variable} and acts on {target}")
+    if variable == REGISTRY_URL_ENV:  # the command may still take its schemas from there
+        _warn_once(f"{variable} selects only the registry, and this command acts on {target}")
+    else:
+        _warn_once(f"this command ignores {variable} and acts on {target}")
+
+
+def warn_of_mismatch(service: str, its_id: str | None, brokers_id: str | None) -> None:
+    """Warn if the console or the registry that the user named is not the brokers' own."""
+    from kavka.client.identity import ids_differ
+
+    if ids_differ(its_id, brokers_id):
+        _warn_once(
+            f"this command uses {service}, which belongs to another cluster ({its_id}) than the "
+            f"brokers ({brokers_id})"
+        )
+
+
+def _warn_once(message: str) -> None:
+    text = sanitize(f"Warning: {message}")
     context = click.get_current_context(silent=True)
     if context is not None and text not in context.meta:  # a command may connect several times
         context.meta[text] = True
@@ -175,7 +273,9 @@ def unknown_topic_error(message: str) -> click.ClickException:
     )
 
 
-def _unreachable_message(settings: "ClientSettings", file: str | None, error: Exception) -> str:
+def _unreachable_message(
+    settings: "ClientSettings", options: ConnectionOptions, error: Exception
+) -> str:
     """Return the error message for a cluster that cannot be reached, with a hint for the user."""
     from kavka.client.connection import ResponseLost
 
@@ -186,21 +286,23 @@ def _unreachable_message(settings: "ClientSettings", file: str | None, error: Ex
             f"{servers} did not respond; if it requires TLS or SASL, set security.protocol in a "
             "--command-config file"
         )
-    command = shell_words("kavka", "doctor", *ConnectionOptions(servers, file, {}).arguments())
+    choice = options.context or ConnectionOptions(servers, options.file, {})
+    command = shell_words("kavka", "doctor", *choice.arguments())
     return f"Cannot reach any broker ({reason}). For details, run: {command}"
 
 
 def connection_options(command: Callable[..., int]) -> Callable[..., int]:
-    """Decorate a command so that it takes --bootstrap-server and --command-config.
+    """Decorate a command so that it takes --context, --bootstrap-server and --command-config.
 
-    The command receives both values in one ``ConnectionOptions`` argument, named ``connection``.
+    The command receives their values in one ``ConnectionOptions`` argument, named ``connection``.
     """
 
+    @CONTEXT
     @BOOTSTRAP_SERVER
     @COMMAND_CONFIG
     @functools.wraps(command)
     def wrapper(*arguments: Any, servers: str | None, file: str | None, **options: Any) -> int:
-        connection = ConnectionOptions(servers, file, {})
+        connection = ConnectionOptions(servers, file, {}, selected_context())
         return ignore_broken_pipe(lambda: command(*arguments, connection=connection, **options))
 
     return wrapper

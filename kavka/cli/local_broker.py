@@ -10,6 +10,7 @@ from kavka.cli.connection import (
     other_clusters,
     warn_of_ignored,
 )
+from kavka.cli.service_variables import other_services
 from kavka.client.admin.topics import metadata
 from kavka.client.connection import ClusterClient
 from kavka.client.settings import ClientSettings, connector, parse_settings
@@ -47,7 +48,7 @@ def run(
                 f"{directory}. Pass --bootstrap-server for that cluster, or --config or --set for "
                 "the local broker",
             )
-        for variable in others:
+        for variable in [*others, *await other_services(meta.cluster_id)]:
             warn_of_ignored(variable, f"the local broker in {directory}")
         settings = _client_settings(config)
         connect, (host, port) = connector(settings), settings.servers[0]

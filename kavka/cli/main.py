@@ -15,6 +15,7 @@ from typing import Final, NoReturn
 import click
 
 from kavka import __version__
+from kavka.cli.cluster_context import with_context
 from kavka.cli.script_mode import is_script
 from kavka.cli.syntax import grammar, help_pages
 from kavka.config.option import ConfigError
@@ -82,6 +83,13 @@ class _LazyGroup(click.Group):
             args = grammar.translate(ctx, args)
         return super().parse_args(ctx, args)
 
+    def invoke(self, ctx: click.Context) -> object:
+        try:
+            return super().invoke(ctx)
+        except click.ClickException as error:
+            error.message = with_context(error.message)  # type: ignore[misc]
+            raise
+
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         commands = {name: each for name in _MODULES if (each := self.get_command(ctx, name))}
         formatter.write("\nCommands:\n")  # programs find the list by click's usual heading
@@ -121,8 +129,9 @@ def cli() -> None:
 
     Commands have the form NOUN VERB [NAME], as in: kavka topics create orders
 
-    Name the cluster with -b HOST:PORT or $KAVKA_BOOTSTRAP_SERVER. Commands that use the console or
-    a local broker's files have their own options. For examples, run: kavka help COMMAND
+    Select the cluster with --context or $KAVKA_CONTEXT, which take an instance's name or a client
+    file. -b HOST:PORT and $KAVKA_BOOTSTRAP_SERVER name only the brokers. For examples, run:
+    kavka help COMMAND
     \f
     --version  # Print the version; -v -V
     """

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 import click
 
+from kavka.cli.cluster_context import with_context
 from kavka.cli.connection import ConnectionOptions
 from kavka.cli.output import ProgressLine, print_table, sanitize, shell_words
 from kavka.runtime import platform
@@ -74,7 +75,7 @@ def _print_disks(review: "Review") -> None:
 
 def warn(text: str) -> None:
     """Print a warning."""
-    click.echo(f"Warning: {sanitize(text)}", err=True)
+    click.echo(f"Warning: {with_context(sanitize(text))}", err=True)
 
 
 class _Display:

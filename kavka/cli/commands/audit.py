@@ -5,6 +5,8 @@ from typing import TYPE_CHECKING
 
 import click
 
+from kavka.cli.cluster_context import selected_context
+from kavka.cli.connection import has_cluster_variable, warn_of_local_target
 from kavka.cli.options import JSON, reject_options
 from kavka.cli.output import format_time, print_json, print_table, sanitize
 from kavka.cli.rest.console_client import ConsoleClient, console_options, report_missing
@@ -105,12 +107,13 @@ def verify(
 ) -> int:
     """Check the audit log for changed, removed or inserted lines.
 
-    DIRECTORY is the first directory in the broker's log.dirs. With --console, the command verifies
-    the logs of all running brokers instead.
+    DIRECTORY is the first directory in the broker's log.dirs. With --console or a context, the
+    command verifies the logs of all running brokers instead.
 
     Exits with 0 if the logs are intact, and with 1 otherwise.
     """
-    if not console.is_explicit:
+    local = {"config or DIRECTORY": path or directory}
+    if not (console.is_explicit or selected_context(local)):
         if as_json:
             raise click.UsageError("--json requires --console")
         return _verify_files(directory, path, noted)
@@ -143,6 +146,20 @@ def _print(name: str, verdict: "ChainReport | LogVerdict") -> None:
         click.echo(sanitize(f"  line {fault.line}: {fault.reason}: {fault.text}"))
 
 
+def _warn_of_other_clusters(directory: str) -> None:
+    import asyncio
+
+    from kavka.storage.directories.meta import LogDirectoryError, read_meta
+    from kavka.storage.fs import FileSystem
+
+    try:
+        meta = read_meta(FileSystem(), directory)
+    except (LogDirectoryError, OSError):
+        meta = None
+    cluster_id = None if meta is None else meta.cluster_id
+    asyncio.run(warn_of_local_target(cluster_id, f"the audit log in {directory}"))
+
+
 def _verify_files(directory: str | None, path: str | None, noted: str) -> int:
     from kavka.audit.chain import verify
     from kavka.audit.files import (
@@ -155,6 +172,8 @@ def _verify_files(directory: str | None, path: str | None, noted: str) -> int:
 
     if directory is None:
         directory = main_directory(load.load(path, {}, ()).log_dirs)
+        if path is None and has_cluster_variable():
+            _warn_of_other_clusters(directory)
     verdicts: dict[str, ChainReport] = {}
     for name in (BROKER_AUDIT_FILE, CONSOLE_AUDIT_FILE):
         lines: list[bytes] = []

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from kavka.cli.cluster_context import require_local_choice
 from kavka.cli.output import shell_words
 from kavka.config import load
 from kavka.config.broker import BrokerConfig
@@ -108,6 +109,7 @@ def rejoin(path: str | None, assignments: tuple[str, ...]) -> int:
 
 
 def _broker_config(path: str | None, assignments: tuple[str, ...]) -> BrokerConfig:
+    require_local_choice(path, assignments)
     for assignment in assignments:
         if "=" not in assignment:
             raise click.UsageError(f"--set {assignment} must have the form KEY=VALUE")

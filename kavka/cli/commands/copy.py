@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
+from kavka.cli.cluster_context import CONTEXT, selected_context, with_context
 from kavka.cli.connection import COMMAND_CONFIG_ENV, ConnectionOptions
 from kavka.cli.options import JSON, grouped_options, reject_options
 from kavka.cli.output import ProgressLine, json_line, print_json, print_table, sanitize, shell_words
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
 _FOLLOW_SECONDS: Final = 1.0  # between two passes
 _PROGRESS_SECONDS: Final = 0.5
 _LAG_LINE_SECONDS: Final = 10.0
+_OMITTED: Final = "the context"  # in place of --from or --to
 _MB: Final = 1_000_000
 
 
@@ -64,14 +66,14 @@ class Restore(NamedTuple):
 @click.option(
     "--from",
     "source",
-    required=True,
+    default=_OMITTED,
     metavar="SOURCE",
     help="HOST:PORT,... of a Kafka or Kavka cluster, or the path of a backup, such as ./backup.",
 )
 @click.option(
     "--to",
     "target",
-    required=True,
+    default=_OMITTED,
     metavar="TARGET",
     help="HOST:PORT,... of a Kavka cluster, or the path of a backup, such as ./backup.",
 )
@@ -151,6 +153,7 @@ class Restore(NamedTuple):
 @click.option("--dry-run", is_flag=True, help="Show the plan, and write nothing.")
 @click.option("--verify", is_flag=True, help="Compare both sides, and write nothing.")
 @JSON
+@CONTEXT
 @grouped_options(sides=Sides, selection=Selection, restore=Restore)
 def copy(
     sides: Sides,
@@ -165,7 +168,7 @@ def copy(
     """Migrate, back up or restore topics and groups, with the same offsets.
 
     A second run copies only what is new. The exit code is 1 if anything was refused, failed or
-    differs.
+    differs. With a context, omit --from or --to: the context is that side.
     \f
     --from localhost:9092 --to ./backup  # Create a backup; snapshot save dump
     --from ./backup --to localhost:9092  # Restore a backup; load undelete undo
@@ -190,7 +193,7 @@ def copy(
     until_ms = parse_time(selection.until)
     if until_ms is not None and not 0 <= until_ms < 2**63:
         raise click.UsageError(f"--until {selection.until} is out of range")
-    target = ConnectionOptions(sides.target, sides.to_config, {})
+    target = _connection(sides.target, sides.to_config)
     options = Options(
         mode="verify" if verify else "dry-run" if dry_run else "copy",
         topics=_selector(selection.topic, selection.exclude_topic),
@@ -212,13 +215,36 @@ def copy(
     except (*FAILURES, MalformedFrame, OSError, TooSlow) as error:
         raise click.ClickException(sanitize(str(error))) from error
     if not as_json:
+        if sides.target == _OMITTED:  # the advice is about the target
+            for lines in (report.not_copied, report.warnings):
+                lines[:] = map(with_context, lines)
         _print_report(report, options.mode, is_restore=_is_directory(sides.source))
     elif not follow:
         print_json(report)
     return 1 if report.errors else 0
 
 
+def _connection(servers: str, file: str | None) -> ConnectionOptions:
+    if servers == _OMITTED:
+        return ConnectionOptions(None, None, {}, selected_context())
+    return ConnectionOptions(servers, file, {})
+
+
+def _validate_context(sides: Sides) -> None:
+    """Raise UsageError unless each side has either its own options or the context."""
+    context = selected_context({"from and --to": _OMITTED not in (sides.source, sides.target)})
+    for option, value, file in (
+        ("from", sides.source, sides.from_config),
+        ("to", sides.target, sides.to_config),
+    ):
+        if value == _OMITTED and (context is None or file is not None):
+            raise click.UsageError(f"Missing option '--{option}'")
+    if sides.source == sides.target == _OMITTED:
+        raise click.UsageError("Missing option '--from' or '--to'")
+
+
 def _validate_sides(sides: Sides, follow: bool) -> None:
+    _validate_context(sides)
     if _is_directory(sides.source):
         reject_options("from DIRECTORY", {"from-config": sides.from_config, "follow": follow})
     if _is_directory(sides.target):
@@ -252,7 +278,7 @@ def _validate_restore(restore: Restore, sides: Sides, selection: Selection) -> N
 
 def _is_directory(text: str) -> bool:
     """Tell a path from an address. A host without its port must not become a new directory."""
-    if "://" in text or re.fullmatch(r"[^/\\]*:\d+[, ]*", text):
+    if text == _OMITTED or "://" in text or re.fullmatch(r"[^/\\]*:\d+[, ]*", text):
         return False
     if re.search(r"[/\\]", text) or (text and Path(text).is_dir()):
         return True
@@ -303,8 +329,8 @@ async def _open(
         choice = Choice(options.until_ms, **restore._asdict())
         source = SnapshotSide(Path(sides.source), choice)
         options = options._replace(until_ms=None)  # the side applies it
-    elif sides.from_config or _is_directory(sides.target):
-        settings = ConnectionOptions(sides.source, sides.from_config, {}).settings()
+    elif sides.source == _OMITTED or sides.from_config or _is_directory(sides.target):
+        settings = _connection(sides.source, sides.from_config).settings()
         source = await connect("--from", sides.source, settings)
     else:  # the default credentials are the target's, and must not reach another cluster
         source = await connect("--from", sides.source, parse_settings({}, sides.source))
@@ -316,7 +342,7 @@ async def _open(
             raise same
         backup = write_backup(path, source.cluster_id, dry_run=mode == "dry-run")
         return BackupRun(source, stack.enter_context(backup), options)
-    settings = ConnectionOptions(sides.target, sides.to_config, {}).settings()
+    settings = _connection(sides.target, sides.to_config).settings()
     target = await connect("--to", sides.target, settings)
     if restore.offsets_only:
         return OffsetRestore(source, target, options)

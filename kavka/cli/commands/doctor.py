@@ -4,10 +4,11 @@ from typing import TYPE_CHECKING
 
 import click
 
+from kavka.cli.cluster_context import with_context
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.options import JSON, reject_options
 from kavka.cli.output import ProgressLine, print_check, print_json
-from kavka.cli.rest.console_client import ConsoleClient, Query, console_options
+from kavka.cli.rest.console_client import ConsoleClient, Query, own_console_options
 
 if TYPE_CHECKING:
     from kavka.client.connection import ClusterClient
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
 )
 @JSON
 @connection_options
-@console_options
+@own_console_options
 def doctor(
     connection: ConnectionOptions,
     console: ConsoleClient,
@@ -81,9 +82,14 @@ def doctor(
         if as_json:
             print_json(results)
         for result in () if as_json else results:
-            print_check(result.good, f"{result.question} {result.text}", result.advice)
+            print_check(
+                result.good,
+                f"{result.question} {result.text}",
+                result.advice and with_context(result.advice),
+            )
         return 1 if any(result.good is False for result in results) else 0
     settings = connection.settings()
+    asyncio.run(connection.warn_of_variables(settings))
     findings = asyncio.run(_check_connectivity(settings, as_json))
     if as_json:
         print_json(findings)
@@ -142,5 +148,6 @@ async def _check_connectivity(settings: "ClientSettings", quiet: bool) -> "list[
         findings.append(finding)
         if not quiet:
             text = f"{finding.step} {finding.subject}: {finding.detail}"
-            print_check(finding.good if finding.conclusive else None, text, finding.advice)
+            advice = finding.advice and with_context(finding.advice)
+            print_check(finding.good if finding.conclusive else None, text, advice)
     return findings

@@ -34,7 +34,7 @@ class _Registry:
 
     def __init__(self, connection: ConnectionOptions, url: str | None) -> None:
         self._connection = connection
-        self._client = registry_client(connection, url)
+        self._client = registry_client(connection, url, uses_brokers=False)
 
     def run(self, work: "Callable[[RegistryClient], Awaitable[T]]") -> T:
         """Call ``work`` with the registry client, and return its result.
@@ -42,7 +42,7 @@ class _Registry:
         Raises ClickException on failure.
         """
         try:
-            return self._connection.run(lambda cluster: work(self._client))
+            return self._connection.run(lambda cluster: work(self._client), uses_brokers=False)
         except click.ClickException as error:
             raise click.ClickException(sanitize(error.message)) from error
 

@@ -2,7 +2,7 @@
 
 A broker that requires authentication on all listeners needs a first user. Like ``kafka-configs.sh
 --zookeeper``, these commands bypass the broker and write to the store: the metadata file of a
-stopped standalone broker, or a cluster's ZooKeeper. They act as a client only with
+stopped standalone broker, or a cluster's ZooKeeper. They act as a client only with a context or
 ``--bootstrap-server``, or if a standalone broker has locked its store. Passwords are read from a
 prompt or a file, because command-line arguments are visible to every user of the machine.
 """
@@ -15,12 +15,13 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 import click
 
+from kavka.cli.cluster_context import CONTEXT, require_local_choice, selected_context, with_context
 from kavka.cli.connection import (
     COMMAND_CONFIG,
     ConnectionOptions,
     has_cluster_variable,
-    other_clusters,
-    warn_of_ignored,
+    variable_of_running_cluster,
+    warn_of_local_target,
 )
 from kavka.cli.options import grouped_options, read_password, reject_options
 from kavka.cli.output import sanitize as printable
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
     from kavka.replication.store.base import MetadataStore
 
 _MECHANISM_NAMES: Final = ("SCRAM-SHA-256", "SCRAM-SHA-512")
+_INSTANCE_USER: Final = "instance"  # a super user that no administrator chose
 
 T = TypeVar("T")
 
@@ -73,6 +75,11 @@ class _Target(NamedTuple):
     servers: str | None
     file: str | None
 
+    @property
+    def connection(self) -> ConnectionOptions:
+        context = selected_context({"config": self.path, "set": self.assignments})
+        return ConnectionOptions(self.servers, self.file, {}, context)
+
     def run(
         self,
         on_store: "Callable[[OverrideStore], Awaitable[T]]",
@@ -81,19 +88,38 @@ class _Target(NamedTuple):
         only_reads: bool = False,
     ) -> T:
         """Run whichever of the two functions can reach the users."""
-        if self.servers is not None:
+        if self.connection.context or self.servers is not None:
             reject_options("bootstrap-server", {"config": self.path, "set": self.assignments})
-            return ConnectionOptions(self.servers, self.file, {}).run(on_broker)
+            return self.connection.run(on_broker)
         if self.file is not None:
             raise click.UsageError("--command-config requires --bootstrap-server")
+        is_chosen = bool(self.path or self.assignments)
+        if not is_chosen and has_cluster_variable():
+            _reject_new_default_directory()
         try:
             return run_on_store(self.path, self.assignments, on_store)
         except _StoreLockedError:
             from kavka.cli import local_broker
 
             config = load.read(self.path, os.environ, self.assignments).config
-            is_chosen = bool(self.path or self.assignments)
             return local_broker.run(config, on_broker, must_be_sure=not (is_chosen or only_reads))
+
+
+def _reject_new_default_directory() -> None:
+    """Raise ConfigError instead of creating a store if a variable leads to a running cluster."""
+    import asyncio
+
+    config = load.read(None, os.environ, ()).config
+    is_default = config.embedded and config.log_dirs == load.load().log_dirs
+    if not is_default or any(map(os.path.exists, config.log_dirs)):
+        return
+    if variable := asyncio.run(variable_of_running_cluster()):
+        raise ConfigError(
+            "",
+            f"This command ignores {variable}, and would create {config.log_dirs[0]}. Pass "
+            "--context or --bootstrap-server for the running cluster, or --config or --set for a "
+            "new broker",
+        )
 
 
 def _target_options(command: Callable[..., int]) -> Callable[..., int]:
@@ -103,16 +129,16 @@ def _target_options(command: Callable[..., int]) -> Callable[..., int]:
         metavar="HOST:PORT,...",
         help="Act through these brokers instead of on the local broker's metadata store.",
     )
-    return CONFIG(SET(servers(COMMAND_CONFIG(grouped_options(target=_Target)(command)))))
+    return CONTEXT(CONFIG(SET(servers(COMMAND_CONFIG(grouped_options(target=_Target)(command))))))
 
 
 @click.group()
 def users() -> None:
     """Manage SCRAM and PLAIN users.
 
-    Without --bootstrap-server, these commands use the metadata store that the broker's settings
-    name, so they can create the first user. If a standalone broker is running there, they connect
-    to it, with the login in $KAVKA_COMMAND_CONFIG if it needs one. Kafka's form also works:
+    Without a context or --bootstrap-server, these commands use the metadata store that the broker's
+    settings name, so they can create the first user. If a standalone broker is running there, they
+    connect to it, with the login in $KAVKA_COMMAND_CONFIG if it needs one. Kafka's form also works:
 
     \b
     kavka configs --bootstrap-server HOST:PORT --alter \\
@@ -191,10 +217,15 @@ def set_password(
 
     async def on_store(store: "OverrideStore") -> None:
         _warn_if_used_by_brokers(target, name, await write_passwords(store, name, passwords))
+        if name == _INSTANCE_USER:
+            config = load.read(target.path, os.environ, target.assignments).config
+            _warn_if_super_user(name, config.get_optional_str("super.users") or "")
 
     async def on_broker(cluster: "ClusterClient") -> None:
         from kavka.client.admin.users import ensure_passwords
 
+        if name == _INSTANCE_USER:
+            _warn_if_super_user(name, await _broker_principals(cluster))
         by_name = {each.sasl_name: value for each, value in passwords.items()}
         warn_of_other_mechanisms(await ensure_passwords(cluster, name, by_name))
 
@@ -202,6 +233,8 @@ def set_password(
     click.echo(
         f"Saved the {', '.join(mechanism_names or _MECHANISM_NAMES)} credentials for user {name}"
     )
+    if context := target.connection.context:
+        context.note_password(name, password)
     return 0
 
 
@@ -238,6 +271,27 @@ def delete_user(name: str, target: _Target, mechanism_names: tuple[str, ...]) ->
     target.run(on_store, on_broker)
     click.echo(f"Deleted the credentials of user {name}")
     return 0
+
+
+async def _broker_principals(cluster: "ClusterClient") -> str:
+    """Return the principals of an instance's brokers, since brokers hide ``super.users``."""
+    from kavka.client.admin.configs import ConfigResource, describe_configs
+
+    setting = "listener.name.replication.allowed.principals"
+    broker = str(await cluster.with_retries(cluster.controller))
+    found = await describe_configs(cluster, ConfigResource.BROKER, [broker], only=[setting])
+    entries = found[broker]
+    return "" if isinstance(entries, Exception) else ";".join(e.value or "" for e in entries)
+
+
+def _warn_if_super_user(name: str, super_users: str) -> None:
+    if f"User:{name}" in map(str.strip, super_users.split(";")):
+        undo = with_context(f"kavka users delete {name}")
+        click.echo(
+            f"Warning: {name} is the brokers' own super user. This password gives clients every "
+            f"permission, and does not change the brokers' login. To undo that, use: {undo}",
+            err=True,
+        )
 
 
 def _warn_if_used_by_brokers(target: _Target, name: str, revoked: "list[ScramMechanism]") -> None:
@@ -343,6 +397,7 @@ def run_on_store(
     from kavka.replication.controller.override_store import OverrideStore
     from kavka.runtime.clock import SystemClock
 
+    require_local_choice(path, assignments)
     config = load.load(path, os.environ, assignments)
 
     async def run() -> T:
@@ -362,8 +417,7 @@ async def _warn_of_other_clusters(config: "BrokerConfig", store: "MetadataStore"
     with suppress(NoNode):
         cluster_id = znodes.decode_cluster_id((await store.get(znodes.CLUSTER_ID))[0])
     place = ",".join(config.log_dirs) if config.embedded else config.get_str("zookeeper.connect")
-    for variable in await other_clusters(cluster_id):
-        warn_of_ignored(variable, f"the local broker's metadata in {place}")
+    await warn_of_local_target(cluster_id, f"the local broker's metadata in {place}")
 
 
 @asynccontextmanager

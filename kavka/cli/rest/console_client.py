@@ -1,28 +1,38 @@
 """HTTP client, options and file downloads for the commands that use the console's REST API.
 
 The console does all authorization and validation. The client follows no redirects and uses no
-proxy, so the API token is sent only to the configured address.
+proxy, so credentials are sent only to the configured address.
 """
 
 import functools
 import json
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import closing, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 from urllib.parse import urlencode, urlsplit
 
 import click
 
+from kavka.cli.cluster_context import (
+    CONSOLE_TOKEN,
+    CONSOLE_URL,
+    CONTEXT,
+    ClusterContext,
+    selected_context,
+)
 from kavka.cli.connection import (
     COMMAND_CONFIG_ENV,
+    has_broker_variable,
     has_cluster_variable,
     other_clusters,
     unknown_topic_error,
     warn_of_ignored,
+    warn_of_mismatch,
 )
 from kavka.cli.output import ProgressLine, ignore_broken_pipe, sanitize, shell_words
+from kavka.cli.service_variables import CA_FILE_ENV, CONSOLE_ENV, TOKEN_ENV, other_services
 from kavka.config.option import ConfigError
 from kavka.config.text_files import TextError, read_text
 
@@ -37,9 +47,6 @@ T = TypeVar("T")
 Query = Mapping[str, object]
 """Query parameters. Parameters whose value is None are omitted."""
 
-CONSOLE_ENV: Final = "KAVKA_CONSOLE"
-TOKEN_ENV: Final = "KAVKA_TOKEN"
-CA_FILE_ENV: Final = "KAVKA_CA_FILE"
 READABLE: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
 
 _DEFAULT_URL: Final = "http://127.0.0.1:9999"
@@ -69,21 +76,35 @@ class ConsoleClient:
     click.ClickException.
     """
 
+    _UNREACHABLE_HINT = "Start the broker, or specify another console with --console"
+    _CERTIFICATE_HINT = (
+        "Specify its CA with --ca-file, and use a host name from its certificate. If it has none, "
+        f"also set ssl.endpoint.identification.algorithm= in the file that {COMMAND_CONFIG_ENV} "
+        "names"
+    )
+    _LOGIN_HINT = (
+        f"Create a token with POST {_BASE}/tokens and pass it in {TOKEN_ENV} or with --token-file"
+    )
+
     def __init__(self, url: str | None, token_file: Path | None, ca_file: Path | None) -> None:
         self.is_explicit = url is not None
         """True if ``--console`` was given on the command line."""
+        self._given_url = None if url == _NO_URL else url
         self._options = {
-            "--console": None if url == _NO_URL else url,
+            "--console": self._given_url,
             "--token-file": token_file,
             "--ca-file": ca_file,
         }
-        if url is None or url == _NO_URL:
-            url = os.environ.get(CONSOLE_ENV) or _DEFAULT_URL
-        self._url = url.rstrip("/")
         self._token_file = token_file
         self._ca_file = ca_file or os.environ.get(CA_FILE_ENV) or None
         self._http: HttpClient | None = None
-        self._checks_cluster = not self.is_explicit and has_cluster_variable()
+        self._has_begun = False
+
+    @property
+    def _url(self) -> str:
+        if self._given_url is not None:
+            return self._given_url.rstrip("/")
+        return (os.environ.get(CONSOLE_ENV) or _DEFAULT_URL).rstrip("/")
 
     def command_line(self, *arguments: object) -> str:
         """Return a ``kavka`` command for the user to paste, which reaches the same console."""
@@ -134,39 +155,71 @@ class ConsoleClient:
         if self._http is not None:
             self._http.close()
 
-    def _warn_of_other_clusters(self) -> None:
+    def __enter__(self) -> "ConsoleClient":
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        self.close()
+
+    def _begin(self) -> None:
+        """Prepare for the first request: warn of the variables that name another cluster."""
+        if self._given_url is not None or not has_cluster_variable():
+            return
+        is_default = not os.environ.get(CONSOLE_ENV)
+        if not (is_default or has_broker_variable()):
+            return
         import asyncio
 
-        cluster_id = None
-        with suppress(click.ClickException):  # the token may not allow it
-            cluster_id = self.get("/cluster", dict).get("cluster_id")
-        for variable in asyncio.run(other_clusters(cluster_id)):
+        cluster_id = self._cluster_id()
+        others = list(asyncio.run(other_clusters(cluster_id)))
+        if is_default:
+            others += asyncio.run(other_services(cluster_id))
+        for variable in others:
             warn_of_ignored(variable, f"the cluster of the console at {self._url}")
+
+    def _cluster_id(self) -> str | None:
+        cluster_id: str | None = None
+        with suppress(click.ClickException):  # the user may lack the permission
+            cluster_id = self.get("/cluster", dict).get("cluster_id")
+        return cluster_id
 
     def _request(
         self, method: str, path: str, query: Query | None, content: tuple[str, bytes] | None = None
     ) -> "HTTPResponse":
-        if self._checks_cluster:
-            self._checks_cluster = False
-            self._warn_of_other_clusters()
-        given = {name: value for name, value in (query or {}).items() if value is not None}
-        target = _parse_url(self._url).prefix + _BASE + path
-        if given:
-            target += f"?{urlencode(given, errors='replace')}"
-        headers = {"Authorization": f"Bearer {self._token}"} if self._token else {}
-        body = None
-        if content is not None:
-            headers["Content-Type"], body = content
-        with self._translate_errors():
-            response = self._client().send(method, target, body, headers)
+        if not self._has_begun:
+            self._has_begun = True
+            self._begin()
+        response = self._exchange(method, path, query, content)
         if response.status >= 300:
             raise self._error_for(response, path)
         return response
 
+    def _exchange(
+        self, method: str, path: str, query: Query | None, content: tuple[str, bytes] | None
+    ) -> "HTTPResponse":
+        given = {name: value for name, value in (query or {}).items() if value is not None}
+        target = _parse_url(self._url).prefix + _BASE + path
+        if given:
+            target += f"?{urlencode(given, errors='replace')}"
+        headers = self._credentials()
+        body = None
+        if content is not None:
+            headers["Content-Type"], body = content
+        with self._translate_errors():
+            return self._client().send(method, target, body, headers)
+
+    def _credentials(self) -> dict[str, str]:
+        """Return the headers that authenticate a request."""
+        return {"Authorization": f"Bearer {self._token}"} if self._token else {}
+
+    def _default_token(self) -> tuple[str, str]:
+        """Return the name of the source that applies without --token-file, and its token."""
+        return TOKEN_ENV, os.environ.get(TOKEN_ENV, "").strip()
+
     @functools.cached_property
     def _token(self) -> str:
         if self._token_file is None:
-            source, token = TOKEN_ENV, os.environ.get(TOKEN_ENV, "").strip()
+            source, token = self._default_token()
         else:
             source, token = str(self._token_file), _read(self._token_file).strip()
         if not (token.isascii() and token.isprintable()):
@@ -201,8 +254,21 @@ class ConsoleClient:
                 "ca.crt"
             ) from None
         # Never with the system's CAs, which issue a certificate for some name to anyone.
-        context.check_hostname = _verifies_hostname()
+        context.check_hostname = self._verifies_hostname()
         return context
+
+    def _verifies_hostname(self) -> bool:
+        """Return whether the client settings in $KAVKA_COMMAND_CONFIG leave the name check on."""
+        file = os.environ.get(COMMAND_CONFIG_ENV)
+        if not file:
+            return True
+        from kavka.client.settings import read_file, verifies_hostname
+
+        try:
+            return verifies_hostname(read_file(file))
+        except ConfigError as error:  # the console needs nothing else from the file
+            click.echo(sanitize(f"Warning: ignoring {COMMAND_CONFIG_ENV}: {error}"), err=True)
+            return True
 
     @contextmanager
     def _translate_errors(self) -> Iterator[None]:
@@ -215,13 +281,9 @@ class ConsoleClient:
         try:
             yield
         except OSError as error:
-            hint = "Start the broker, or specify another console with --console"
+            hint = self._UNREACHABLE_HINT
             if isinstance(error, ssl.SSLCertVerificationError):
-                hint = (
-                    "Specify its CA with --ca-file, and use a host name from its certificate. If "
-                    "it has none, also set ssl.endpoint.identification.algorithm= in the file "
-                    f"that {COMMAND_CONFIG_ENV} names"
-                )
+                hint = self._CERTIFICATE_HINT
             elif isinstance(error, ssl.SSLError):
                 hint = "If it does not use TLS, use http://"
             elif isinstance(error, ConnectionResetError | InvalidResponse):
@@ -259,10 +321,7 @@ class ConsoleClient:
         fault = self._decode(response, ErrorResponse).error
         message = sanitize(fault.message).rstrip(".")
         if response.status == 401:
-            return click.ClickException(
-                f"{message}. Create a token with POST {_BASE}/tokens and pass it in {TOKEN_ENV} or "
-                "with --token-file"
-            )
+            return click.ClickException(f"{message}. {self._LOGIN_HINT}")
         if response.status == 403:
             return click.ClickException(
                 f"{message}. Ask an administrator for the permission, or use the token of a user "
@@ -281,18 +340,91 @@ class ConsoleClient:
         return click.ClickException(message)
 
 
-def _verifies_hostname() -> bool:
-    """Return whether the client settings in $KAVKA_COMMAND_CONFIG leave the name check on."""
-    file = os.environ.get(COMMAND_CONFIG_ENV)
-    if not file:
-        return True
-    from kavka.client.settings import read_file, verifies_hostname
+class _ContextConsole(ConsoleClient):
+    """A client for a context's console. It reads no variables, and can log in with a password."""
 
-    try:
-        return verifies_hostname(read_file(file))
-    except ConfigError as error:  # the console needs nothing else from the file
-        click.echo(sanitize(f"Warning: ignoring {COMMAND_CONFIG_ENV}: {error}"), err=True)
-        return True
+    _UNREACHABLE_HINT = f"Check the context's {CONSOLE_URL}, and the broker's management.listener"
+    _CERTIFICATE_HINT = f"Check the context's {CONSOLE_URL} and ssl.truststore.location"
+    _LOGIN_HINT = (
+        f"Check the context's login, which is sent only over https, or set {CONSOLE_TOKEN} to a "
+        f"token from POST {_BASE}/tokens"
+    )
+
+    def __init__(
+        self,
+        context: ClusterContext,
+        url: str | None,
+        token_file: Path | None,
+        ca_file: Path | None,
+    ) -> None:
+        super().__init__(url, token_file, ca_file)
+        self._context = context
+        self._options["--context"] = context.name
+        self._ca_file = ca_file
+        self._cookie = ""
+
+    @property
+    def _url(self) -> str:
+        if url := self._context.values.get(CONSOLE_URL):
+            return url.rstrip("/")
+        raise ConfigError(
+            CONSOLE_URL,
+            f"This command uses the console. Add {CONSOLE_URL}=https://HOST:PORT to "
+            f"{self._context.name}",
+        )
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        # A user's sessions are limited, so abandoned ones would displace those in browsers.
+        if self._cookie and not isinstance(error, ConsoleUnavailable):
+            if error is not None:
+                self.close()  # a response may be unread
+            with suppress(click.ClickException):
+                self.send("DELETE", "/session", object)
+        self.close()
+
+    def _begin(self) -> None:
+        """Log in, and warn if a client file names the console of another cluster."""
+        import asyncio
+
+        from kavka.client.identity import probe_brokers
+
+        settings = self._context.settings()
+        if settings.user_and_password and self._url.startswith("https://") and not self._token:
+            self._log_in(*settings.user_and_password)
+        if not self._context.is_instance and (its_id := self._cluster_id()):
+            brokers_id = asyncio.run(probe_brokers(settings))
+            warn_of_mismatch(f"the console at {self._url}", its_id, brokers_id)
+
+    def _log_in(self, name: str, password: str) -> None:
+        body = json.dumps({"name": name, "password": password}).encode()
+        response = self._exchange("POST", "/session", None, ("application/json", body))
+        needs_no_login = response.status == 409
+        if response.status >= 300 and not needs_no_login:
+            raise self._error_for(response, "/session")
+        self._decode(response, object)
+        cookies = response.headers.get_all("set-cookie", [])  # a load balancer may add its own
+        self._cookie = "; ".join(each.partition(";")[0] for each in cookies)
+
+    def _credentials(self) -> dict[str, str]:
+        return {"Cookie": self._cookie} if self._cookie else super()._credentials()
+
+    def _default_token(self) -> tuple[str, str]:
+        return CONSOLE_TOKEN, self._context.values.get(CONSOLE_TOKEN, "")
+
+    def _tls_context(self) -> "ssl.SSLContext":
+        from kavka.client.settings import has_trust_store, tls_context
+
+        if self._ca_file is not None or not has_trust_store(self._context.values):
+            return super()._tls_context()
+        tls = tls_context(self._context.settings())
+        tls.check_hostname = self._verifies_hostname()
+        return tls
+
+    def _verifies_hostname(self) -> bool:
+        from kavka.client.settings import verifies_hostname
+
+        # An instance's console is on 127.0.0.1, which its certificate need not name.
+        return not self._context.is_instance and verifies_hostname(self._context.values)
 
 
 def _read(path: Path) -> str:
@@ -323,12 +455,17 @@ def _parse_url(url: str) -> _ConsoleUrl:
     except ValueError:
         pass
     raise click.UsageError(
-        f"--console and {CONSOLE_ENV} must have the form http://HOST:PORT or https://HOST:PORT, "
-        "followed only by a proxy's path prefix"
+        f"{CONSOLE_URL}, --console and {CONSOLE_ENV} must have the form http://HOST:PORT or "
+        "https://HOST:PORT, followed only by a proxy's path prefix"
     )
 
 
 def console_options(command: Callable[..., int]) -> Callable[..., int]:
+    """Decorate a command so that it takes --context and the console's own options."""
+    return CONTEXT(own_console_options(command))
+
+
+def own_console_options(command: Callable[..., int]) -> Callable[..., int]:
     """Decorate a command so that it takes --console, --token-file and --ca-file.
 
     The command receives a ``ConsoleClient`` built from these options as its ``console`` argument.
@@ -358,7 +495,12 @@ def console_options(command: Callable[..., int]) -> Callable[..., int]:
     def wrapper(
         url: str | None, token_file: Path | None, ca_file: Path | None, **options: Any
     ) -> int:
-        with closing(ConsoleClient(url, token_file, ca_file)) as console:
+        console: ConsoleClient
+        if context := selected_context({"console": url not in (None, _NO_URL)}):
+            console = _ContextConsole(context, url, token_file, ca_file)
+        else:
+            console = ConsoleClient(url, token_file, ca_file)
+        with console:
             return ignore_broken_pipe(lambda: command(console=console, **options))
 
     return wrapper

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from kavka.cli.cluster_context import with_context
 from kavka.cli.output import ProgressLine, print_json, sanitize
 from kavka.cli.rest.console_client import ConsoleClient, ConsoleUnavailable
 from kavka.runtime.backoff import backoff
@@ -76,9 +77,10 @@ def report_task(task: "TaskInfo", as_json: bool) -> int:
         click.echo(sanitize(f"Done: {task_summary(task)}"))
     result = task.result or {}
     if own := result.get("with_their_own_value"):
+        command = with_context("kavka configs --alter --broker ID --delete-config NAME")
         click.echo(
             f"A per-broker override still applies on broker {', '.join(map(str, own))}. To remove "
-            "it, run: kavka configs --alter --broker ID --delete-config NAME",
+            f"it, run: {command}",
             err=True,
         )
     if reason := result.get("not_restarted"):

@@ -1,13 +1,15 @@
 """Schema registry discovery and authentication for the commands."""
 
 import os
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
 import click
 
-from kavka.cli.connection import ConnectionOptions
+from kavka.cli.connection import ConnectionOptions, warn_of_mismatch
+from kavka.cli.script_mode import is_script
+from kavka.cli.service_variables import REGISTRY_URL_ENV
 from kavka.runtime.addresses import is_loopback
 
 if TYPE_CHECKING:
@@ -15,7 +17,6 @@ if TYPE_CHECKING:
     from kavka.client.registry.transport import HttpTransport
     from kavka.client.settings import ClientSettings
 
-REGISTRY_URL_ENV: Final = "KAVKA_SCHEMA_REGISTRY_URL"
 REGISTRY_URL: Final = click.option(
     "--schema-registry-url",
     "registry_url",
@@ -26,82 +27,125 @@ REGISTRY_URL: Final = click.option(
 
 
 def registry_client(
-    connection: ConnectionOptions, url: str | None, properties: Mapping[str, str] | None = None
+    connection: ConnectionOptions,
+    url: str | None,
+    properties: Mapping[str, str] | None = None,
+    *,
+    uses_brokers: bool = True,
 ) -> "RegistryClient":
     """Return a schema registry client that connects on first use. Raises ConfigError.
 
     The ``url`` argument takes precedence over ``properties``, and both take precedence over the
-    ``--command-config`` file.
+    client file. ``uses_brokers`` is false for a command that needs only the registry.
     """
     from kavka.client.registry.client import RegistryClient
-    from kavka.client.registry.transport import URL, setting
+    from kavka.client.registry.transport import URL
 
     settings = connection.settings()
     values = {**settings.values, **(properties or {})}
-    url = url or values.get(URL) or os.environ.get(REGISTRY_URL_ENV)
+    url = url or values.get(URL)
+    if not url and not connection.context:
+        url = os.environ.get(REGISTRY_URL_ENV)
     if not url:
-        return RegistryClient(_BuiltInRegistry(settings, values))
-    inherits = setting(values, "basic.auth.credentials.source").upper() == "SASL_INHERIT"
-    return RegistryClient(_transport({**values, URL: url}, settings, inherits))
+        return RegistryClient(_Deferred(lambda: _discovered(connection, settings, values)))
+    values[URL] = url
+    if connection.context:
+        named = _named_in_context(settings, values)
+    else:
+        named = _transport(values, settings, may_inherit=False)
+    has_brokers = uses_brokers or connection.names_brokers(settings)
+    if is_script() or not has_brokers:
+        return RegistryClient(named)
+    return RegistryClient(_Deferred(lambda: _compared(named, settings)))
 
 
-class _BuiltInRegistry:
-    """A transport that gets the registry's URLs from the brokers before the first request."""
+class _Deferred:
+    """A transport that is prepared before the first request."""
 
-    def __init__(self, settings: "ClientSettings", values: Mapping[str, str]) -> None:
-        self._settings = settings
-        self._values = values
+    def __init__(self, prepare: "Callable[[], Awaitable[HttpTransport]]") -> None:
+        self._prepare = prepare
         self._transport: HttpTransport | None = None
 
     async def __call__(self, method: str, target: str, body: bytes) -> tuple[int, bytes]:
         if self._transport is None:
-            self._transport = await self._discover()
+            self._transport = await self._prepare()
         return await self._transport(method, target, body)
 
-    async def _discover(self) -> "HttpTransport":
-        from kavka.client.admin.schema_registry import registry_urls
-        from kavka.client.registry.errors import NoRegistry, Unavailable
-        from kavka.client.registry.transport import PREFIX, URL, setting
-        from kavka.client.settings import open_cluster
-        from kavka.protocol.errors import KafkaError
-        from kavka.wire_client import BrokerUnavailable
 
-        try:
-            async with open_cluster(self._settings) as cluster:
-                urls = await registry_urls(cluster)
-        except (KafkaError, BrokerUnavailable) as error:
-            raise Unavailable(
-                f"Cannot ask the brokers for their schema registry ({error}). Check "
-                "--bootstrap-server, or specify --schema-registry-url"
-            ) from None
-        if not urls:
-            raise NoRegistry(
-                "No schema registry was found. Specify --schema-registry-url, or start the broker "
-                "with --schema-registry. Finding the built-in registry requires DescribeConfigs on "
-                "the cluster"
-            )
-        # The built-in registry has the same certificate and users as the broker. Unlike SCRAM, HTTP
-        # Basic authentication sends the password itself, so by default the SASL password is reused
-        # only over TLS or loopback.
-        tls = {PREFIX + name: each for name, each in self._values.items() if name[:4] == "ssl."}
-        source = setting(self._values, "basic.auth.credentials.source").upper()
-        inherits = source == "SASL_INHERIT" or (not source and all(map(_is_private, urls)))
-        return _transport({**tls, **self._values, URL: ",".join(urls)}, self._settings, inherits)
+async def _compared(named: "HttpTransport", settings: "ClientSettings") -> "HttpTransport":
+    """Return a named registry's transport, after a warning if it belongs to another cluster."""
+    from kavka.client.identity import probe_brokers, probe_registry
+
+    if its_id := (await probe_registry(named)).cluster_id:
+        brokers_id = await probe_brokers(settings)
+        warn_of_mismatch(f"the schema registry at {named.url}", its_id, brokers_id)
+    return named
+
+
+async def _discovered(
+    connection: ConnectionOptions, settings: "ClientSettings", values: Mapping[str, str]
+) -> "HttpTransport":
+    """Return the transport for the built-in registry, which has the brokers' CA and users."""
+    from kavka.client.registry.discovery import discover
+    from kavka.client.registry.errors import NoRegistry, Unavailable
+    from kavka.client.registry.transport import URL, tls_properties
+    from kavka.client.settings import open_cluster
+    from kavka.protocol.errors import KafkaError
+    from kavka.wire_client import BrokerUnavailable
+
+    await connection.warn_of_variables(settings)
+    values = _with_broker_tls(values)
+    try:
+        async with open_cluster(settings) as cluster:
+            urls = await discover(cluster, tls_properties(values))
+    except NoRegistry:
+        raise
+    except (KafkaError, BrokerUnavailable) as error:
+        option = "--context" if connection.context else "--bootstrap-server"
+        raise Unavailable(
+            f"Cannot ask the brokers for their schema registry ({error}). Check {option}, or "
+            "specify --schema-registry-url"
+        ) from None
+    is_private = all(map(_is_private, urls))
+    return _transport({**values, URL: ",".join(urls)}, settings, may_inherit=is_private)
+
+
+def _named_in_context(settings: "ClientSettings", values: Mapping[str, str]) -> "HttpTransport":
+    """Return the transport for a named registry, with the context's trust store and login."""
+    from kavka.client.registry.discovery import is_verified
+    from kavka.client.registry.transport import URL, tls_properties
+    from kavka.client.settings import has_trust_store
+
+    if not tls_properties(values):
+        values = _with_broker_tls(values)
+    tls = tls_properties(values)
+    is_known_to_context = values[URL] == settings.values.get(URL) or has_trust_store(tls)
+    is_secure = all(is_verified(each.strip(), tls) for each in values[URL].split(","))
+    return _transport(values, settings, may_inherit=is_known_to_context and is_secure)
+
+
+def _with_broker_tls(values: Mapping[str, str]) -> dict[str, str]:
+    """Add the brokers' TLS settings as defaults for the registry's."""
+    from kavka.client.registry.transport import PREFIX
+
+    tls = {PREFIX + name: each for name, each in values.items() if name.startswith("ssl.")}
+    return {**tls, **values}
 
 
 def _transport(
-    values: Mapping[str, str], settings: "ClientSettings", inherits: bool
+    values: Mapping[str, str], settings: "ClientSettings", *, may_inherit: bool
 ) -> "HttpTransport":
     """Create the HTTP transport for a schema registry.
 
-    If ``inherits`` is true and ``values`` has no registry credentials, the transport uses the SASL
-    user name and password from ``settings``.
+    Unlike SCRAM, HTTP Basic authentication sends the password itself. So the SASL login stands in
+    for missing registry credentials only with ``may_inherit``, or if ``values`` asks for that.
     """
-    from kavka.client.registry.transport import USER_INFO, HttpTransport
+    from kavka.client.registry.transport import USER_INFO, HttpTransport, setting
 
-    login = settings.login.options if inherits and settings.login is not None else {}
-    if "username" in login and "password" in login:
-        values = {USER_INFO: f"{login['username']}:{login['password']}", **values}
+    source = setting(values, "basic.auth.credentials.source").upper()
+    inherits = source == "SASL_INHERIT" or (may_inherit and not source)
+    if inherits and settings.user_and_password:
+        values = {USER_INFO: ":".join(settings.user_and_password), **values}
     return HttpTransport(values)
 
 

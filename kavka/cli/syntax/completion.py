@@ -11,6 +11,7 @@ from typing import Final
 
 import click
 
+from kavka.cli.cluster_context import selected_context
 from kavka.cli.syntax.grammar import options_of, path_of, translate
 from kavka.cli.syntax.vocabulary import NAMES, VERBS
 
@@ -66,6 +67,10 @@ def _names(option: str, context: click.Context, _: click.Parameter, start: str) 
         value = context.params.get(each.name or "")
         if value and name in ("--bootstrap-server", "--command-config"):
             line += [name, os.path.expanduser(value)]  # noqa: PTH111 (never raises)
+    with context.scope(cleanup=False):
+        selected = selected_context()
+    if selected and not (context.params.get("servers") or context.params.get("file")):
+        line += ["--context", os.path.expanduser(selected.name)]  # noqa: PTH111
     environment = {**os.environ, "_KAVKA_COMPLETE": ""}
     try:
         done = subprocess.run(

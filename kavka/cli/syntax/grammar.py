@@ -13,8 +13,8 @@ import click
 from kavka.cli.connection import with_default_port
 from kavka.cli.syntax import vocabulary
 
-_KAFKAS_CONNECTION: Final = ("--bootstrap-server", "--command-config")
-_CONNECTION: Final = ("-b", "--brokers", *_KAFKAS_CONNECTION)
+_OWN_CONNECTION: Final = ("--bootstrap-server", "--command-config", "--context")
+_CONNECTION: Final = ("-b", "--brokers", *_OWN_CONNECTION)
 _SECURITY: Final = ("acls", "users")  # rpk has them below "security"
 # kafkactl puts the verb first.
 _OBJECTS: Final = ("topics", "groups", "acls", "users", "schemas", "brokers")
@@ -147,9 +147,9 @@ def _expand(root: click.Context, phrase: list[str], words: list[str]) -> list[st
 
 def _default_verb(context: click.Context, connection: list[str]) -> list[str]:
     """Return the verb, if any, of a command that has no arguments but connection options."""
-    is_kafkas_syntax = any(each.startswith(_KAFKAS_CONNECTION) for each in connection)
+    is_own_syntax = any(each.startswith(_OWN_CONNECTION) for each in connection)
     is_completing = context.find_root().resilient_parsing
-    if is_kafkas_syntax or is_completing:
+    if is_own_syntax or is_completing:
         return []
     return ["list"] if path_of(context) in _LISTED_BY_DEFAULT else []
 

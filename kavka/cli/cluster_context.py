@@ -1,0 +1,168 @@
+"""The ``--context`` option, which selects a cluster's brokers, console and registry at once."""
+
+import functools
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from kavka.cli.options import OwnOption, reject_options
+from kavka.cli.output import sanitize, shell_words
+from kavka.cli.script_mode import is_script
+from kavka.config.option import ConfigError
+
+if TYPE_CHECKING:
+    from kavka.client.settings import ClientSettings
+
+CONTEXT_ENV: Final = "KAVKA_CONTEXT"
+CONSOLE_URL: Final = "console.url"
+CONSOLE_TOKEN: Final = "console.token"
+
+_META_KEY: Final = "kavka.context"
+_STORES: Final = ("ssl.truststore.location", "ssl.keystore.location")
+_ADVISED_COMMAND: Final = re.compile(
+    r"\bkavka (?=(acls|certs replace|cluster (replicate|spread|unregister)|configs (--)?"
+    r"(alter|describe)|doctor|elect|groups|listeners|reassign|records|topics|transactions|users)\b)"
+)
+
+
+class ClusterContext:
+    """A local instance or a client file, which is read on first use.
+
+    The name alone tells the two apart, so that a stray file cannot stand in for an instance.
+    """
+
+    def __init__(self, name: str, *, is_option: bool) -> None:
+        self.name = name
+        self.is_instance = re.search(r"[./\\]", name) is None
+        self.is_option = is_option
+        self.is_used = False
+
+    def arguments(self) -> list[str]:
+        """Return the option with which another command selects this context."""
+        return ["--context", self.name]
+
+    def unless(self, options: Mapping[str, object]) -> "ClusterContext | None":
+        """Return None if one of these options is set, since they override the variable.
+
+        Raises UsageError if one conflicts with ``--context``.
+        """
+        if self.is_option:
+            reject_options("context", options)
+        return None if any(options.values()) else self
+
+    @functools.cached_property
+    def values(self) -> dict[str, str]:
+        """The client properties, which always name the brokers. Raises ConfigError."""
+        values = _read_instance(self.name) if self.is_instance else _read_client_file(self.name)
+        if not values.get("bootstrap.servers"):
+            raise ConfigError("", f"The context {self.name} must set bootstrap.servers")
+        self.is_used = True
+        return values
+
+    def settings(self) -> "ClientSettings":
+        """Return the settings for connections to the brokers. Raises ConfigError."""
+        from kavka.client.settings import parse_settings
+
+        return parse_settings(self.values)
+
+    def note_password(self, user: str, password: str) -> None:
+        """Warn if a user's new password outdates this context's own login."""
+        own_user, own_password = self.settings().user_and_password or (None, None)
+        if user != own_user or password == own_password:
+            return
+        warning = f"Warning: {self.name} still has the previous password. Edit its sasl.jaas.config"
+        click.echo(sanitize(warning), err=True)
+
+
+def _read_client_file(path: str) -> dict[str, str]:
+    """Read a client file. It may have been copied from another host, along with its stores."""
+    from kavka.client.settings import read_file
+
+    values = {name: value.strip() for name, value in read_file(path).items()}
+    directory = Path(path).parent
+    for name, location in values.items():
+        if name.endswith(_STORES) and location:
+            candidates = directory / location, directory / Path(location).name
+            values[name] = str(next(filter(os.path.exists, candidates), location))
+    return values
+
+
+def _read_instance(name: str) -> dict[str, str]:
+    """Return the properties of an instance's first user, with the running brokers' addresses."""
+    from kavka.management.instances import process, security
+    from kavka.management.instances.errors import InstanceError
+    from kavka.management.instances.home import Home
+    from kavka.runtime.addresses import format_address
+    from kavka.security.tls.client_files import Login
+
+    try:
+        folder = Home.of(None, os.environ).find(name)
+        instance = folder.read()
+        # Another cluster may have taken the ports of a stopped broker.
+        nodes = [each for each in instance.nodes if process.find(folder.path / f"{each.name}.pid")]
+    except (InstanceError, OSError) as error:
+        raise ConfigError("", f"{error}. If the context is a client file, write ./{name}") from None
+    if not nodes:
+        raise ConfigError("", f"Instance {name} is not running. See: kavka instance show {name}")
+    values = {}
+    if instance.user is not None:
+        file = security.java_client_file(folder.path, instance)
+        values = _read_client_file(str(file))
+        if f'"{Login().password}"' in values.get("sasl.jaas.config", ""):
+            raise ConfigError("", f"To use the context {name}, enter the password in {file}")
+    servers = (format_address(instance.host_of(each), each.clients) for each in nodes)
+    values["bootstrap.servers"] = ",".join(servers)
+    if CONSOLE_URL not in values or nodes[0] != instance.nodes[0]:  # the file names the first one
+        values[CONSOLE_URL] = instance.consoles[instance.nodes.index(nodes[0])]
+    return values
+
+
+def _remember(invocation: click.Context, _: click.Parameter, name: str | None) -> None:
+    if name == "":  # probably an unset shell variable, which must not select the local cluster
+        raise click.BadParameter("name an instance or a client file")
+    if name is not None:
+        invocation.meta[_META_KEY] = ClusterContext(name, is_option=True)
+
+
+CONTEXT: Final = click.option(
+    "--context",
+    cls=OwnOption,
+    metavar="INSTANCE|FILE",
+    expose_value=False,
+    callback=_remember,
+    help="The cluster to use, with its console and schema registry: the name of a local instance, "
+    f"or the path of a client properties file. Defaults to ${CONTEXT_ENV}.",
+)
+
+
+def selected_context(overrides: Mapping[str, object] | None = None) -> ClusterContext | None:
+    """Return the running command's context, unless one of the options in ``overrides`` is set."""
+    invocation = click.get_current_context(silent=True)
+    if invocation is None or is_script():
+        return None
+    if name := os.environ.get(CONTEXT_ENV):
+        invocation.meta.setdefault(_META_KEY, ClusterContext(name, is_option=False))
+    context: ClusterContext | None = invocation.meta.get(_META_KEY)
+    return context and context.unless(overrides or {})
+
+
+def require_local_choice(path: str | None, assignments: tuple[str, ...]) -> None:
+    """Raise UsageError if an offline command would use the default broker despite a context."""
+    if context := selected_context({"config": path, "set": assignments}):
+        raise click.UsageError(
+            f"{CONTEXT_ENV} selects {context.name}, but this command works on a broker's own "
+            "files. Name that broker with --config or --set"
+        )
+
+
+def with_context(advice: str) -> str:
+    """Add the context in use to the commands that a text recommends, unless they have it."""
+    context = selected_context()
+    if context is None or not context.is_used or "--context" in advice:
+        return advice
+    program = sanitize(shell_words("kavka", *context.arguments()))
+    return _ADVISED_COMMAND.sub(lambda _: f"{program} ", advice)

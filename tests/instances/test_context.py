@@ -1,0 +1,35 @@
+"""An instance's name as the context of commands."""
+
+from pathlib import Path
+
+import pytest
+
+from kavka.management.instances.home import Home
+from tests.support.broker_process import free_port
+from tests.support.cli import run
+
+
+def output(line: str, status: int = 0) -> str:
+    done = run(*line.split())
+    assert done.returncode == status, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+def test_commands_act_as_the_first_user(
+    home: Home, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("KAVKA_INSTANCES", str(home.path))
+    monkeypatch.setenv("KAVKA_CONTEXT", "shop")
+    Path("password").write_text("Nests-in-9-chimneys")
+    output(
+        "instance create shop --brokers 1 --profile managed --user alice --password-file password "
+        f"--port {free_port(0, 80, 82, 84, 282, 382) + 82}"
+    )
+    output("users set bob --password-file password")
+    assert "bob" in output("users list")
+    assert "super user" in output("users set instance --password-file password")
+    output("capacity threshold 90")
+    assert "alice" in output("tasks list")
+    output("instance freeze shop")
+    assert "not running" in output("topics list", 1)
