@@ -124,10 +124,14 @@ class WrongCluster(KafkaError):
     def __init__(self, address: BrokerAddress, found: str, expected: str) -> None:
         super().__init__(
             ErrorCode.INCONSISTENT_CLUSTER_ID,
-            f"The bootstrap server is in cluster {expected}, but its broker address "
-            f"{format_address(address.host, address.port)} leads to another cluster from here, "
-            f"{found}. If the port is forwarded, set advertised.listeners to the address that "
-            "clients use",
+            tr(
+                "Cluster %(expected)s advertises %(address)s, which leads to another cluster from "
+                "here (%(found)s). If the port is forwarded, set advertised.listeners to the "
+                "address that clients use",
+                expected=expected,
+                address=format_address(address.host, address.port),
+                found=found,
+            ),
         )
 
 
@@ -428,7 +432,7 @@ class ClusterClient:
                 peer = await self._open(server, with_cluster_id=True)
                 peer.connection.close()
                 return peer.cluster_id
-        raise BrokerUnavailable("the cluster id has changed, and no bootstrap server responds")
+        raise BrokerUnavailable(tr("the cluster id has changed, and no bootstrap server responds"))
 
     async def _open(self, address: BrokerAddress, *, with_cluster_id: bool) -> _Peer:
         """Connect, and learn the API versions and optionally the cluster id in one round trip."""

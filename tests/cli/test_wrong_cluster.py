@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from kavka.cli.rest import registry_discovery
 from kavka.client.admin import schema_registry
 from kavka.client.connection import ClusterClient
-from kavka.client.registry import discovery
 from kavka.client.settings import open_cluster, parse_settings, read_file
 from kavka.protocol.messages.k03_metadata import MetadataRequest, MetadataResponse
 from tests.support import secured
@@ -132,13 +132,13 @@ def test_another_clusters_registry_is_rejected(dev, prod, monkeypatch):
 def test_an_unidentified_registry_gets_no_password(stranger, monkeypatch, is_local, status):
     stranger.status = status
     monkeypatch.setattr(schema_registry, "registry_urls", returning([stranger.url]))
-    monkeypatch.setattr(discovery, "is_this_host", returning(is_local))
+    monkeypatch.setattr(registry_discovery, "is_this_host", returning(is_local))
     assert "--schema-registry-url" in output("schemas list --context prod/client", 1)
     assert stranger.seen == {("GET", None)}
 
 
 def test_a_published_registry_is_identified_by_id_or_certificate(dev, monkeypatch):
-    monkeypatch.setattr(discovery, "is_this_host", returning(False))
+    monkeypatch.setattr(registry_discovery, "is_this_host", returning(False))
     output(f"schemas list -b {dev.bootstrap}")
     output("schemas list --context prod/client")
 

@@ -86,7 +86,7 @@ async def _discovered(
     connection: ConnectionOptions, settings: "ClientSettings", values: Mapping[str, str]
 ) -> "HttpTransport":
     """Return the transport for the built-in registry, which has the brokers' CA and users."""
-    from kavka.client.registry.discovery import discover
+    from kavka.cli.rest.registry_discovery import discover
     from kavka.client.registry.errors import NoRegistry, Unavailable
     from kavka.client.registry.transport import URL, tls_properties
     from kavka.client.settings import open_cluster
@@ -112,7 +112,7 @@ async def _discovered(
 
 def _named_in_context(settings: "ClientSettings", values: Mapping[str, str]) -> "HttpTransport":
     """Return the transport for a named registry, with the context's trust store and login."""
-    from kavka.client.registry.discovery import is_verified
+    from kavka.cli.rest.registry_discovery import is_verified
     from kavka.client.registry.transport import URL, tls_properties
     from kavka.client.settings import has_trust_store
 
