@@ -7,7 +7,8 @@ import pytest
 from tests.cli.comparison import MAIN, words
 from tests.java import run_tool
 from tests.support.broker_process import wait_for
-from tests.support.cli import kavka
+from tests.support.cli import kavka, run
+from tests.support.forwarder import Forwarder
 from tests.support.kafka_node import RELEASE, KafkaNode
 
 pytestmark = [pytest.mark.java, pytest.mark.long]
@@ -45,6 +46,12 @@ def test_topics_groups_produce_and_consume(apache: KafkaNode) -> None:
         assert words(ours.stdout + ours.stderr) == words(theirs.stdout + theirs.stderr)
     assert kavka(apache, "groups", "--delete", "--group", "g").returncode == 0
     assert kavka(apache, "topics", "--delete", *named).returncode == 0
+
+
+def test_a_forwarded_port_of_the_same_cluster_passes(apache: KafkaNode) -> None:
+    with Forwarder() as tunnel:
+        tunnel.forward_to(int(apache.bootstrap.rpartition(":")[2]))
+        run("groups", "list", "-b", f"127.0.0.1:{tunnel.port}").check_returncode()
 
 
 def test_passwords_are_set_with_a_warning_of_the_other_mechanism(apache: KafkaNode) -> None:
