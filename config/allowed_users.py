@@ -13,8 +13,9 @@ CLUSTER_LISTS: Final = "allowed-users"
 """The kind of management entry that holds the cluster's list for a listener, named in lower case.
 
 An entry is a JSON object: ``principals`` is the setting's value or null, and ``brokers`` are those
-that were given a copy. The dynamic defaults cannot hold the list, because releases up to 0.7.0
-would then reject every change of them.
+that were given a copy. ``absent``, which is optional, are those that were down at the time. The
+dynamic defaults cannot hold the list, because releases up to 0.7.0 would then reject every change
+of them.
 """
 
 Users: TypeAlias = frozenset[str] | None

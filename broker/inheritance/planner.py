@@ -7,7 +7,7 @@ change it as before, and an earlier release enforces it after a rollback.
 import asyncio
 from collections.abc import Mapping
 
-from kavka.broker.inheritance import listener_base, machine, users
+from kavka.broker.inheritance import listener_base, machine, shared_rules, users
 from kavka.config import allowed_users, listener_overrides
 from kavka.config.broker import BrokerConfig
 from kavka.config.listeners import LISTENER_SETTINGS
@@ -42,6 +42,8 @@ class Inheritance:
         self._base_before: dict[str, str] | None = None
         self._base: dict[str, str] | None = None
         self._taken_lists: dict[str, users.ClusterList] = {}
+        self._shared_before: dict[str, str] = {}
+        self._shared: dict[str, str] = {}
 
     async def plan_start(self, first_id: int | None, *, has_new_disk: bool) -> None:
         """Plan the changes of a starting broker. ``first_id`` is set for a further broker."""
@@ -50,9 +52,20 @@ class Inheritance:
         is_new = not self._config.embedded and await self._is_new(has_new_disk)
         if is_new and first_id is not None:
             await self._take_from_machine(first_id)
+        await self.plan_shared_rules(first_id)
         self._follow_file()
         if not self._config.embedded:
             await self.plan_users(is_new=is_new)
+
+    async def plan_shared_rules(self, first_id: int | None) -> None:
+        """Plan the changes of the access rules that a further broker shares with ``first_id``."""
+        if first_id is None:
+            return
+        first = self._stored.get(first_id, {})
+        self._shared_before = await shared_rules.read(self._store, self._node_id)
+        self._own, self._shared = await asyncio.to_thread(
+            shared_rules.follow, self._config, self._own, first, self._shared_before
+        )
 
     async def plan_users(self, *, is_new: bool = False) -> None:
         """Plan the lists of allowed users of a new broker, or of one that has missed a change."""
@@ -84,8 +97,20 @@ class Inheritance:
             )
         if self._base != self._base_before:
             await listener_base.write(self._store, self._node_id, self._base)
+        if self._shared != self._shared_before:
+            await self._save_shared_rules()
         for listener, taken in self._taken_lists.items():
             await users.note_copy(self._store, listener, taken, self._node_id)
+
+    async def _save_shared_rules(self) -> None:
+        stored = await self._overrides.read("brokers", str(self._node_id))
+        # A concurrent write may only have encrypted a value again. The next revision decides.
+        undecided = {
+            name: value
+            for name, value in self._shared_before.items()
+            if stored.get(name) != self._own.get(name)
+        }
+        await shared_rules.write(self._store, self._node_id, self._shared | undecided)
 
     def _changed_names(self) -> list[str]:
         return sorted({name for name, _ in self._own.items() ^ self._before.items()})
@@ -103,13 +128,15 @@ class Inheritance:
         topics = filter(None, (await read_topic_nodes(self._store)).values())
         return {node for topic in topics for each in topic.partitions.values() for node in each}
 
+    async def _running(self) -> set[int]:
+        return set(map(int, filter(str.isdecimal, await self._store.children(znodes.BROKER_IDS))))
+
     async def _other_brokers(self) -> dict[int, Mapping[str, str]]:
         """Return the settings of the brokers that run or have replicas, or else all stored ones.
 
         The settings of any other broker may be outdated, because changes do not wait for it.
         """
-        running = filter(str.isdecimal, await self._store.children(znodes.BROKER_IDS))
-        ids = {*map(int, running), *await self._replica_holders()} - {self._node_id}
+        ids = {*await self._running(), *await self._replica_holders()} - {self._node_id}
         return {node: self._stored.get(node, {}) for node in sorted(ids)} or self._stored
 
     async def _lists_to_obey(self, listener: str, is_new: bool) -> list[str | None]:
@@ -121,13 +148,24 @@ class Inheritance:
         name = allowed_users.setting_of(listener)
         own: list[str | None] = [self._own[name]] if name in self._own else []
         others = await self._other_brokers()
-        if of_cluster is not None and of_cluster.is_current(listener, others):
-            self._taken_lists[listener] = of_cluster
-            is_own_outdated = is_new and has_missed  # otherwise it may be deliberate
-            return [of_cluster.principals] if is_own_outdated else [of_cluster.principals, *own]
-        if is_new:
-            return [*(each.get(name) for each in others.values()), *own]
-        return []
+        of_others = [each.get(name) for each in others.values()]
+        if of_cluster is None:
+            return [*of_others, *own]
+        was_absent = has_missed and self._node_id in of_cluster.absent
+        is_current = of_cluster.is_current(listener, others)
+        if not is_current and not was_absent:
+            return [*of_others, *own] if is_new else []
+
+        self._taken_lists[listener] = of_cluster
+        lists = [of_cluster.principals]
+        is_own_outdated = was_absent or (is_new and has_missed)  # otherwise it may be deliberate
+        if not is_own_outdated:
+            lists += own
+        # A script cannot change the copy of a broker that is down, so that copy proves less.
+        witnesses = (await self._running()).intersection(others, of_cluster.brokers) or others
+        if not of_cluster.is_current(listener, {node: others[node] for node in witnesses}):
+            lists += of_others
+        return lists
 
     # -- the machine and the file -------------------------------------------------------------
 

@@ -28,12 +28,14 @@ class InheritedSettings:
         self._node_id = node_id
         self._store = store
         self._overrides = overrides
+        self._first_id: int | None = None
         self._unsaved: Inheritance | None = None
         self._following: asyncio.Task[None] | None = None
-        self._lists_changed = asyncio.Event()
+        self._rules_changed = asyncio.Event()
 
     async def plan(self, first_id: int | None, *, has_new_disk: bool) -> None:
         """Work out what the starting broker inherits. Raises StoreError and OSError."""
+        self._first_id = first_id
         self._overrides.subscribe("brokers", self._on_changed)
         if any(map(str.isdecimal, self._overrides.cached("brokers"))):
             self._unsaved = self._new_revision()
@@ -50,32 +52,35 @@ class InheritedSettings:
             await self._unsaved.save()
             self._unsaved = None
         if not self._config.embedded:
-            if self._lists_changed.is_set():  # loading the logs can take minutes
-                await self._take_lists()
-            self._following = start_restarting(self._follow_lists)
+            if self._rules_changed.is_set():  # loading the logs can take minutes
+                await self._take_rules()
+            self._following = start_restarting(self._follow_rules)
 
     def close(self) -> None:
-        """Stop following the cluster's lists."""
+        """Stop following the rules of the cluster and the machine."""
         if self._following is not None:
             self._following.cancel()
 
     def _on_changed(self, name: str, overrides: Mapping[str, str]) -> None:
-        if any(map(allowed_users.listener_of, overrides)):
-            self._lists_changed.set()
+        own = self._overrides.cached("brokers").get(str(self._node_id), {})
+        has_lists = any(map(allowed_users.listener_of, (*overrides, *own)))
+        if has_lists or self._first_id is not None:
+            self._rules_changed.set()
 
-    async def _follow_lists(self) -> None:
-        """Take the lists of allowed users that were set while this broker was not registered."""
-        while await self._lists_changed.wait():
-            await self._take_lists()
+    async def _follow_rules(self) -> None:
+        """Take the first broker's changes, and the lists of allowed users that this one missed."""
+        while await self._rules_changed.wait():
+            await self._take_rules()
 
-    async def _take_lists(self) -> None:
-        self._lists_changed.clear()
+    async def _take_rules(self) -> None:
+        self._rules_changed.clear()
         revision = self._new_revision()
         try:
+            await revision.plan_shared_rules(self._first_id)
             await revision.plan_users()
             await revision.save()
         except Exception:
-            self._lists_changed.set()  # for the restarted task
+            self._rules_changed.set()  # for the restarted task
             raise
 
     def _new_revision(self) -> "Inheritance":

@@ -24,6 +24,7 @@ class ClusterList(NamedTuple):
 
     principals: str | None
     brokers: list[int]
+    absent: list[int]
 
     def is_current(self, listener: str, others: Mapping[int, Mapping[str, str]]) -> bool:
         """Return whether one of the ``others`` still has the copy that it was given."""
@@ -104,7 +105,9 @@ def _broker_principals(config: BrokerConfig, lists: Collection[Users]) -> set[st
 def _decode(data: bytes) -> ClusterList | None:
     try:
         body = json.loads(data)
-        return ClusterList(body["principals"], list(map(int, body["brokers"])))
+        brokers = list(map(int, body["brokers"]))
+        absent = list(map(int, body.get("absent", ())))
+        return ClusterList(body["principals"], brokers, absent)
     except (ValueError, KeyError, TypeError):
         return None
 

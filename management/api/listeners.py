@@ -5,6 +5,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
+from kavka.client.admin import access_warnings
 from kavka.client.admin import addresses as planning
 from kavka.client.admin import listeners as listening
 from kavka.client.admin.brokers import describe_cluster
@@ -25,7 +26,7 @@ from kavka.management.store import Store
 from kavka.management.tasks.broker_settings import Changes, NewSettings, change
 from kavka.management.tasks.kinds import BROKER_SETTINGS
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.runtime.texts import tr
+from kavka.runtime.texts import join, tr
 from kavka.security.broker_principal import ANONYMOUS, broker_principal
 
 _POLLS_MAX = 100
@@ -150,6 +151,7 @@ class _ClusterList(msgspec.Struct):
 
     principals: str | None
     brokers: list[int]
+    absent: list[int] = []
 
 
 @put("/listeners/{listener}/users")
@@ -158,23 +160,52 @@ async def save_users(
 ) -> TaskInfo | None:
     """Start a background task that restricts a listener to the given users.
 
-    The list also applies to brokers that join later. Other listeners are not affected.
+    The list also applies to brokers that are down or join later. Other listeners are not affected:
+    the task's parameter ``warning`` names those that admit further users.
     """
     await _listener(call, listener)
-    configs = await _configs(call)
+    await require_role(call, "admin")
+    await wait_for_settings_tasks(call)
+    brokers = (await describe_cluster(call.cluster)).brokers
+    running = sorted(each.id for each in brokers if each.alive)
+    absent = sorted(each.id for each in brokers if not each.alive)
     principals = [f"User:{name}" for name in body.users or ()]
-    if principals and len(configs) > 1 and call.app.config.is_for_brokers(listener):
+    if principals and len(brokers) > 1 and call.app.config.is_for_brokers(listener):
         principals = await _with_brokers(call, listener, principals)
     value = ";".join(principals) or None
-    changes: Changes = {broker: {allowed_users.setting_of(listener): value} for broker in configs}
+    changes: Changes = {broker: {allowed_users.setting_of(listener): value} for broker in running}
     await _dry_run(call, changes)
     if dry_run:
         return None
+    warnings = await _still_admitted(call, listener, principals) if principals else []
+    if absent:
+        warnings.append(
+            tr(
+                "Broker %(ids)s is down. It takes the list when it returns, unless it runs a "
+                "release before 0.8.0",
+                ids=", ".join(map(str, absent)),
+            )
+        )
     # The cluster's list takes effect with the first copy, so it needs no rollback.
     lists = Store(call.app.brokers, allowed_users.CLUSTER_LISTS, _ClusterList)
-    await lists.put(listener.lower(), _ClusterList(value, sorted(configs)))
+    await lists.put(listener.lower(), _ClusterList(value, running, absent))
     purpose = tr("Change the allowed users of listener %(listener)s", listener=listener)
-    return await start_task(call, BROKER_SETTINGS, NewSettings(purpose, [changes]))
+    return await _start_with_warnings(call, purpose, changes, warnings)
+
+
+async def _start_with_warnings(
+    call: Call, purpose: str, changes: Changes, warnings: list[str]
+) -> TaskInfo:
+    settings = NewSettings(purpose, [changes], warning=join(warnings) if warnings else "")
+    return await start_task(call, BROKER_SETTINGS, settings)
+
+
+async def _still_admitted(call: Call, listener: str, principals: list[str]) -> list[str]:
+    """Return a warning for each other listener that the barred users can turn to."""
+    others = [each for each in (await listeners(call)).listeners if each.name != listener]
+    own = await asyncio.to_thread(broker_principal, call.app.config)
+    allowed = principals if own is None else [*principals, own]
+    return await access_warnings.still_admitted(call.cluster, others, allowed)
 
 
 async def _with_brokers(call: Call, listener: str, principals: list[str]) -> list[str]:
@@ -248,15 +279,11 @@ async def _changeable_configs(call: Call) -> planning.Configs:
     while brokers are being added. Adding brokers relies on the addresses that were read when that
     operation began, so the addresses must not change meanwhile.
     """
-    configs = await _configs(call)
-    await require_running()
-    return configs
-
-
-async def _configs(call: Call) -> planning.Configs:
     await require_role(call, "admin")
     await wait_for_settings_tasks(call)
-    return await planning.read_configs(call.cluster, await require_all_brokers(call))
+    configs = await planning.read_configs(call.cluster, await require_all_brokers(call))
+    await require_running()
+    return configs
 
 
 async def require_all_brokers(call: Call) -> list[int]:

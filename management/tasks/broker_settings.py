@@ -39,12 +39,13 @@ class NewSettings(msgspec.Struct):
 
     ``purpose`` is a short title for the task. ``steps`` holds sets of changes that are applied in
     order: all brokers apply one set before any broker gets the next set. If ``restart`` is set, the
-    task restarts the brokers at the end.
+    task restarts the brokers at the end. ``warning`` tells the user what the change leaves undone.
     """
 
     purpose: str
     steps: list[Changes]
     restart: bool = False
+    warning: str = ""
 
     def names(self) -> dict[int, list[str]]:
         """Return the names of the changed settings by broker."""

@@ -23,7 +23,7 @@ from kavka.management.tasks.setting import NAMES, NewSetting
 from kavka.management.web.formats import ranges
 from kavka.management.web.messages import parse_time
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
-from kavka.runtime.texts import tr
+from kavka.runtime.texts import join, tr
 
 
 @get("/tasks")
@@ -70,7 +70,9 @@ def _api_time(text: str, name: str) -> str:
 
 def _summary(parameters: dict[str, object]) -> str:
     if "purpose" in parameters:
-        return str(parameters["purpose"])
+        return join(
+            str(parameters[name]) for name in ("purpose", "warning") if parameters.get(name)
+        )
     if "operation" in parameters:
         return f"{parameters['instance']}: {parameters['operation']}"
     if isinstance(moved := parameters.get("topics"), dict):

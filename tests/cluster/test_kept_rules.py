@@ -42,6 +42,21 @@ def test_a_new_broker_takes_the_clusters_list_and_differences_are_advice(machine
     assert three.admitted() == list(USERS)
 
 
+def test_a_user_is_barred_while_a_broker_is_down(machine):
+    one = machine().start()
+    two = machine().start()
+    one.command("topics create --topic t --replica-assignment 1:2")
+    one.command("listeners users PARTNERS alice bob")
+    assert two.stop() == 0
+    browser = Browser(one.console)
+    wait_for("the metadata", lambda: "Broker 2 is down" in browser.get("/").text)
+    output = one.command("listeners users PARTNERS alice carol")
+    for text in (output, browser.get("/tasks").text):
+        assert "It takes the list when it returns" in text
+        assert f"PLAINTEXT on port {one.ports['PLAINTEXT']} still admits" in text
+    assert one.admitted() == two.start().admitted() == ["alice", "carol"]
+
+
 def test_a_console_in_use_can_change_a_broker_that_has_just_joined(machine):
     browser = Browser(machine().start().console)
     change = {"configs": {"log.retention.ms": "86400000"}}

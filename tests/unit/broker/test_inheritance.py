@@ -8,6 +8,7 @@ import pytest
 from kavka.broker.cluster.standalone_migration import write_nodes
 from kavka.broker.inheritance import listener_base, users
 from kavka.broker.inheritance.service import InheritedSettings
+from kavka.broker.security import stored_secrets
 from kavka.config.allowed_users import NOBODY
 from kavka.config.broker import BrokerConfig
 from kavka.replication import znodes
@@ -32,14 +33,17 @@ class Cluster:
         await write_nodes(self.store, [(znodes.broker_path(n), b"") for n in (1, 2)])
         self.overrides = OverrideStore(self.store, SystemClock())
 
-    async def set_lists(self, copies, of_cluster=()):
+    async def set_lists(self, copies, of_cluster=(), **more):
         for principals in of_cluster:
             parent = f"{znodes.MANAGEMENT}/allowed-users"
-            body = json.dumps({"principals": principals, "brokers": [1, 2]}).encode()
+            body = json.dumps({"principals": principals, "brokers": [1, 2], **more}).encode()
             nodes = [(znodes.MANAGEMENT, b""), (parent, b""), (f"{parent}/sasl_plaintext", body)]
             await write_nodes(self.store, nodes)
         for node, value in copies.items():
             await self.overrides.alter("brokers", str(node), {LIST: value})
+
+    async def unregister(self, node):
+        await self.store.delete(znodes.broker_path(node))
 
     async def own(self):
         return await self.overrides.read("brokers", str(NODE))
@@ -98,6 +102,59 @@ def test_a_member_is_restricted_only_by_a_change_that_it_missed(run, cluster, of
     run(write_nodes(cluster.store, [(znodes.known_broker_path(NODE), b"")]))
     run(cluster.set_lists({1: AB, 2: AB, NODE: BC}, of_cluster))
     assert run(cluster.start()) == {LIST: expected}
+
+
+@pytest.mark.parametrize(
+    ("copies", "of_cluster", "expected"),
+    [({1: AB, 2: AB}, AB, AB), ({}, None, None), ({1: A, 2: A}, AB, A)],
+    ids=["replaced", "lifted", "then narrowed by a script"],
+)
+def test_a_member_that_was_down_takes_the_list(run, cluster, copies, of_cluster, expected):
+    run(write_nodes(cluster.store, [(znodes.known_broker_path(NODE), b"")]))
+    run(cluster.set_lists({**copies, NODE: BC}, [of_cluster], absent=[NODE]))
+    assert run(cluster.start()).get(LIST) == expected
+
+
+def test_a_dead_brokers_copy_does_not_keep_a_list_in_force(run, cluster):
+    topic = json.dumps({"version": 1, "partitions": {"0": [1, 2]}}).encode()
+    run(write_nodes(cluster.store, [(f"{znodes.TOPICS}/t", topic)]))
+    run(cluster.unregister(2))
+    run(cluster.set_lists({1: A, 2: AB}, [AB]))
+    assert run(cluster.start()) == {LIST: A}
+
+
+@pytest.mark.parametrize(
+    ("first", "own", "expected"),
+    [("new", "taken", "new"), (None, "taken", None), ("new", "its own", "its own")],
+)
+def test_a_further_broker_follows_the_logins_that_it_shares(run, cluster, first, own, expected):
+    name = "listener.name.sasl_plaintext.plain.sasl.jaas.config"
+    file = FILE | {"password.encoder.secret": "0123456789abcdef"}
+    config = BrokerConfig(file)
+
+    def store(node, value):
+        encrypted = stored_secrets.encrypt_secrets(config, {name: value} if value else {})
+        run(cluster.overrides.alter("brokers", str(node), encrypted))
+
+    store(1, "taken")
+    run(cluster.start(file, first=1))
+    cluster.inherited.close()
+    run(write_nodes(cluster.store, [(znodes.known_broker_path(NODE), b"")]))
+    store(1, first)
+    store(NODE, own)
+    found, _ = stored_secrets.decrypt_secrets(config, run(cluster.start(file, first=1)))
+    assert found.get(name) == expected
+
+
+def test_a_running_further_broker_follows_a_shared_rule(run, cluster):
+    run(cluster.overrides.alter("brokers", "1", {"source.allow": "10.0.0.0/8"}))
+    run(cluster.start(first=1))
+    taken = asyncio.Event()
+    cluster.overrides.subscribe("brokers", lambda name, _: name == str(NODE) and taken.set())
+    narrower = {"source.allow": "10.1.0.0/16"}
+    run(cluster.overrides.alter("brokers", "1", {**narrower, "source.deny": "10.1.1.1"}))
+    run(asyncio.wait_for(taken.wait(), 60))
+    assert run(cluster.own()) == narrower
 
 
 def test_a_list_that_is_set_during_the_start_is_taken(run, cluster):
