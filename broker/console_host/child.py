@@ -27,6 +27,7 @@ from kavka.broker.network.connection import Connection
 from kavka.broker.security.authorizer_factory import INTERNAL_PRINCIPAL
 from kavka.config.limits import FRAME_BYTES_MAX_BEFORE_AUTHENTICATION
 from kavka.config.listeners import MANAGEMENT, Endpoint
+from kavka.runtime import children
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 
@@ -200,14 +201,11 @@ def _startup_params(config: "BrokerConfig", broker: "Broker | None", **sockets: 
 
 
 def _launch(params: bytes, descriptors: Sequence[int]) -> "subprocess.Popen[bytes]":
-    environment = dict(os.environ)
-    # The new interpreter must find the same modules, however this one's path was set up.
-    environment["PYTHONPATH"] = os.pathsep.join(filter(None, sys.path))
     process = subprocess.Popen(
-        [sys.executable, "-P", "-m", "kavka.management"],
+        children.python_command("kavka.management"),
         stdin=subprocess.PIPE,
         stdout=sys.stderr.fileno(),  # keep the broker's stdout free of other output
-        env=environment,
+        env=children.helper_environment(),
         pass_fds=descriptors,
     )
     _write(process, params)

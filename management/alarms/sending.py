@@ -11,6 +11,7 @@ import msgspec
 from kavka.management.alarms import mail
 from kavka.management.alarms.channels import Channel, Command, Log, Mail, Notification, Webhook
 from kavka.management.alarms.webhook_bodies import webhook_body
+from kavka.runtime import children
 from kavka.runtime.http_client import (
     HttpClient,
     InvalidResponse,
@@ -121,6 +122,7 @@ async def _run(command: str, message: Notification) -> None:
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.DEVNULL,
         stderr=asyncio.subprocess.DEVNULL,
+        env=children.environment(),
     )
     try:
         async with asyncio.timeout(_COMMAND_SECONDS):

@@ -17,6 +17,7 @@ from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.home import os_user_name
 from kavka.management.instances.instance import BYTES, LOOPBACK, Instance, Node, Size
 from kavka.management.instances.process_supervisor import Program
+from kavka.runtime import children
 from kavka.runtime.atomic_file import PRIVATE, write_file
 from kavka.runtime.texts import tr
 
@@ -185,7 +186,7 @@ def is_standalone(folder: Path, node: Node) -> bool:
 
 def broker_program(folder: Path, node: Node) -> Program:
     """Return the ``Program`` (command line and readiness check) that runs a broker."""
-    command = [sys.executable, "-m", "kavka", "serve", "--config"]
+    command = children.python_command("kavka", "serve", "--config")
     return Program(
         node.name,
         [*command, str(folder / f"{node.name}.properties")],

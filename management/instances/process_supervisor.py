@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 
 from kavka.management.instances.errors import StartFailed
 from kavka.management.instances.process import SupervisedProcess, find, spawn_or_find
+from kavka.runtime import children
 from kavka.runtime.backoff import backoff
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
@@ -129,7 +130,7 @@ class ProcessSupervisor:
         """
         base_path = self._directory / program.name
         output, errors = base_path.with_suffix(".out"), base_path.with_suffix(".log")
-        environment = {**os.environ, **program.environment}
+        environment = children.command_environment() | program.environment
         process = await spawn_or_find(
             base_path.with_suffix(".pid"), program.command, output, errors, environment
         )

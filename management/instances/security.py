@@ -7,7 +7,6 @@ inter-broker listener.
 import asyncio
 import json
 import secrets
-import sys
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Final
@@ -19,6 +18,7 @@ from kavka.config.properties import decode, parse, render
 from kavka.management.instances import managed
 from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.instance import Instance, Node
+from kavka.runtime import children
 from kavka.runtime.atomic_file import PRIVATE, write_file
 from kavka.runtime.texts import tr
 from kavka.security import password_rules
@@ -175,10 +175,8 @@ async def inherit(folder: Path, first: Node, new: Node, listeners: Mapping[str, 
 async def _kavka(*arguments: str) -> None:
     """Run a ``kavka`` command. Raises InstanceError with its standard error if it fails."""
     process = await asyncio.create_subprocess_exec(
-        sys.executable,
-        "-m",
-        "kavka",
-        *arguments,
+        *children.python_command("kavka", *arguments),
+        env=children.command_environment(),
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.DEVNULL,
         stderr=asyncio.subprocess.PIPE,

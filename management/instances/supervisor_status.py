@@ -2,7 +2,6 @@
 
 import os
 import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,7 +13,7 @@ from kavka.management.instances.home import SUPERVISOR, Folder
 from kavka.management.instances.instance import FinishedOperation, Instance
 from kavka.management.instances.process import find
 from kavka.management.instances.states import Operation
-from kavka.runtime import platform
+from kavka.runtime import children, platform
 from kavka.runtime.texts import tr
 
 WAKE: Final = platform.SIGHUP
@@ -54,13 +53,14 @@ def start(folder: Folder) -> None:
     The new process exits at once if the instance already has a supervisor.
     """
     name = folder.path.name
-    command = [sys.executable, "-m", "kavka", "instance", "run", "--if-needed"]
+    command = children.python_command("kavka", "instance", "run", "--if-needed")
     with (folder.path / f"{SUPERVISOR}.log").open("ab") as log:
         subprocess.run(
             ["/bin/sh", "-c", '"$@" &', "sh", *command, "--home", str(folder.home.path), name],
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,
+            env=children.command_environment(),
             start_new_session=True,
             check=True,
         )

@@ -12,7 +12,7 @@ from typing import Final
 
 import psutil
 
-from kavka.runtime import platform
+from kavka.runtime import children, platform
 from kavka.runtime.atomic_file import write_file
 from kavka.runtime.texts import tr
 
@@ -133,6 +133,7 @@ def start(home: Path, port: int) -> "subprocess.Popen[bytes]":
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,
+            env=children.environment(),
             # on Ctrl-C, it must keep running until the brokers have stopped
             start_new_session=True,
         )

@@ -4,13 +4,12 @@
 """
 
 import contextlib
-import os
 import pickle
 import subprocess
-import sys
 from threading import Event, Lock
 from typing import IO, Final, Protocol
 
+from kavka.runtime import children
 from kavka.runtime.clock import Clock
 from kavka.storage.compaction.job import (
     CONTINUE,
@@ -134,10 +133,8 @@ class ProcessWorker:
 
 
 def _start() -> "subprocess.Popen[bytes]":
-    environment = dict(os.environ)
-    # The child must find the same modules, however this process's sys.path was set up.
-    environment["PYTHONPATH"] = os.pathsep.join(filter(None, sys.path))
-    command = [sys.executable, "-P", "-m", "kavka.storage.compaction.process"]
+    environment = children.helper_environment()
+    command = children.python_command("kavka.storage.compaction.process")
     try:
         return subprocess.Popen(
             command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from kavka.config.broker import BrokerConfig
 from kavka.config.option import ConfigError
 from kavka.config.text_files import TextError, decode
+from kavka.runtime import children
 from kavka.storage.encryption.keys import COMMAND, KEY_BYTES, LOCATION, Key
 
 _COMMAND_TIMEOUT: Final = 60  # timeout for the key command
@@ -109,6 +110,7 @@ def _output(command: str) -> bytes:
             shlex.split(command),
             stdin=subprocess.DEVNULL,
             capture_output=True,
+            env=children.environment(),
             timeout=_COMMAND_TIMEOUT,
             check=False,
         )

@@ -7,7 +7,6 @@ exits.
 import select
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -23,7 +22,7 @@ from kavka.cli.options import JSON
 from kavka.cli.output import or_dash, print_json, print_table, sanitize, shell_words
 from kavka.config.listeners import SCHEMA_REGISTRY_SETTING
 from kavka.management.instances import zookeeper
-from kavka.runtime import platform
+from kavka.runtime import children, platform
 from kavka.runtime.atomic_file import write_file
 
 READY_SECONDS: Final = 60.0
@@ -93,7 +92,7 @@ class LocalCluster:
         ``registry_port`` is the first broker's schema registry port. Return the exit code.
         """
         for index, path in enumerate(files):
-            command = [sys.executable, "-m", "kavka", "serve", "--config", str(path)]
+            command = children.python_command("kavka", "serve", "--config", str(path))
             if registry_port is not None:
                 command += ["--set", f"{SCHEMA_REGISTRY_SETTING}=127.0.0.1:{registry_port + index}"]
             for assignment in self._assignments:
@@ -105,6 +104,7 @@ class LocalCluster:
                     stdout=subprocess.PIPE,
                     stderr=log,
                     text=True,
+                    env=children.command_environment(),
                     start_new_session=True,  # Ctrl-C must not reach them; stop() does that
                 )
         addresses: list[str] = []

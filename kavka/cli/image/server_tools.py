@@ -4,7 +4,6 @@ import asyncio
 import os
 import re
 import socket
-import sys
 from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, Final, NoReturn
@@ -14,7 +13,7 @@ import click
 from kavka.cli.commands import config_entities, users
 from kavka.cli.output import sanitize
 from kavka.config import images, load
-from kavka.runtime import platform
+from kavka.runtime import children, platform
 
 if TYPE_CHECKING:
     from kavka.broker.security.user_admin import CredentialChange
@@ -46,13 +45,13 @@ def server_start(daemon: bool, path: str, assignments: tuple[str, ...]) -> int:
     """Run a broker with the settings in FILE."""
     file = _own_file(path)
     # The health check recognizes a broker by the words "kavka serve".
-    command = [sys.executable, "-P", "-m", "kavka", "serve"]
+    command = children.python_command("kavka", "serve")
     command += [] if file is None else ["--config", file]
     command += [f"--set={each}" for each in assignments]
     if not daemon:
         platform.defer_sigterm()
         os.execv(command[0], command)
-    os.posix_spawn(command[0], command, os.environ, setsid=True)
+    os.posix_spawn(command[0], command, children.environment(), setsid=True)
     return 0
 
 

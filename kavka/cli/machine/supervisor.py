@@ -22,7 +22,7 @@ from kavka.broker.console_host.host import hold_console
 from kavka.broker.network.listeners import ListenError
 from kavka.config.broker import BrokerConfig
 from kavka.config.option import ConfigError
-from kavka.runtime import platform
+from kavka.runtime import children, platform
 from kavka.runtime.backoff import backoff
 from kavka.runtime.log_output import print_line
 from kavka.runtime.loggers import get_logger
@@ -121,11 +121,11 @@ class _Supervisor:
     ) -> asyncio.subprocess.Process:
         descriptors = [each.fileno() for each in console]
         process = self._processes[node] = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-P", "-m", "kavka.cli.supervised_broker", str(node)),
+            *children.python_command("kavka.cli.supervised_broker", str(node)),
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
             pass_fds=descriptors,
-            env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
+            env=children.helper_environment(),
         )
         params = {
             "static": self._configs[node].static,

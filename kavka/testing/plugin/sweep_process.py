@@ -117,7 +117,7 @@ def _guarded(group: int) -> Iterator[None]:
         yield
         return
     with subprocess.Popen(
-        [sys.executable, "-S", "-c", _GUARD_PROGRAM, str(group)],
+        [sys.executable, "-P", "-S", "-c", _GUARD_PROGRAM, str(group)],
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
