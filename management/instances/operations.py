@@ -43,7 +43,7 @@ from kavka.management.instances.security import check as check_login
 from kavka.management.instances.security import write_credentials as keep_login
 from kavka.management.instances.sizing import require_usable, scaled_size, storage_of
 from kavka.management.instances.states import Operation, State, check
-from kavka.management.instances.supervisor_status import wake
+from kavka.management.instances.supervisor_status import is_supervised, wake
 from kavka.management.instances.views import own_folder
 from kavka.management.instances.zookeeper import ZooKeeperMissing, java_command
 from kavka.runtime.addresses import is_loopback
@@ -238,6 +238,9 @@ def submit(
     """
 
     def with_work(current: Instance) -> Instance:
+        should_run = current.state in (State.RUNNING, State.ERROR)
+        if operation is Operation.UNFREEZE and should_run and not is_supervised(folder):
+            current = replace(current, state=State.FROZEN)  # as after a reboot
         require_idle(current, operation)
         work = PendingOperation(operation=operation, person=user, began_ms=now_ms())
         return with_operation_started(current, prepare(current, work))

@@ -42,10 +42,7 @@ def java_command(environment: Mapping[str, str]) -> list[str]:
     java = shutil.which("java") or (f"{home}/bin/java" if home else None)
     if java is None:
         raise ZooKeeperMissing(
-            tr(
-                "ZooKeeper requires Java, which was not found. Install default-jre-headless, or "
-                "pass a running ZooKeeper with --zookeeper"
-            )
+            tr("ZooKeeper requires Java, which was not found. Install default-jre-headless")
         )
     release = environment.get("ZOOKEEPER_HOME")
     if release:
@@ -60,9 +57,8 @@ def java_command(environment: Mapping[str, str]) -> list[str]:
     else:
         raise ZooKeeperMissing(
             tr(
-                "ZooKeeper was not found. Install the Debian package zookeeper, set "
-                "ZOOKEEPER_HOME to an unpacked release, or pass a running ZooKeeper with "
-                "--zookeeper"
+                "ZooKeeper was not found. Install the Debian package zookeeper, or set "
+                "ZOOKEEPER_HOME to an unpacked release"
             )
         )
     return [java, *_JAVA_OPTIONS, "-cp", class_path, _MAIN]

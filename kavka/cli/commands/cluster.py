@@ -83,7 +83,10 @@ class LocalCluster:
         zookeeper.configure(home, port, members)
         try:
             self._zookeepers.append(zookeeper.start(home, port))
-        except (zookeeper.ZooKeeperMissing, RuntimeError) as error:
+        except zookeeper.ZooKeeperMissing as error:
+            advice = "or pass a running ZooKeeper with --zookeeper"
+            raise click.ClickException(f"{error}, {advice}") from None
+        except RuntimeError as error:
             raise click.ClickException(str(error)) from None
 
     def brokers(self, files: Sequence[Path], registry_port: int | None) -> int:

@@ -180,8 +180,8 @@ def create(
 
 
 def _password(user: str, file: str | None) -> str:
-    if file is not None:
-        return read_password(file)
+    if file is not None or not sys.stdin.isatty():
+        return read_password(file or "-")
     prompt = f"Password for {user}"
     return str(click.prompt(prompt, hide_input=True, confirmation_prompt="Repeat the password"))
 
@@ -314,7 +314,7 @@ def freeze(names: tuple[str, ...], home: "Home", no_wait: bool) -> int:
 @NO_WAIT
 @home_option
 def unfreeze(names: tuple[str, ...], home: "Home", no_wait: bool) -> int:
-    """Start frozen instances."""
+    """Start instances that are frozen, or were stopped by a reboot."""
     return _run_on_each(home, names, "unfreeze", no_wait=no_wait)
 
 

@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from kavka.cli.output import shell_words
+
 if TYPE_CHECKING:
     from kavka.management.instances.home import Folder
     from kavka.management.instances.instance import Instance
@@ -92,5 +94,11 @@ def follow(folder: "Folder", started: "Instance") -> None:
     """
     from kavka.management.instances import supervisor_status
 
-    for label in supervisor_status.progress(folder, started):
-        click.echo(f"{started.name}: {label}")
+    try:
+        for label in supervisor_status.progress(folder, started):
+            click.echo(f"{started.name}: {label}")
+    except KeyboardInterrupt:
+        show = shell_words("kavka", "instance", "show", started.name, "--home", folder.home.path)
+        hint = f"The operation continues in the background. To see its state, run: {show}"
+        click.echo(f"\n{hint}", err=True, nl=False)  # click prints the newline
+        raise
