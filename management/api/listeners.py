@@ -260,16 +260,21 @@ async def public_access(
 ) -> TaskInfo | None:
     """Start a background task that enables or disables the public listeners.
 
-    Connections to the other listeners stay open.
+    Connections to the other listeners stay open. The task's parameter ``warning`` reports a
+    listener on loopback, and a certificate that lacks a public address.
     """
-    changes = planning.plan_public_access(await _changeable_configs(call), body)
+    configs = await _changeable_configs(call)
+    changes = planning.plan_public_access(configs, body)
     await _dry_run(call, changes)  # validate first, so that a rejected request changes nothing
+    warnings = []
+    if body.enabled:
+        warnings = await access_warnings.unreachable(call.app.brokers, configs, changes)
     if body.mbits is not None:
         await _change_all(call, {planning.PUBLIC_BANDWIDTH: str(body.mbits)}, dry_run=dry_run)
     if dry_run:
         return None
     purpose = tr("Enable public access") if body.enabled else tr("Disable public access")
-    return await start_task(call, BROKER_SETTINGS, NewSettings(purpose, [changes]))
+    return await _start_with_warnings(call, purpose, changes, warnings)
 
 
 async def _changeable_configs(call: Call) -> planning.Configs:

@@ -67,6 +67,8 @@ def plan_external_listeners(
             if listener == CROSS_VPC:
                 continue  # it is in every broker's file
             given = [f"{instance.host_of(node)}:{node.managed_port(listener)}" for node in new]
+        elif listener in PUBLIC and not given and _has_public_host(instance, configs):
+            given = [f"{instance.public_host}:{node.managed_port(listener)}" for node in new]
         _require_count(kind, 0 if listener is None else len(new), len(given))
         if listener is None:
             continue
@@ -91,6 +93,12 @@ def _has_default_addresses(instance: Instance, configs: Configs, listener: str) 
         managed.endpoint(instance, node, listener) in configs[node.id].advertised_listeners
         for node in instance.nodes
     )
+
+
+def _has_public_host(instance: Instance, configs: Configs) -> bool:
+    """Return whether the brokers still advertise the instance's public address."""
+    advertised = (each for config in configs.values() for each in config.advertised_listeners)
+    return all(each.host == instance.public_host for each in advertised if each.name in PUBLIC)
 
 
 def _require_free(

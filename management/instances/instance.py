@@ -19,6 +19,7 @@ from kavka.runtime.json_input import decode_json
 from kavka.runtime.texts import StoredText, plain, restored, stored, tr
 
 LOOPBACK: Final = "127.0.0.1"
+ANY_HOST: Final = "0.0.0.0"
 BROKERS_MAX: Final = 50
 DESCRIPTION_LENGTH_MAX: Final = 1024
 TAGS_MAX: Final = 20
@@ -111,6 +112,7 @@ class PendingOperation(msgspec.Struct, frozen=True, kw_only=True):
     zookeeper: int | None = None  # ZooKeeper port, if a standalone broker becomes a cluster
     settings: dict[str, str] = {}  # broker settings to apply
     public: bool = False  # whether a new instance gets public access
+    public_host: str | None = None  # the public address to set
 
 
 class FinishedOperation(msgspec.Struct, frozen=True, kw_only=True):
@@ -142,6 +144,8 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True):
     zookeeper: int | None = None  # ZooKeeper port; None for a standalone broker
     user: str | None = None  # initial user; None if clients do not authenticate
     settings: dict[str, str] = {}  # initial broker settings; dynamic values may override them
+    public_host: str | None = None  # last set; the brokers' dynamic settings are authoritative
+    public_ports: list[int] = []  # reserved on all interfaces, also while the instance is stopped
     description: Text = ""
     tags: Tags = {}
     maintain_begin: Time = "02:00"
@@ -163,6 +167,11 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True):
     def addresses(self) -> str:
         """Value of ``bootstrap.servers`` for clients."""
         return ",".join(f"{self.host_of(node)}:{node.clients}" for node in self.nodes)
+
+    @property
+    def broker_ids(self) -> list[int]:
+        """The ids of all brokers, including the further ones of each node."""
+        return [each for node in self.nodes for each in node.of_all_brokers(node.id)]
 
     @property
     def is_managed(self) -> bool:
@@ -226,6 +235,7 @@ _RULES: Final = {
     "maintain_begin": tr("The maintenance window must start at a time such as 02:00"),
     "maintain_end": tr("The maintenance window must end at a time such as 06:00"),
     "host": tr("The host must be a host name or an IP address"),
+    "public_address": tr("The public address must be a host name or IPv4 address, without a port"),
     "zones": tr(
         "At most %(limit)s zones are allowed, with names made of letters, digits, hyphens and "
         "underscores",

@@ -12,10 +12,24 @@ from typing import Final
 from msgspec.structs import replace
 
 from kavka.config.listeners import Endpoint
-from kavka.config.profiles import CROSS_VPC, INTERNAL_SASL_SSL, PORTS, REPLICATION, SASL_REQUIRED
+from kavka.config.profiles import (
+    CROSS_VPC,
+    INTERNAL_SASL_SSL,
+    PORTS,
+    PUBLIC_SASL_SSL,
+    REPLICATION,
+    SASL_REQUIRED,
+)
 from kavka.management.instances import ports
 from kavka.management.instances.errors import InstanceError
-from kavka.management.instances.instance import BROKERS_MAX, LOOPBACK, Instance, Node, loopback_of
+from kavka.management.instances.instance import (
+    ANY_HOST,
+    BROKERS_MAX,
+    LOOPBACK,
+    Instance,
+    Node,
+    loopback_of,
+)
 from kavka.management.instances.ports import Address
 from kavka.runtime.texts import tr
 
@@ -113,6 +127,22 @@ def _next_node(instance: Instance, number: int, others: list[Instance]) -> Node:
     raise _no_ports(like_first)
 
 
+def public_ports(instance: Instance, others: list[Instance]) -> dict[int, int]:
+    """Return a port for each broker that is free on all interfaces. Raises InstanceError."""
+    taken = ports.taken_by(others)
+    found: dict[int, int] = {}
+    for node in instance.nodes:
+        for first in _ports_from(node.managed_port(PUBLIC_SASL_SSL)):
+            wanted = node.of_all_brokers(first)
+            if taken.isdisjoint(wanted) and all(ports.is_free(each, ANY_HOST) for each in wanted):
+                break
+        else:
+            raise _no_ports(node)
+        taken.update(wanted)
+        found.update(zip(node.of_all_brokers(node.id), wanted, strict=True))
+    return found
+
+
 def _ports_from(lowest: int) -> range:
     return range(lowest, _PORT_MAX + 1, _PORT_STEP)
 
@@ -125,12 +155,13 @@ def _at_port(node: Node, clients: int) -> Node:
 def _reserved(instances: list[Instance]) -> set[Address]:
     """Return the addresses of instances, running or not. Host names may all mean 127.0.0.1."""
     addresses = (address for each in instances for address in ports.reserved_by(each))
-    return {(loopback_of(host), port) for host, port in addresses}
+    return {(host if host == ANY_HOST else loopback_of(host), port) for host, port in addresses}
 
 
 def _is_available(instance: Instance, node: Node, reserved: set[Address]) -> bool:
     return all(
-        (loopback_of(host), port) not in reserved and ports.is_free(port, host)
+        reserved.isdisjoint([(loopback_of(host), port), (ANY_HOST, port)])
+        and ports.is_free(port, host)
         for host, port in ports.listener_addresses(instance, node)
     )
 

@@ -14,8 +14,10 @@ from typing import Annotated, Final, Literal
 import msgspec
 from msgspec.structs import asdict, replace
 
+from kavka.client.admin.addresses import parse_address
 from kavka.client.admin.capacity import POLICY
 from kavka.config.flavours import FLAVOURS
+from kavka.config.option import ConfigError
 from kavka.management.instances import further_brokers, managed, ports
 from kavka.management.instances.connection import AUTO_CREATE
 from kavka.management.instances.errors import ImmutableSetting, InstanceError, InvalidInstanceState
@@ -25,6 +27,7 @@ from kavka.management.instances.external_listeners import (
 )
 from kavka.management.instances.home import Folder, Home
 from kavka.management.instances.instance import (
+    ANY_HOST,
     BROKERS_MAX,
     Instance,
     Name,
@@ -67,7 +70,8 @@ class InstanceSpec(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     address unless ``login`` is set. Brokers are assigned to ``zones`` round-robin.
 
     The ``managed`` profile has a hosted service's ports, and needs ``login``. With it, ``public``
-    opens the public listener too.
+    opens the public listener at the brokers' own addresses. ``public_address`` opens it on all
+    interfaces instead, for clients that reach this machine under that name or address.
     """
 
     name: Name
@@ -78,6 +82,7 @@ class InstanceSpec(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     storage_spec: StorageSpec = "high"
     profile: Literal["default", "managed", "strict"] = "default"
     public: bool = False
+    public_address: Host | None = None
     login: Login | None = None
     host: Host = "127.0.0.1"
     zones: Zones = []
@@ -151,7 +156,11 @@ def create(
             maintain_begin=spec.maintain_begin,
             maintain_end=spec.maintain_end,
             work=PendingOperation(
-                operation=Operation.CREATE, person=user, began_ms=now_ms(), public=spec.public
+                operation=Operation.CREATE,
+                person=user,
+                began_ms=now_ms(),
+                public=spec.public or spec.public_address is not None,
+                public_host=spec.public_address,
             ),
         )
         if instance.is_managed:
@@ -171,7 +180,9 @@ def _check_spec(spec: InstanceSpec) -> None:
         raise InstanceError(tr("The managed profile requires a user (--user) and a password"))
     if spec.public and spec.profile != "managed":
         raise InstanceError(tr("Public access at creation requires the managed profile"))
-    if spec.host == "0.0.0.0":
+    if spec.public_address is not None:
+        _check_public_address(spec.public_address, spec.profile)
+    if spec.host == ANY_HOST:
         raise InstanceError(tr("Specify the address that clients connect to, not 0.0.0.0"))
     if spec.login is not None:
         check_login(spec.login)
@@ -191,6 +202,17 @@ def _check_spec(spec: InstanceSpec) -> None:
                 "the majority of the ZooKeeper servers with it"
             )
         )
+
+
+def _check_public_address(host: str, profile: str) -> None:
+    if profile != "managed":
+        raise InstanceError(tr("A public address requires the managed profile"))
+    if host == ANY_HOST:
+        raise InstanceError(tr("Specify the address that clients connect to, not 0.0.0.0"))
+    try:
+        parse_address(host)
+    except ConfigError as error:
+        raise InstanceError(error.message) from None
 
 
 def _require_below_limit(count: int) -> None:
@@ -389,6 +411,7 @@ class InstanceUpdate(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """Changes to an instance; null leaves a field unchanged.
 
     ``retention_policy`` and ``enable_auto_topic`` are broker settings and apply without a restart.
+    So does ``public_address``, which opens a managed instance's public listener on all interfaces.
     ``ssl_enable``, ``host``, ``connect_address``, ``zones`` and the Kafka version that the brokers
     imitate (``compatibility``) are fixed at creation, so a request that sets one is rejected.
     """
@@ -400,6 +423,7 @@ class InstanceUpdate(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     maintain_end: Time | None = None
     retention_policy: RetentionPolicy | None = None
     enable_auto_topic: bool | None = None
+    public_address: Host | None = None
     ssl_enable: bool | None = None
     host: str | None = None
     connect_address: str | None = None
@@ -432,9 +456,15 @@ def edit(folder: Folder, edits: InstanceUpdate, user: str, *, dry_run: bool = Fa
     settings = settings_of(
         given.pop("retention_policy", None), given.pop("enable_auto_topic", None)
     )
-    if settings:
+    public_host = given.pop("public_address", None)
+    needs_brokers = bool(settings or public_host)
+    if needs_brokers:
         work = PendingOperation(
-            operation=Operation.CONFIGURE, person=user, began_ms=now_ms(), settings=settings
+            operation=Operation.CONFIGURE,
+            person=user,
+            began_ms=now_ms(),
+            settings=settings,
+            public_host=public_host,
         )
 
     def edited(current: Instance) -> Instance:
@@ -442,7 +472,9 @@ def edit(folder: Folder, edits: InstanceUpdate, user: str, *, dry_run: bool = Fa
         if "name" in given:
             others = [each for each in folder.home.all() if each.id != current.id]
             _require_unused_name(given["name"], others)
-        if not settings:
+        if public_host is not None:
+            _check_public_address(public_host, current.profile)
+        if not needs_brokers:
             return replace(current, **given)
         require_idle(current, Operation.CONFIGURE)
         return replace(current, work=work, **given)
@@ -450,9 +482,10 @@ def edit(folder: Folder, edits: InstanceUpdate, user: str, *, dry_run: bool = Fa
     if dry_run:
         return edited(folder.read())
     changed = folder.change(edited)
-    if settings:
+    if needs_brokers:
         wake(folder)
-    folder.home.note(user, changed.id, " ".join((Operation.EDIT, *given, *settings)))
+    names = [*given, *settings, *(["public_address"] if public_host else [])]
+    folder.home.note(user, changed.id, " ".join((Operation.EDIT, *names)))
     return changed
 
 

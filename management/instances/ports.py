@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final, TypeAlias
 
 from kavka.config.profiles import CROSS_VPC, PUBLIC_SASL_SSL
-from kavka.management.instances.instance import LOOPBACK, Instance, Node
+from kavka.management.instances.instance import ANY_HOST, LOOPBACK, Instance, Node
 from kavka.runtime import platform
 
 Address: TypeAlias = tuple[str, int]
@@ -49,6 +49,7 @@ def reserved_by(instance: Instance) -> list[Address]:
             servers.append(work.zookeeper)
     found = [address for node in brokers for address in listener_addresses(instance, node)]
     found += [(LOOPBACK, node.console) for node in brokers]
+    found += [(ANY_HOST, port) for port in instance.public_ports]
     found += [(LOOPBACK, port) for port in servers if port is not None]
     return found
 

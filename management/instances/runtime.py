@@ -12,11 +12,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from kavka.client.admin.addresses import PublicAccess, plan_public_access, read_configs
 from kavka.client.admin.configs import Change, ConfigResource, Operation, alter_configs
 from kavka.client.admin.topics import list_topics
-from kavka.config.profiles import PUBLIC_SASL_SSL
-from kavka.management.instances import files, limits, managed, ports, security
+from kavka.management.instances import client_settings, files, limits, managed, ports, security
 from kavka.management.instances.connection import connect_to_instance, unregistered_brokers
 from kavka.management.instances.errors import InstanceError, StartFailed
 from kavka.management.instances.home import Folder
@@ -123,10 +121,13 @@ class InstanceRuntime:
         return managed.place(moved, others) if moved.is_managed else moved
 
     async def write(self, instance: Instance) -> None:
-        """Write each broker's properties file and the systemd unit file."""
+        """Write the settings of the brokers and their clients, and the systemd unit file."""
         files.write_service(self.folder.path, instance)
         for node in instance.nodes:
             files.write_broker(self.folder.path, instance, node, instance.size)
+        if instance.is_managed:
+            password = security.first_password(self.folder.path)
+            client_settings.write_internal(self.folder.path, instance, password)
 
     async def make_certificates(self, instance: Instance) -> None:
         """Generate the TLS certificates."""
@@ -142,22 +143,6 @@ class InstanceRuntime:
         await self._start_zookeeper(instance)
         await self._start_brokers(self._processes.start, instance)
         self._store_cluster_id(instance.nodes[0])
-
-    async def open_public_access(self, instance: Instance) -> None:
-        """Open a managed instance's public listeners, as dynamic settings that users can undo."""
-        addresses = {}
-        for node in instance.nodes:
-            public = managed.endpoint(instance, node, PUBLIC_SASL_SSL)
-            for offset in (0, *node.further):
-                addresses[node.id + offset] = f"{public.host}:{public.port + offset}"
-        async with connect_to_instance(self.folder.path, instance) as cluster:
-            configs = await read_configs(cluster, list(addresses))
-        plan = plan_public_access(configs, PublicAccess(enabled=True, addresses=addresses))
-        changes = {
-            str(broker): [Change(name, value, Operation.SET) for name, value in settings.items()]
-            for broker, settings in plan.items()
-        }
-        await self._alter(instance, changes)
 
     async def start_again(self, instance: Instance) -> None:
         """Start all processes of an existing instance.
@@ -315,8 +300,7 @@ class InstanceRuntime:
         """Apply ``settings`` as cluster-wide dynamic defaults, and remove per-broker overrides."""
         await self.configure(instance, settings)
         changes = [Change(name, None, Operation.DELETE) for name in settings]
-        ids = [each for node in instance.nodes for each in node.of_all_brokers(node.id)]
-        await self._alter(instance, {str(each): changes for each in ids})
+        await self._alter(instance, {str(each): changes for each in instance.broker_ids})
 
     async def _alter(self, instance: Instance, changes: Mapping[str, list[Change]]) -> None:
         async with connect_to_instance(self.folder.path, instance) as cluster:

@@ -7,13 +7,14 @@ inter-broker listener.
 import asyncio
 import json
 import secrets
+import ssl
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Final
 
 import msgspec
 
-from kavka.config.profiles import CROSS_VPC, INTERNAL_SASL_SSL, PUBLIC_SASL_SSL
+from kavka.client.admin.certificates import describe
 from kavka.config.properties import decode, parse, render
 from kavka.management.instances import managed
 from kavka.management.instances.errors import InstanceError
@@ -114,13 +115,27 @@ async def make_certificates(folder: Path, instance: Instance) -> None:
     listener = f"SASL_SSL://{instance.host}:{instance.nodes[0].clients}"
     write_file(draft, f"listeners={listener}\n".encode())
     hosts = managed.possible_hosts(instance) if instance.is_managed else [instance.host]
+    if instance.work is not None and instance.work.public_host is not None:
+        hosts.append(instance.work.public_host)
     await _kavka(
         "certs", "generate", "--dir", str(folder / CERTIFICATES), *(f"--host={e}" for e in hosts),
         "--config", str(draft), "--user", instance.user, "--overwrite",
     )  # fmt: skip
     draft.unlink()
-    if instance.is_managed:
-        _write_client_files(folder, instance)
+
+
+async def add_to_certificate(folder: Path, host: str) -> None:
+    """Renew the generated certificate with one more name. Raises InstanceError."""
+    directory = str(folder / CERTIFICATES)
+    await _kavka(
+        "certs", "generate", "--dir", directory, "--host", host, "--overwrite", "--keep-ca"
+    )
+
+
+def authority_name(folder: Path) -> str:
+    """Return the subject of the instance's generated CA. Raises OSError."""
+    text = (folder / CERTIFICATES / "ca-cert").read_text()
+    return describe(ssl.PEM_cert_to_DER_cert(text)).subject
 
 
 def java_client_file(folder: Path, instance: Instance) -> Path:
@@ -128,26 +143,9 @@ def java_client_file(folder: Path, instance: Instance) -> Path:
     return folder / CERTIFICATES / "clients" / f"java-{instance.nodes[0].clients}.properties"
 
 
-def _write_client_files(folder: Path, instance: Instance) -> None:
-    """Write client settings that work unedited: with all brokers, and the user's password."""
-    from kavka.security.tls import client_files
-    from kavka.security.tls.generate import PUBLIC_TRUST_PASSWORD  # slow to import
-
-    assert instance.user is not None
-    certificates = folder / CERTIFICATES
-    password = (folder / _PASSWORD).read_text(encoding="utf-8").removesuffix("\n")
-    login = client_files.Login(user=instance.user, password=password)
-    trust = client_files.Trust(
-        store=str(certificates / "client.truststore.jks"),
-        password=PUBLIC_TRUST_PASSWORD,
-        certificate=str(certificates / "ca.crt"),
-    )
-    for listener in (INTERNAL_SASL_SSL, PUBLIC_SASL_SSL, CROSS_VPC):
-        first, *others = (managed.endpoint(instance, node, listener) for node in instance.nodes)
-        target = client_files.Target(first, login, trust, tuple(others))
-        for name, content_for in client_files.FORMS:
-            path = certificates / "clients" / name.format(first.port)
-            write_file(path, content_for(target).encode(), PRIVATE)
+def first_password(folder: Path) -> str:
+    """Return the initial user's password, which is there until :func:`add_user` has run."""
+    return (folder / _PASSWORD).read_text(encoding="utf-8").removesuffix("\n")
 
 
 async def add_user(folder: Path, instance: Instance) -> None:

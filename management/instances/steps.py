@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from kavka.management.instances import public_access
 from kavka.management.instances.instance import Instance, PendingOperation, Size
 from kavka.management.instances.runtime import InstanceRuntime
 from kavka.management.instances.states import Operation
@@ -74,12 +75,7 @@ def steps_of(runtime: InstanceRuntime, instance: Instance, work: PendingOperatio
                 for node in new
             ]
         case Operation.CONFIGURE:
-            return [
-                Step(
-                    tr("change settings"),
-                    partial(runtime.configure_and_reset_overrides, settings=work.settings),
-                )
-            ]
+            return _configuration_steps(runtime, work)
         case Operation.DELETE:
             return [Step(tr("stop"), runtime.stop), Step(tr("delete"), runtime.clear)]
     raise ValueError(f"{work.operation} has no steps")
@@ -97,8 +93,25 @@ def _creation_steps(
         steps.append(Step(tr("add the user"), runtime.add_user))
     steps.append(Step(tr("start"), runtime.start))
     if work.public:
-        steps.append(Step(tr("open public access"), runtime.open_public_access))
+        steps.append(_public_step(runtime, work))
     return steps
+
+
+def _configuration_steps(runtime: InstanceRuntime, work: PendingOperation) -> list[Step]:
+    steps = []
+    if work.settings:
+        configure = partial(runtime.configure_and_reset_overrides, settings=work.settings)
+        steps.append(Step(tr("change settings"), configure))
+    if work.public_host is not None:
+        steps.append(_public_step(runtime, work))
+    return steps
+
+
+def _public_step(runtime: InstanceRuntime, work: PendingOperation) -> Step:
+    label = tr("open public access")
+    if work.public_host is None:
+        return Step(label, partial(public_access.open_at_own_hosts, runtime.folder))
+    return Step(label, partial(public_access.open_at, work.public_host, runtime.folder))
 
 
 def _sizes(work: PendingOperation) -> tuple[Size, Size]:

@@ -145,7 +145,13 @@ EXPECTED = {
         },
     ),
     "README.md": Expected("touch .venv/bin/kavka"),  # keeps broker/run from reinstalling offline
-    "README.md#a-managed-cluster": Expected(f"{KAFKA_TOOLS}echo {PASSWORD} >> .typed"),
+    "README.md#a-managed-cluster": Expected(
+        f"{KAFKA_TOOLS}echo {PASSWORD} >> .typed",
+        by_hand={
+            "export KAVKA_CONTEXT=$PWD/orders/java-client.properties": "cp -r .kavka/instances/orders/certs/public orders"
+        },
+        not_run={"mkdir -p orders": "needs an SSH server"},
+    ),
     "docs/tutorial.md": Expected(
         TUTORIAL,
         by_hand={"kavka groups describe billing": LAG_IN_THE_CONSOLE},

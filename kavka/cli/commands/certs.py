@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -112,7 +112,8 @@ def generate(
 
     The files have the names used in Kafka's documentation. Passwords are random unless you pass
     --password-file, and are written only to files that other users cannot read. Existing files are
-    replaced only with --overwrite.
+    replaced only with --overwrite, and client settings with a password never. With --keep-ca, all
+    client settings stay unless you pass --config, --user or --mechanism.
     """
     # Imported lazily to keep the other commands and --help fast.
     import secrets
@@ -143,12 +144,20 @@ def generate(
         )
     files += _stores(maker, authority, names, client_name, password, client_password)
     files += _settings(location, password, client_password)
-    files += _client_settings(location, _endpoints(config, config_path, names[0]), mechanism, user)
+    is_renewal = keep_ca and (location / "clients").is_dir() and not _describes_clients()
+    if not is_renewal:
+        endpoints = _endpoints(config, config_path, names[0])
+        files += _unless_completed(location, _client_settings(location, endpoints, mechanism, user))
     _write(location, files, overwrite)
     end = min(generation.valid_until(authority.certificate), datetime.now(UTC) + maker.life)
     click.echo(
         f"Wrote {len(files)} files to {location}.\n"
-        f"The certificates are valid for {', '.join(names)} until {end:%Y-%m-%d}.\n"
+        f"The certificates are valid for {', '.join(names)} until {end:%Y-%m-%d}."
+    )
+    if is_renewal:
+        click.echo("Running brokers load them within seconds. The client settings are unchanged.")
+        return 0
+    click.echo(
         f"Broker: run kavka serve --config {shell_words(location / _SERVER_SETTINGS)}, or add "
         "that file's settings to your configuration.\n"
         f"Clients: use client.truststore.jks (password {generation.PUBLIC_TRUST_PASSWORD}) or "
@@ -366,6 +375,30 @@ def _client_settings(
             name = f"clients/{form.format(endpoint.port)}"
             files.append(GeneratedFile(name, render(target).encode(), False))
     return files
+
+
+def _describes_clients() -> bool:
+    """Return whether an option that is only for the client settings was given."""
+    source_of = click.get_current_context().get_parameter_source
+    sources = map(source_of, ("config_path", "user", "mechanism"))
+    return any(each is not click.core.ParameterSource.DEFAULT for each in sources)
+
+
+def _unless_completed(directory: "Path", files: "list[GeneratedFile]") -> "list[GeneratedFile]":
+    """Leave out the client files in which a password has replaced the placeholder."""
+    from kavka.security.tls.client_files import Login
+
+    remaining = []
+    for file in files:
+        path = directory / file.name
+        text = ""
+        with suppress(OSError):
+            text = path.read_text(errors="replace")
+        if "mechanism" in text.lower() and Login().password not in text:
+            click.echo(f"Kept {path}, which has a password. To replace it, delete it", err=True)
+        else:
+            remaining.append(file)
+    return remaining
 
 
 def _write(directory: "Path", files: "list[GeneratedFile]", overwrite: bool) -> None:

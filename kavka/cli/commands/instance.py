@@ -13,7 +13,9 @@ from kavka.cli.commands.instance_options import (
     DESCRIPTION,
     NAMES,
     NO_WAIT,
+    PASSWORD_FILE,
     POLICY,
+    PUBLIC_ADDRESS,
     TAGS,
     WINDOW,
     follow,
@@ -22,9 +24,10 @@ from kavka.cli.commands.instance_options import (
 )
 from kavka.cli.commands.instance_status import failed, list_, show
 from kavka.cli.options import parse_pairs, read_password
+from kavka.runtime.addresses import is_loopback
 
 if TYPE_CHECKING:
-    from kavka.management.instances.home import Home
+    from kavka.management.instances.home import Folder, Home
 
 
 @click.group()
@@ -77,19 +80,20 @@ def instance() -> None:
     help="Settings profile. managed has the ports of a hosted Kafka service, with SASL_SSL on "
     "9093, and requires --user. strict has that service's restrictions.",
 )
-@click.option("--public", is_flag=True, help="With --profile managed, also open port 9095.")
+@click.option(
+    "--public",
+    is_flag=True,
+    help="With --profile managed, also open port 9095 on --host. For clients on other "
+    "machines, use --public-address.",
+)
+@PUBLIC_ADDRESS
 @click.option("--port", type=click.IntRange(1, 65_000), help="Port of the first broker.")
 @click.option(
     "--user",
     metavar="NAME",
     help="Require SASL_SSL authentication and create this user with all permissions.",
 )
-@click.option(
-    "--password-file",
-    metavar="FILE",
-    type=click.Path(exists=True, dir_okay=False, allow_dash=True),
-    help="File whose first line is the password for --user. By default the command prompts for it.",
-)
+@PASSWORD_FILE
 @click.option(
     "--host",
     default="127.0.0.1",
@@ -129,6 +133,7 @@ def create(
     storage_spec: Any,
     profile: Any,
     public: bool,
+    public_address: str | None,
     port: int | None,
     user: str | None,
     password_file: str | None,
@@ -156,6 +161,7 @@ def create(
         storage_spec=storage_spec,
         profile=profile,
         public=public,
+        public_address=public_address,
         login=None if user is None else Login(user, _password(user, password_file)),
         host=host,
         zones=list(zones),
@@ -176,7 +182,25 @@ def create(
     if created.is_managed:
         click.echo(f"Console: {created.consoles[0]}")
         click.echo(f"Client settings, with the password: {java_client_file(folder.path, created)}")
+    if public_address is not None:
+        _print_public_access(folder, public_address)
+    elif public and is_loopback(created.host):
+        advice = f"kavka instance edit {name} --public-address HOST"
+        click.echo(f"The public port is on loopback. For other machines, run: {advice}", err=True)
     return 0
+
+
+def _print_public_access(folder: "Folder", host: str) -> None:
+    from kavka.management.instances.client_settings import public_directory
+
+    found = folder.read()
+    if found.public_host != host:
+        raise click.ClickException(
+            f"The supervisor of {found.name} runs an older release, which has no public address. "
+            "Upgrade the instance first"
+        )
+    click.echo(f"Public addresses: {','.join(f'{host}:{port}' for port in found.public_ports)}")
+    click.echo(f"Copy to their clients: {public_directory(folder.path)}")
 
 
 def _password(user: str, file: str | None) -> str:
@@ -196,6 +220,7 @@ def _password(user: str, file: str | None) -> str:
 @WINDOW
 @POLICY
 @AUTO
+@PUBLIC_ADDRESS
 @home_option
 def edit(
     name: str,
@@ -206,8 +231,9 @@ def edit(
     maintenance: str | None,
     policy: Any,
     auto_create: bool | None,
+    public_address: str | None,
 ) -> int:
-    """Change an instance's name, tags and policies."""
+    """Change an instance's name, tags, policies and public address."""
     from kavka.management.instances import operations
 
     begin, end = parse_window(maintenance) or (None, None)
@@ -219,11 +245,34 @@ def edit(
         maintain_end=end,
         retention_policy=policy,
         enable_auto_topic=auto_create,
+        public_address=public_address,
     )
     folder = home.find(name)
     changed = operations.edit(folder, edits, home.person)
     if changed.work is not None:
         follow(folder, changed)
+    if public_address is not None:
+        _print_public_access(folder, public_address)
+    return 0
+
+
+@instance.command(name="password")
+@click.argument("name")
+@PASSWORD_FILE
+@home_option
+def change_password(name: str, home: "Home", password_file: str | None) -> int:
+    """Change the password of an instance's first user.
+
+    Also updates the instance's client files. The old password is not needed.
+    """
+    from kavka.management.instances import passwords
+
+    folder = home.find(name)
+    user = folder.read().user
+    if user is None:
+        raise click.ClickException(f"{name} was created without --user, so it has no password")
+    passwords.change(folder, _password(user, password_file), home.person)
+    click.echo(f"Changed the password of {user}, also in the files in {folder.path / 'certs'}")
     return 0
 
 

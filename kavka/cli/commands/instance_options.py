@@ -42,6 +42,19 @@ POLICY: Final = click.option(
     help="What brokers do when their storage is full: reject produce requests (produce_reject) "
     "or delete the oldest records (time_base).",
 )
+PUBLIC_ADDRESS: Final = click.option(
+    "--public-address",
+    metavar="HOST",
+    help="Name or IPv4 address at which other machines reach this one, also through NAT. Opens "
+    "a port for each broker on all interfaces, from 9095. Requires the managed profile.",
+)
+PASSWORD_FILE: Final = click.option(
+    "--password-file",
+    metavar="FILE",
+    type=click.Path(exists=True, dir_okay=False, allow_dash=True),
+    help="File whose first line is the user's password. By default the command prompts for it, or "
+    "reads it from a pipe.",
+)
 AUTO: Final = click.option(
     "--auto-create/--no-auto-create",
     default=None,

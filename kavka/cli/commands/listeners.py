@@ -179,6 +179,12 @@ def advertise(
     "for each broker.",
 )
 @click.option(
+    "--bind",
+    metavar="HOST",
+    help="Local address that the brokers listen on, such as 0.0.0.0 for all. Defaults to "
+    "host.name, unless they already listen on all.",
+)
+@click.option(
     "--plain",
     is_flag=True,
     help="Use PLAINTEXT for public access, even if the brokers have TLS and SASL configured.",
@@ -193,6 +199,7 @@ def public(
     console: ConsoleClient,
     addresses: tuple[str, ...],
     ports: tuple[str, ...],
+    bind: str | None,
     plain: bool,
     mbits: int | None,
     off: bool,
@@ -203,7 +210,7 @@ def public(
         {"address": bool(addresses), "off": off}, "Specify --address for each broker, or --off"
     )
     if off:
-        reject_options("off", {"port": ports, "plain": plain})
+        reject_options("off", {"port": ports, "bind": bind, "plain": plain})
     listening = _by_broker(ports, "port")
     body = {
         "enabled": not off,
@@ -212,6 +219,8 @@ def public(
         "plain": plain,
         "mbits": mbits,
     }
+    if bind is not None:  # older consoles reject the field
+        body["bind"] = bind
     return run_task(console, "PUT", "/public-access", body, as_json)
 
 

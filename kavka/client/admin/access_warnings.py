@@ -2,11 +2,20 @@
 
 from collections.abc import Collection
 
+from kavka.client.admin.addresses import Configs, Settings
+from kavka.client.admin.certificate_rotation import (
+    fetch_certificates,
+    leaf_certificates,
+    name_warnings,
+)
 from kavka.client.admin.configs import ConfigResource, describe_configs
 from kavka.client.admin.listeners import Listener
-from kavka.client.connection import ClusterClient
+from kavka.client.connection import ClusterClient, RequestSender
 from kavka.client.errors import unwrap
 from kavka.config import allowed_users
+from kavka.config.broker import BrokerConfig
+from kavka.config.profiles import PUBLIC
+from kavka.runtime.addresses import is_loopback
 from kavka.runtime.texts import tr
 
 
@@ -34,3 +43,28 @@ async def still_admitted(
                 )
                 break
     return warnings
+
+
+async def unreachable(brokers: RequestSender, configs: Configs, changes: Settings) -> list[str]:
+    """Return the reasons why clients could not use the public listeners that ``changes`` open."""
+    served = await fetch_certificates(brokers, list(configs))
+    warnings: list[str] = []
+    for broker, before in configs.items():
+        changed = {name: value for name, value in changes[broker].items() if value is not None}
+        config = BrokerConfig({**before.static, **changed})
+        bound = next(each for each in config.listeners if each.name in PUBLIC)
+        host = next(each.host for each in config.advertised_listeners if each.name in PUBLIC)
+        if is_loopback(bound.host) and host not in (bound.host, "localhost"):
+            warnings.append(
+                tr(
+                    "The listener binds a loopback address, so %(host)s needs a proxy on the "
+                    "broker's machine. Otherwise use kavka listeners public --bind, or for a "
+                    "managed instance, kavka instance edit --public-address",
+                    host=host,
+                )
+            )
+        chains = {each.listener: each.chains for each in served[broker].listeners}
+        alike = (each.name for each in before.listeners if each.protocol == bound.protocol)
+        if chain := chains.get(bound.name) or chains.get(next(alike, "")):
+            warnings += name_warnings(leaf_certificates(chain), [host])
+    return list(dict.fromkeys(warnings))

@@ -16,7 +16,7 @@ from kavka.client.admin.configs import ConfigResource, describe_configs
 from kavka.client.connection import ClusterClient
 from kavka.client.errors import unwrap
 from kavka.config.broker import BrokerConfig
-from kavka.config.listeners import LISTENER_SETTINGS, Endpoint, parse_endpoints
+from kavka.config.listeners import ALL_INTERFACES, LISTENER_SETTINGS, Endpoint, parse_endpoints
 from kavka.config.option import ConfigError
 from kavka.config.profiles import (
     CROSS_VPC,
@@ -65,6 +65,9 @@ class PublicAccess(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     PLAINTEXT. A broker listens on the port of its address, by default 9094 or 9095. Behind a router
     that translates ports, use ``ports`` to set the port that each broker listens on.
 
+    ``bind`` is the local address to listen on, such as 0.0.0.0. By default, a listener that is open
+    on all interfaces stays so, and any other binds ``host.name``.
+
     ``mbits`` limits the bandwidth of all public listeners together, in Mbit/s. It is 0 for no
     limit; if it is omitted, the current limit stays.
     """
@@ -72,6 +75,7 @@ class PublicAccess(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     enabled: bool
     addresses: dict[int, str] = {}
     ports: dict[int, int] = {}
+    bind: Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9.:-]+$")] | None = None
     plain: bool = False
     mbits: Annotated[int, msgspec.Meta(ge=0, le=1_000_000)] | None = None
 
@@ -145,13 +149,21 @@ def plan_new_broker_listeners(
         all_configs, {**existing, **addresses}, default_ports, public=listener in PUBLIC
     )
     protocol = next(iter(all_configs.values())).security_protocols[listener]
+    wildcards = {wildcard_of(configs[broker], listener) for broker in others}
+    bind = wildcards.pop() if len(wildcards) == 1 else None
     return {
         broker: (
             advertised[broker][1],
-            _add_listener(config, listener, protocol, advertised[broker]),
+            _add_listener(config, listener, protocol, advertised[broker], bind=bind),
         )
         for broker, config in new.items()
     }
+
+
+def wildcard_of(config: BrokerConfig, listener: str) -> str | None:
+    """Return a listener's bound address if that stands for all interfaces, and otherwise None."""
+    hosts = (each.host for each in config.listeners if each.name == listener)
+    return next((host for host in hosts if host in ALL_INTERFACES), None)
 
 
 def _has_sasl_ssl(configs: Configs) -> bool:
@@ -171,12 +183,15 @@ def _add_listener(
     advertised: tuple[str, int],
     port: int | None = None,
     closed: Iterable[str] = (),
+    *,
+    bind: str | None = None,
 ) -> dict[str, str]:
     """Return the settings that add the listener ``name`` and remove the listeners in ``closed``.
 
     The new listener binds to ``port``, which defaults to the advertised port.
     """
-    endpoint = Endpoint(name, protocol, config.get_str("host.name"), port or advertised[1])
+    host = bind or wildcard_of(config, name) or config.get_str("host.name")
+    endpoint = Endpoint(name, protocol, host, port or advertised[1])
     changes = with_listeners(config, {name: endpoint}, closed, {name: advertised})
     if name not in config.security_protocols:
         changes[_MAP] = f"{config.get_str(_MAP)},{name}:{protocol}"
@@ -218,7 +233,13 @@ def plan_public_access(configs: Configs, access: PublicAccess) -> Settings:
     return {
         broker: dict(
             _add_listener(
-                config, name, _PROTOCOLS[name], advertised[broker], access.ports.get(broker), others
+                config,
+                name,
+                _PROTOCOLS[name],
+                advertised[broker],
+                access.ports.get(broker),
+                others,
+                bind=access.bind,
             )
         )
         for broker, config in configs.items()
@@ -235,7 +256,7 @@ def _validated_addresses(
     """
     advertised = {}
     for broker, address in addresses.items():
-        host, port = _parsed(address.strip())
+        host, port = parse_address(address.strip())
         advertised[broker] = host, port or ports.get(broker, 0)
     hosts = {broker: host for broker, (host, _) in advertised.items()}
     advertised_ports = {broker: port for broker, (_, port) in advertised.items()}
@@ -263,7 +284,7 @@ def _require_distinct_ports(configs: Configs, ports: Mapping[int, int]) -> None:
             )
 
 
-def _parsed(address: str) -> tuple[str, int]:
+def parse_address(address: str) -> tuple[str, int]:
     """Parse ``host`` or ``host:port``. The port is 0 if it is omitted."""
     bare = address.count(":") > 1 and not address.startswith("[")  # IPv6 without a port
     whole = address

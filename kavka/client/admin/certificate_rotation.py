@@ -170,7 +170,7 @@ async def prepare(
             target[prefix + _TRUST] = staged[node].trust_store
     own = leaf_certificates(chains)
     return RotationPlan(
-        own, _warnings(own, hosts), [each for each in (first, second, last) if each]
+        own, name_warnings(own, hosts), [each for each in (first, second, last) if each]
     )
 
 
@@ -201,7 +201,8 @@ async def _stage(
     return dict(zip(current, await asyncio.gather(*map(stage_on, current)), strict=True))
 
 
-def _warnings(certificates: list[Certificate], hosts: list[str]) -> list[str]:
+def name_warnings(certificates: list[Certificate], hosts: list[str]) -> list[str]:
+    """Return a warning if clients would reject the certificates for some of the ``hosts``."""
     missing = uncovered_hosts(certificates, hosts)
     if not missing:
         return []

@@ -1,0 +1,105 @@
+"""A managed instance as clients on other machines use it."""
+
+import shutil
+import ssl
+
+import pytest
+
+from kavka.management.instances import client_settings, operations, ports
+from kavka.management.instances.errors import InstanceError
+from kavka.management.instances.security import Login, java_client_file
+from tests.instances.conftest import finish
+from tests.instances.samples import PASSWORD
+from tests.support.broker_process import free_port
+from tests.support.cli import run
+from tests.support.zookeeper import needs_zookeeper
+
+PUBLIC = "127.9.9.9"  # reaches only the ports that are open on all interfaces
+NEW_PASSWORD = "Quo\"te's \\1 and é9"
+
+
+def create(home, **options):
+    port = free_port(*(n + step for n in (0, 80, 82, 84) for step in (0, 10, 20)), 282, 382) + 82
+    login = Login("alice", PASSWORD)
+    spec = operations.InstanceSpec(name="far", profile="managed", login=login, unit="MB", **options)
+    folder = operations.create(home, spec, "me", port=port)
+    finish(folder)
+    return folder
+
+
+def status_with(file):
+    return run("topics", "list", "--context", str(file)).returncode
+
+
+def certificate_at(folder, port):
+    return ssl.get_server_certificate((PUBLIC, port), ca_certs=str(folder.path / "certs/ca.crt"))
+
+
+def test_copied_files_work_after_a_renewal_and_a_new_password(home, tmp_path):
+    folder = create(home, brokers=1, public_address=PUBLIC)
+    instance = folder.read()
+    assert ports.is_free(instance.nodes[0].clients, PUBLIC)
+    public = client_settings.public_directory(folder.path)
+    copied = shutil.copytree(public, tmp_path / "laptop") / "java-client.properties"
+    assert str(folder.path) not in copied.read_text()
+    assert "127.0.0.1" not in copied.read_text()
+    assert status_with(copied) == 0
+
+    own = java_client_file(folder.path, instance)
+    assert f"console.url={instance.consoles[0]}" in own.read_text()
+    own.write_text(own.read_text() + "client.id=edited\n")
+    of_bob = next(own.parent.glob("kafkajs-*"))
+    of_bob.write_text(of_bob.read_text().replace("alice", "bob"))
+    before = {path: path.read_text() for path in own.parent.iterdir()}
+    renew = ("certs", "generate", "--dir", str(folder.path / "certs"), "--overwrite", "--keep-ca")
+    assert run(*renew).returncode == 0
+    assert {path: path.read_text() for path in own.parent.iterdir()} == before
+    assert run(*renew, "--config", str(folder.path / "broker-1.properties")).returncode == 0
+    assert {path: path.read_text() for path in before} == before
+
+    (tmp_path / "password").write_text(NEW_PASSWORD)
+    options = ("--home", str(home.path), "--password-file", str(tmp_path / "password"))
+    assert run("instance", "password", "far", *options).returncode == 0
+    assert [status_with(each) for each in (own, public / copied.name, copied)] == [0, 0, 1]
+    stale = [e for e in (*before, *public.iterdir()) if PASSWORD.encode() in e.read_bytes()]
+    assert stale == [of_bob]
+    assert "client.id=edited" in own.read_text()
+
+
+@pytest.mark.parametrize(
+    ("profile", "host", "message"),
+    [
+        ("default", PUBLIC, "requires the managed profile"),
+        ("managed", "0.0.0.0", "that clients connect to"),
+        ("managed", "127.0.0.256", "Invalid address"),
+    ],
+)
+def test_an_unusable_address_is_rejected(home, profile, host, message):
+    login = Login("alice", PASSWORD)
+    spec = operations.InstanceSpec(name="far", profile=profile, login=login, public_address=host)
+    with pytest.raises(InstanceError, match=message):
+        operations.create(home, spec, "me")
+
+
+@pytest.mark.long
+@pytest.mark.cluster
+@needs_zookeeper
+def test_an_existing_instance_gets_a_public_address_and_grows(home):
+    folder = create(home, brokers=2, public=True)
+    first = folder.read().nodes[0].clients + 2
+    context = ("--context", str(java_client_file(folder.path, folder.read())))
+    addresses = ("--address", f"1={PUBLIC}:{first}", "--address", f"2={PUBLIC}:{first + 10}")
+    warnings = run("listeners", "public", *addresses, *context).stderr
+    assert "binds a loopback address" in warnings
+    assert f"does not cover {PUBLIC}" in warnings
+    assert ports.is_free(first, PUBLIC)
+
+    operations.edit(folder, operations.InstanceUpdate(public_address=PUBLIC), "me")
+    finish(folder)
+    assert folder.read().public_ports == [first, first + 10]
+    assert run("listeners", "public", *addresses, *context).stderr == ""
+    operations.extend(folder, "me", brokers=3)
+    finish(folder)
+    assert len({certificate_at(folder, first + step) for step in (0, 10, 20)}) == 1
+    file = client_settings.public_directory(folder.path) / "java-client.properties"
+    assert status_with(file) == 0
