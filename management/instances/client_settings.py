@@ -16,7 +16,7 @@ from kavka.client.settings import read_file
 from kavka.config import jaas
 from kavka.config.listeners import ALL_INTERFACES, SCHEMA_REGISTRY_SETTING, Endpoint
 from kavka.config.option import ConfigError
-from kavka.config.profiles import CROSS_VPC, INTERNAL_SASL_SSL, PUBLIC_SASL_SSL
+from kavka.config.profiles import CROSS_VPC, INTERNAL_SASL_SSL, PORTS, PUBLIC_SASL_SSL
 from kavka.management.instances import files, managed
 from kavka.management.instances.instance import Instance
 from kavka.management.instances.security import CERTIFICATES, java_client_file
@@ -128,12 +128,10 @@ def _internal_files(folder: Path, instance: Instance, password: str) -> Iterator
 
 
 def _public_files(folder: Path, instance: Instance, password: str) -> Iterator[_File]:
-    host = instance.public_host
-    if host is None:
-        return
-    endpoints = [
-        Endpoint(PUBLIC_SASL_SSL, "SASL_SSL", host, port) for port in instance.public_ports
-    ]
+    # A rollback drops the stored address, but the files remain and need each new password.
+    host = instance.public_host or instance.host
+    ports = instance.public_ports or [PORTS[PUBLIC_SASL_SSL]]
+    endpoints = [Endpoint(PUBLIC_SASL_SSL, "SASL_SSL", host, port) for port in ports]
     target = _target(instance, endpoints, password, Path())
     for name, render in FORMS:
         yield _File(public_directory(folder) / name.replace("-{}", "-client"), render, target)

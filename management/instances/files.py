@@ -2,7 +2,6 @@
 
 import os
 import shutil
-import sys
 from pathlib import Path
 from typing import Final
 
@@ -14,7 +13,6 @@ from kavka.config.variables import READY_FILE
 from kavka.management.instances import managed, security, zookeeper
 from kavka.management.instances.edits import with_edits
 from kavka.management.instances.errors import InstanceError
-from kavka.management.instances.home import os_user_name
 from kavka.management.instances.instance import BYTES, LOOPBACK, Instance, Node, Size
 from kavka.management.instances.process_supervisor import Program
 from kavka.runtime import children
@@ -193,6 +191,7 @@ def broker_program(folder: Path, node: Node) -> Program:
         {INSTANCE_ENV: str(folder), READY_FILE: ""},
         _says_ready,
         needs=ZOOKEEPER,
+        recovers=True,
     )
 
 
@@ -228,29 +227,3 @@ def rotate_logs(folder: Path) -> None:
         if path.stat().st_size > INSTANCE_LOG_BYTES_MAX:
             shutil.copyfile(path, path.with_suffix(".log.1"))
             os.truncate(path, 0)
-
-
-def write_service(folder: Path, instance: Instance) -> None:
-    """Write a systemd unit file for the instance. Installing it is up to the user."""
-    run = [sys.executable, "-m", "kavka", "instance", "run", instance.id, "--home", folder.parent]
-    command = " ".join('"' + str(each).replace("%", "%%") + '"' for each in run)
-    unit = f"""\
-[Unit]
-Description=Kavka instance {instance.id}
-After=network-online.target
-Wants=network-online.target
-
-[Service]
-User={os_user_name()}
-ExecStart={command}
-Restart=on-failure
-OOMPolicy=continue
-# The supervisor stops the brokers. If it is killed, the next supervisor adopts them.
-KillMode=process
-TimeoutStopSec=180
-LimitNOFILE=100000
-
-[Install]
-WantedBy=multi-user.target
-"""
-    write_file(folder / f"kavka-{instance.id}.service", unit.encode())

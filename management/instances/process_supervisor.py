@@ -41,6 +41,8 @@ class Program(NamedTuple):
 
     This program is not restarted while the named program is down.
     """
+    recovers: bool = False
+    """Whether a start can take any time. Killing the program would only restart its recovery."""
 
 
 class ProcessSupervisor:
@@ -67,7 +69,7 @@ class ProcessSupervisor:
         if program.name in self._supervised and program.name not in self.failures:
             return
         self._release(program.name)
-        self._supervise(program, await self._launch(program))
+        self._supervise(program, await self._launch(program, READY_SECONDS))
 
     async def start_again(self, program: Program) -> None:
         """Start a program and wait until it is ready, but keep trying if the start fails.
@@ -94,13 +96,14 @@ class ProcessSupervisor:
 
     async def _run(self, program: Program, process: SupervisedProcess | None) -> None:
         loop = asyncio.get_running_loop()
+        timeout = None if program.recovers else READY_SECONDS
         exits = 0
         while True:
             while process is None and program.needs in self.failures:
                 await asyncio.sleep(_POLL_SECONDS)
             began = loop.time()
             try:
-                process = process or await self._launch(program)
+                process = process or await self._launch(program, timeout)
                 self._mark_healthy(program.name)
                 failure: str = tr(
                     "%(name)s exited (%(status)s)", name=program.name, status=await process.ended()
@@ -123,7 +126,7 @@ class ProcessSupervisor:
             self.failures[name] = reason
             self._on_change()
 
-    async def _launch(self, program: Program) -> SupervisedProcess:
+    async def _launch(self, program: Program, timeout: float | None) -> SupervisedProcess:
         """Start the program, wait until it is ready, and return its process.
 
         If the program is already running, the existing process is used instead of a new one.
@@ -137,7 +140,7 @@ class ProcessSupervisor:
         self._processes[program.name] = process
         end = asyncio.ensure_future(process.ended())
         try:
-            async with asyncio.timeout(READY_SECONDS):
+            async with asyncio.timeout(timeout):
                 while not end.done():
                     if await asyncio.to_thread(program.is_ready, process.pid, output):
                         return process
@@ -150,7 +153,8 @@ class ProcessSupervisor:
                 )
             )
         except TimeoutError:
-            process.signal(signal.SIGKILL)
+            if not program.recovers:
+                process.signal(signal.SIGKILL)
             raise StartFailed(
                 tr(
                     "%(name)s was not ready after %(seconds)s s. See %(log)s",

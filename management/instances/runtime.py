@@ -14,7 +14,15 @@ from msgspec.structs import replace
 
 from kavka.client.admin.configs import Change, ConfigResource, Operation, alter_configs
 from kavka.client.admin.topics import list_topics
-from kavka.management.instances import client_settings, files, limits, managed, ports, security
+from kavka.management.instances import (
+    client_settings,
+    files,
+    limits,
+    managed,
+    ports,
+    security,
+    systemd,
+)
 from kavka.management.instances.connection import connect_to_instance, unregistered_brokers
 from kavka.management.instances.errors import InstanceError, StartFailed
 from kavka.management.instances.home import Folder
@@ -122,7 +130,7 @@ class InstanceRuntime:
 
     async def write(self, instance: Instance) -> None:
         """Write the settings of the brokers and their clients, and the systemd unit file."""
-        files.write_service(self.folder.path, instance)
+        systemd.write_unit(self.folder.path, instance)
         for node in instance.nodes:
             files.write_broker(self.folder.path, instance, node, instance.size)
         if instance.is_managed:

@@ -148,7 +148,9 @@ EXPECTED = {
     "README.md#a-managed-cluster": Expected(
         f"{KAFKA_TOOLS}echo {PASSWORD} >> .typed",
         by_hand={
-            "export KAVKA_CONTEXT=$PWD/orders/java-client.properties": "cp -r .kavka/instances/orders/certs/public orders"
+            "export KAVKA_CONTEXT=$PWD/orders/java-client.properties": (
+                "cp -r .kavka/instances/orders/certs/public orders"
+            )
         },
         not_run={"mkdir -p orders": "needs an SSH server"},
     ),
@@ -260,7 +262,7 @@ EXPECTED = {
     "docs/instances.md": Expected(
         shows={"kavka instance create orders --brokers 1": "orders  RUNNING"},
         not_run={
-            "sudo systemctl enable --now ~/.kavka/instances/orders/kavka-orders.service": "needs"
+            "kavka instance unit orders > kavka-orders.service": "needs"
             " systemd; tests/instances/test_service.py runs what the file says",
         },
     ),

@@ -22,6 +22,7 @@ from kavka.cli.commands.instance_options import (
     home_option,
     parse_window,
 )
+from kavka.cli.commands.instance_service import advise_removal, unit, wait
 from kavka.cli.commands.instance_status import failed, list_, show
 from kavka.cli.options import parse_pairs, read_password
 from kavka.runtime.addresses import is_loopback
@@ -454,15 +455,18 @@ def extend(
 @home_option
 def delete(names: tuple[str, ...], home: "Home", confirm: tuple[str, ...], no_wait: bool) -> int:
     """Delete instances with all their data."""
+    folders = [home.find(name) for name in names]
     for name in names:
-        home.find(name)
         if name not in confirm:
             typed = click.prompt(
                 f"All data of {name} will be lost. Type its name to confirm", default=""
             )
             if typed.strip() != name:
                 raise click.ClickException(f"{typed!r} does not match {name}: nothing was deleted")
-    return _run_on_each(home, names, "delete", no_wait=no_wait)
+    status = _run_on_each(home, names, "delete", no_wait=no_wait)
+    for folder in folders:
+        advise_removal(folder)
+    return status
 
 
 @instance.command()
@@ -506,5 +510,5 @@ def inherit(first: Path, new: Path, listeners: str) -> int:
     return 0
 
 
-for _each_command in (list_, show, failed):
+for _each_command in (list_, show, failed, unit, wait):
     instance.add_command(_each_command)

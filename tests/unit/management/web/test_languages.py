@@ -24,7 +24,7 @@ NOT_ON_PAGES = {
     "client/diagnostics/findings", "client/diagnostics/clocks", "http/libraries",
     "client/diagnostics/risks", "client/admin/replication_factor", "client/admin/waves",
     "client/diagnostics/dead_letters", "client/admin/landing", "client/diagnostics/stranded",
-    "instances/files", "instances/security",  # contents of configuration files
+    "instances/files", "instances/security", "instances/systemd",  # contents of configuration files
 }  # fmt: skip
 # Like a broker's error messages, those of a schema registry are part of a protocol. Pages show them
 # unchanged, whether they come from the built-in registry or from an external one.
