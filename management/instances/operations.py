@@ -250,6 +250,7 @@ def submit(
     prepare: Callable[[Instance, PendingOperation], PendingOperation] = lambda instance, work: work,
     *,
     notify: Callable[[Folder], None] | None = None,
+    stopped_is_frozen: bool = False,
     dry_run: bool = False,
 ) -> Instance:
     """Ask the instance's supervisor process to run an operation, and return the updated instance.
@@ -257,12 +258,14 @@ def submit(
     ``prepare`` is called while the instance is locked. It returns the operation with the details
     filled in, or raises to reject the operation. ``notify`` is the function that signals the
     supervisor, by default :func:`wake`. Raises InstanceError, or its subclass InvalidInstanceState.
+
+    With ``stopped_is_frozen``, an instance without a supervisor, as after a reboot, is frozen.
     """
 
     def with_work(current: Instance) -> Instance:
         should_run = current.state in (State.RUNNING, State.ERROR)
-        if operation is Operation.UNFREEZE and should_run and not is_supervised(folder):
-            current = replace(current, state=State.FROZEN)  # as after a reboot
+        if stopped_is_frozen and should_run and not is_supervised(folder):
+            current = replace(current, state=State.FROZEN)
         require_idle(current, operation)
         work = PendingOperation(operation=operation, person=user, began_ms=now_ms())
         return with_operation_started(current, prepare(current, work))

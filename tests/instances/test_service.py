@@ -12,6 +12,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from kavka.cli.main import execute
 from kavka.management.instances import (
     files,
     operations,
@@ -76,8 +77,8 @@ def test_the_wait_ends_with_a_ready_failing_or_frozen_instance(home: Home) -> No
         with pytest.raises(InstanceError, match="has exited"):
             boot()
         shut_down()
-    operations.submit(folder, Operation.UNFREEZE, "me")  # as after a reboot without the service
-    finish(folder)
+    # As after a reboot without the service.
+    assert execute(["instance", "unfreeze", "booted", "--home", str(home.path)]) == 0
     socket.create_connection(("127.0.0.1", port)).close()
     operations.submit(folder, Operation.FREEZE, "me")
     finish(folder)

@@ -291,7 +291,13 @@ def _run_on_each(home: "Home", names: Iterable[str], operation: str, *, no_wait:
     for name in names:
         try:
             folder = home.find(name)
-            started.append((folder, operations.submit(folder, Operation(operation), home.person)))
+            submitted = operations.submit(
+                folder,
+                Operation(operation),
+                home.person,
+                stopped_is_frozen=operation == Operation.UNFREEZE,
+            )
+            started.append((folder, submitted))
         except InstanceError as error:
             print(f"kavka: {error}", file=sys.stderr)
             status = 1
