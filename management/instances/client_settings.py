@@ -156,9 +156,10 @@ def _write(folder: Path, instance: Instance, file: _File) -> None:
 def _service_lines(folder: Path, instance: Instance, host: str) -> Iterator[str]:
     """Yield the URLs of the console and the registry, if the clients of ``host`` can reach them."""
     settings = files.read_settings(folder, instance.nodes[0])
+    is_local_client = host == instance.host and is_loopback(host)
     for key, setting in _SERVICES.items():
         bound, port = split_address(settings.get(setting, "").strip())
         reached_at = host if bound in ("", *ALL_INTERFACES) else bound
-        is_reachable = reached_at == host or is_loopback(host)
+        is_reachable = reached_at == host or is_local_client
         if port.isdecimal() and is_reachable:
             yield f"{key}=https://{format_address(reached_at, int(port))}\n"
