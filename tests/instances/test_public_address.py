@@ -15,7 +15,7 @@ from tests.support.cli import run
 from tests.support.zookeeper import needs_zookeeper
 
 PUBLIC = "127.9.9.9"  # reaches only the ports that are open on all interfaces
-NEW_PASSWORD = "Quo\"te's \\1 and é9"
+NEW_PASSWORD = "Quo\"te's \\1 and $9"
 
 
 def create(home, **options):
