@@ -3,7 +3,7 @@
 import functools
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -13,11 +13,11 @@ from kavka.cli.options import OwnOption, reject_options
 from kavka.cli.output import sanitize, shell_words
 from kavka.cli.script_mode import is_script
 from kavka.config.option import ConfigError
+from kavka.runtime.children import CONTEXT_ENV
 
 if TYPE_CHECKING:
     from kavka.client.settings import ClientSettings
 
-CONTEXT_ENV: Final = "KAVKA_CONTEXT"
 CONSOLE_URL: Final = "console.url"
 CONSOLE_TOKEN: Final = "console.token"
 
@@ -39,7 +39,8 @@ class ClusterContext:
         self.name = name
         self.is_instance = re.search(r"[./\\]", name) is None
         self.is_option = is_option
-        self.is_used = False
+        self.advised_options: list[str] = []
+        """The options that select the cluster in use: this context, or what overrides it."""
 
     def arguments(self) -> list[str]:
         """Return the option with which another command selects this context."""
@@ -60,7 +61,7 @@ class ClusterContext:
         values = _read_instance(self.name) if self.is_instance else _read_client_file(self.name)
         if not values.get("bootstrap.servers"):
             raise ConfigError("", f"The context {self.name} must set bootstrap.servers")
-        self.is_used = True
+        self.advised_options = self.arguments()
         return values
 
     def settings(self) -> "ClientSettings":
@@ -69,13 +70,39 @@ class ClusterContext:
 
         return parse_settings(self.values)
 
-    def note_password(self, user: str, password: str) -> None:
-        """Warn if a user's new password outdates this context's own login."""
-        own_user, own_password = self.settings().user_and_password or (None, None)
-        if user != own_user or password == own_password:
+    def note_password(self, user: str, password: str, mechanisms: Container[str]) -> None:
+        """Put a new password into an instance's client files, or warn of an outdated login."""
+        settings = self.settings()
+        # PLAIN accepts the password of any SCRAM credential.
+        if settings.mechanism != "PLAIN" and settings.mechanism not in mechanisms:
             return
-        warning = f"Warning: {self.name} still has the previous password. Edit its sasl.jaas.config"
-        click.echo(sanitize(warning), err=True)
+        file = self.name
+        if self.is_instance:
+            file = _store_password(self.name, user, password)
+            settings = ClusterContext(file, is_option=False).settings()
+        own_user, own_password = settings.user_and_password or (None, None)
+        if user == own_user and password != own_password:
+            warning = f"Warning: {file} still has the previous password. Edit its sasl.jaas.config"
+            click.echo(sanitize(warning), err=True)
+
+
+def _store_password(name: str, user: str, password: str) -> str:
+    """Update an instance's client files if ``user`` is its first user. Return the Java file."""
+    from kavka.management.instances import client_settings, security
+    from kavka.management.instances.errors import InstanceError
+    from kavka.management.instances.home import Home
+
+    try:
+        folder = Home.of(None, os.environ).find(name)
+        instance = folder.read()
+        if user == instance.user:
+            client_settings.store_password(folder.path, instance, password)
+            click.echo(f"Updated the client files of {name}. Replace any copies of them")
+    except (InstanceError, OSError) as error:
+        raise ConfigError(
+            "", f"Cannot update the client files ({error}). Run: kavka instance password {name}"
+        ) from None
+    return str(security.java_client_file(folder.path, instance))
 
 
 def _read_client_file(path: str) -> dict[str, str]:
@@ -160,9 +187,10 @@ def require_local_choice(path: str | None, assignments: tuple[str, ...]) -> None
 
 
 def with_context(advice: str) -> str:
-    """Add the context in use to the commands that a text recommends, unless they have it."""
+    """Add the context, or the options that override it, to the commands that a text recommends."""
     context = selected_context()
-    if context is None or not context.is_used or "--context" in advice:
+    options = context.advised_options if context else []
+    if not options or options[0] in advice:
         return advice
-    program = sanitize(shell_words("kavka", *context.arguments()))
+    program = sanitize(shell_words("kavka", *options))
     return _ADVISED_COMMAND.sub(lambda _: f"{program} ", advice)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 import click
 
-from kavka.cli.cluster_context import CONTEXT, CONTEXT_ENV, ClusterContext, selected_context
+from kavka.cli.cluster_context import CONTEXT, ClusterContext, selected_context
 from kavka.cli.output import ignore_broken_pipe, sanitize, shell_words
 from kavka.cli.script_mode import is_script
 from kavka.cli.service_variables import (
@@ -23,6 +23,7 @@ from kavka.cli.service_variables import (
 )
 from kavka.config.option import ConfigError
 from kavka.runtime.addresses import format_address
+from kavka.runtime.children import CONTEXT_ENV
 
 if TYPE_CHECKING:
     from kavka.client.connection import ClusterClient
@@ -74,8 +75,8 @@ class ConnectionOptions(NamedTuple):
         if self.context:
             return self.context.arguments()
         words = []
-        if self.servers:
-            words += ["--bootstrap-server", self.servers]
+        if servers := self.servers or self.properties.get("bootstrap.servers"):
+            words += ["--bootstrap-server", servers]
         if self.file:
             words += ["--command-config", self.file]
         return words
@@ -89,8 +90,10 @@ class ConnectionOptions(NamedTuple):
         else:
             file = self.file or os.environ.get(COMMAND_CONFIG_ENV)
             values = (read_file(file) if file else {}) | self.properties
+            if self.selected:  # without these options, pasted advice would act on the context
+                self.selected.advised_options = self.arguments()
         uses_sasl = values.get("security.protocol", "").strip().upper().startswith("SASL_")
-        if uses_sasl and "sasl.jaas.config" not in values:
+        if uses_sasl and "sasl.jaas.config" not in values and not self.context:
             from kavka.config import images, variables
 
             if variables.kafka_env_enabled(os.environ):

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from kavka.client.settings import read_file
 from kavka.config import jaas
-from kavka.config.listeners import ALL_INTERFACES, SCHEMA_REGISTRY_SETTING, Endpoint
+from kavka.config.listeners import ALL_INTERFACES, Endpoint
 from kavka.config.option import ConfigError
 from kavka.config.profiles import CROSS_VPC, INTERNAL_SASL_SSL, PORTS, PUBLIC_SASL_SSL
 from kavka.management.instances import files, managed
@@ -24,10 +24,6 @@ from kavka.runtime.addresses import format_address, is_loopback, split_address
 from kavka.runtime.atomic_file import PRIVATE, write_file
 from kavka.security.tls.client_files import FORMS, Login, Target, Trust, java
 
-_SERVICES: Final = {
-    "console.url": "management.listener",
-    "schema.registry.url": SCHEMA_REGISTRY_SETTING,
-}
 _STORE: Final = "client.truststore.jks"
 _CERTIFICATE: Final = "ca.crt"
 _MARK: Final = "MARKS0THE0VALUE"  # which no format escapes
@@ -149,17 +145,21 @@ def _target(instance: Instance, endpoints: list[Endpoint], password: str, stores
 def _write(folder: Path, instance: Instance, file: _File) -> None:
     text = file.render(file.target)
     if file.render is java:  # other clients reject unknown keys
-        text += "".join(_service_lines(folder, instance, file.target.endpoint.host))
+        text += _console_line(folder, instance, file.target.endpoint.host)
     write_file(file.path, text.encode(), PRIVATE)
 
 
-def _service_lines(folder: Path, instance: Instance, host: str) -> Iterator[str]:
-    """Yield the URLs of the console and the registry, if the clients of ``host`` can reach them."""
+def _console_line(folder: Path, instance: Instance, host: str) -> str:
+    """Return the line with the console's URL, if the clients of ``host`` can reach it.
+
+    The registry gets no such line. Commands discover it, and with ``--command-config`` only a
+    discovered registry gets the file's trust store and login.
+    """
     settings = files.read_settings(folder, instance.nodes[0])
     is_local_client = host == instance.host and is_loopback(host)
-    for key, setting in _SERVICES.items():
-        bound, port = split_address(settings.get(setting, "").strip())
-        reached_at = host if bound in ("", *ALL_INTERFACES) else bound
-        is_reachable = reached_at == host or is_local_client
-        if port.isdecimal() and is_reachable:
-            yield f"{key}=https://{format_address(reached_at, int(port))}\n"
+    bound, port = split_address(settings.get("management.listener", "").strip())
+    reached_at = host if bound in ("", *ALL_INTERFACES) else bound
+    is_reachable = reached_at == host or is_local_client
+    if port.isdecimal() and is_reachable:
+        return f"console.url=https://{format_address(reached_at, int(port))}\n"
+    return ""

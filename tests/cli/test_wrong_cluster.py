@@ -5,6 +5,7 @@ import shutil
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -128,7 +129,9 @@ def test_another_clusters_registry_is_rejected(dev, prod, monkeypatch):
     assert "--schema-registry-url" in output(f"schemas list -b {prod.bootstrap}", 1)
 
 
-@pytest.mark.parametrize(("is_local", "status"), [(False, 401), (False, 200), (True, 404)])
+@pytest.mark.parametrize(
+    ("is_local", "status"), [(False, 401), (False, 200), (True, 200), (True, 404)]
+)
 def test_an_unidentified_registry_gets_no_password(stranger, monkeypatch, is_local, status):
     stranger.status = status
     monkeypatch.setattr(schema_registry, "registry_urls", returning([stranger.url]))
@@ -243,6 +246,34 @@ def test_a_context_has_no_local_fallback(monkeypatch, line, status, message):
     monkeypatch.setenv("KAVKA_CONTEXT", "prod/client")
     configure("console.url=")
     assert message in output(line, status)
+
+
+def test_advice_repeats_the_options_that_override_the_variable(dev, monkeypatch):
+    line = f"topics describe nothing -b {dev.bootstrap}"
+    assert "run: kavka topics --describe" in output(line, 1)
+    monkeypatch.setenv("KAVKA_CONTEXT", "prod/client")
+    assert "in-dev" in output(output(line, 1).partition("run: kavka")[2])
+
+
+def test_a_tasks_warning_repeats_the_context(monkeypatch):
+    task = SimpleNamespace(parameters={"purpose": "", "warning": "Use kavka listeners"}, result={})
+    monkeypatch.setattr("kavka.cli.rest.console_tasks.wait_for_task", lambda *_: task)
+    text = output("capacity threshold 99 --context prod/client")
+    assert "Use kavka --context prod/client listeners" in text
+
+
+def test_a_copy_from_a_context_sends_no_default_login(dev, monkeypatch):
+    monkeypatch.setenv("KAVKA_COMMAND_CONFIG", "prod/client")
+    assert "in-prod" in output(f"copy --context prod/client --to {dev.bootstrap} --dry-run")
+
+
+def test_a_context_does_not_borrow_the_images_login(monkeypatch):
+    values = read_file("prod/client")
+    login = values.pop("sasl.jaas.config")
+    monkeypatch.setattr("kavka.config.variables.kafka_env_enabled", lambda _: True)
+    monkeypatch.setattr("kavka.config.images.client_login", lambda _: login)
+    Path("prod/client").write_text("".join(f"{name}={each}\n" for name, each in values.items()))
+    assert "requires sasl.jaas.config" in output("topics list --context prod/client", 1)
 
 
 def test_a_contexts_password_needs_verified_tls(stranger):

@@ -342,7 +342,10 @@ async def _open(
             raise same
         backup = write_backup(path, source.cluster_id, dry_run=mode == "dry-run")
         return BackupRun(source, stack.enter_context(backup), options)
-    settings = _connection(sides.target, sides.to_config).settings()
+    if sides.source == _OMITTED and not sides.to_config:  # a context turns the variables off
+        settings = parse_settings({}, sides.target)
+    else:
+        settings = _connection(sides.target, sides.to_config).settings()
     target = await connect("--to", sides.target, settings)
     if restore.offsets_only:
         return OffsetRestore(source, target, options)

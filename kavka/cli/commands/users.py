@@ -234,7 +234,7 @@ def set_password(
         f"Saved the {', '.join(mechanism_names or _MECHANISM_NAMES)} credentials for user {name}"
     )
     if context := target.connection.context:
-        context.note_password(name, password)
+        context.note_password(name, password, mechanism_names or _MECHANISM_NAMES)
     return 0
 
 

@@ -76,7 +76,7 @@ def report_task(task: "TaskInfo", as_json: bool) -> int:
     else:
         click.echo(sanitize(f"Done: {task_summary(task)}"))
     if warning := task.parameters.get("warning"):
-        click.echo(f"Warning: {sanitize(warning)}", err=True)
+        click.echo(f"Warning: {with_context(sanitize(warning))}", err=True)
     result = task.result or {}
     if own := result.get("with_their_own_value"):
         command = with_context("kavka configs --alter --broker ID --delete-config NAME")
