@@ -1,9 +1,12 @@
 """The ZooKeeper metadata store, configured from the broker's ``zookeeper.*`` settings."""
 
+import os
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from kavka.broker.cluster.stall_marker import StallMarker
 from kavka.config.option import ConfigError
+from kavka.config.variables import READY_FILE
 from kavka.replication.store.base import MetadataStore
 from kavka.replication.store.ensemble import EnsembleCheck
 from kavka.replication.store.monitor import StoreMonitor
@@ -53,7 +56,12 @@ class _Tls:
 
 async def open_store(config: "BrokerConfig") -> ZooKeeperStore:
     """Open a ZooKeeper session. Raises StoreUnavailable."""
-    return await ZooKeeperStore.open(settings(config))
+    connection = settings(config)
+    store = await ZooKeeperStore.open(connection)
+    if ready_file := os.environ.get(READY_FILE):
+        marker = StallMarker(ready_file, connection.connection_timeout)
+        store.on_session_event(marker.on_session_event)
+    return store
 
 
 def store_monitor(config: "BrokerConfig", store: MetadataStore) -> StoreMonitor:
