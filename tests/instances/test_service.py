@@ -183,3 +183,12 @@ def test_large_logs_are_rotated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
         written.write(b"next")
     assert log.read_bytes() == b"next"
     assert log.with_suffix(".log.1").read_bytes() == b"short and more"
+
+
+def test_only_the_owner_gets_an_instances_unit(instance, monkeypatch, capsys):
+    arguments = ["instance", "unit", instance.path.name, "--home", str(instance.home.path)]
+    assert execute(arguments) == 0
+    assert "User=" in capsys.readouterr().out
+    monkeypatch.setattr(os, "getuid", lambda: instance.path.stat().st_uid + 1)
+    assert execute(arguments) == 1
+    assert "who owns" in capsys.readouterr().err

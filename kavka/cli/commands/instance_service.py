@@ -1,5 +1,6 @@
 """``kavka instance unit`` and ``wait``: an instance as a systemd service."""
 
+import os
 from typing import TYPE_CHECKING
 
 import click
@@ -16,12 +17,15 @@ if TYPE_CHECKING:
 def unit(name: str, home: "Home") -> int:
     """Print a systemd unit that starts an instance at boot.
 
-    The unit runs this installation of Kavka, as the current user. Install it as
-    /etc/systemd/system/kavka-ID.service, and again after each upgrade.
+    The unit runs this installation of Kavka, as the current user, who must own the instance.
+    Install it as /etc/systemd/system/kavka-ID.service, and again after each upgrade.
     """
     from kavka.management.instances import systemd
 
     folder = home.find(name)
+    if folder.path.stat().st_uid != os.getuid():
+        # Under sudo, root would run the commands in settings that the owner can edit.
+        raise click.ClickException(f"Run this command as the user who owns {folder.path}")
     click.echo(systemd.unit(folder.path, folder.read()), nl=False)
     return 0
 
