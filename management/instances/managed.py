@@ -114,7 +114,8 @@ def more_nodes(instance: Instance, ids: Iterable[int], others: list[Instance]) -
 
 def _next_node(instance: Instance, number: int, others: list[Instance]) -> Node:
     everyone = [*others, instance]
-    console = next(ports.free(instance.nodes[-1].console + 1, ports.taken_by(everyone)))
+    taken = ports.taken_by(everyone)
+    console = next(ports.free(instance.nodes[-1].console + 1, taken))
     reserved = {*_reserved(everyone), (LOOPBACK, console)}
     like_first = replace(instance.nodes[0], id=number, console=console)
     hosts = possible_hosts(instance)
@@ -122,7 +123,9 @@ def _next_node(instance: Instance, number: int, others: list[Instance]) -> Node:
     lowest = like_first.clients if has_own_host else like_first.clients + _PORT_STEP
     for port in _ports_from(lowest):
         node = _at_port(like_first, port)
-        if _is_available(instance, node, reserved):
+        public = node.of_all_brokers(node.managed_port(PUBLIC_SASL_SSL))
+        has_public_ports = instance.public_host is None or _are_free_everywhere(public, taken)
+        if has_public_ports and _is_available(instance, node, reserved):
             return node
     raise _no_ports(like_first)
 
@@ -134,13 +137,17 @@ def public_ports(instance: Instance, others: list[Instance]) -> dict[int, int]:
     for node in instance.nodes:
         for first in _ports_from(node.managed_port(PUBLIC_SASL_SSL)):
             wanted = node.of_all_brokers(first)
-            if taken.isdisjoint(wanted) and all(ports.is_free(each, ANY_HOST) for each in wanted):
+            if _are_free_everywhere(wanted, taken):
                 break
         else:
             raise _no_ports(node)
         taken.update(wanted)
         found.update(zip(node.of_all_brokers(node.id), wanted, strict=True))
     return found
+
+
+def _are_free_everywhere(wanted: Iterable[int], taken: set[int]) -> bool:
+    return all(port not in taken and ports.is_free(port, ANY_HOST) for port in wanted)
 
 
 def _ports_from(lowest: int) -> range:

@@ -6,11 +6,25 @@ from typing import Final
 from msgspec.structs import replace
 
 from kavka.client.admin import certificate_rotation
-from kavka.client.admin.addresses import PublicAccess, plan_public_access, read_configs, wildcard_of
+from kavka.client.admin.addresses import (
+    PublicAccess,
+    Settings,
+    plan_public_access,
+    read_configs,
+    wildcard_of,
+)
 from kavka.client.admin.certificate_rotation import ListenerCertificate
 from kavka.client.admin.certificates import uncovered_hosts
-from kavka.client.admin.configs import Change, ConfigResource, Operation, alter_configs
+from kavka.client.admin.configs import (
+    Change,
+    ConfigResource,
+    Operation,
+    alter_configs,
+    describe_configs,
+)
 from kavka.client.connection import ClusterClient
+from kavka.client.errors import unwrap
+from kavka.config import allowed_users
 from kavka.config.profiles import INTERNAL_SASL_SSL, PUBLIC_SASL_SSL
 from kavka.management.instances import client_settings, managed, security
 from kavka.management.instances.connection import connect_to_instance
@@ -43,6 +57,7 @@ async def open_at(host: str, folder: Folder, instance: Instance) -> None:
         await _certify(cluster, folder, instance, host)
         ports = await _open_ports(cluster, instance)
         if ports is None:
+            await _copy_allowed_users(cluster, instance)
             # A port that is bound on one interface cannot be bound on all.
             await _apply(cluster, instance, PublicAccess(enabled=False))
             others = [each for each in folder.home.all() if each.id != instance.id]
@@ -67,8 +82,27 @@ async def _open_ports(cluster: ClusterClient, instance: Instance) -> dict[int, i
     return ports
 
 
+async def _copy_allowed_users(cluster: ClusterClient, instance: Instance) -> None:
+    """Give a public listener that would admit everyone the internal listener's allowed users."""
+    public = allowed_users.setting_of(PUBLIC_SASL_SSL)
+    names = [str(broker) for broker in instance.broker_ids]
+    described = await describe_configs(cluster, ConfigResource.BROKER, names)
+    plan: Settings = {}
+    for name in names:
+        settings = {each.name: each.value for each in unwrap(described, name)}
+        has_list = settings.get(public) is not None or settings.get(allowed_users.SETTING)
+        internal = settings.get(allowed_users.setting_of(INTERNAL_SASL_SSL))
+        if internal and not has_list:
+            plan[int(name)] = {public: internal}
+    await _set(cluster, plan)
+
+
 async def _apply(cluster: ClusterClient, instance: Instance, access: PublicAccess) -> None:
     plan = plan_public_access(await read_configs(cluster, instance.broker_ids), access)
+    await _set(cluster, plan)
+
+
+async def _set(cluster: ClusterClient, plan: Settings) -> None:
     changes = {
         str(broker): [Change(name, value, Operation.SET) for name, value in settings.items()]
         for broker, settings in plan.items()

@@ -4,10 +4,14 @@ import shutil
 import ssl
 
 import pytest
+from msgspec.structs import replace
 
-from kavka.management.instances import client_settings, operations, ports
+from kavka.management.instances import client_settings, managed, operations, ports
 from kavka.management.instances.errors import InstanceError
+from kavka.management.instances.instance import Node
 from kavka.management.instances.security import Login, java_client_file
+from kavka.management.instances.states import State
+from tests.instances import samples
 from tests.instances.conftest import finish
 from tests.instances.samples import PASSWORD
 from tests.support.broker_process import free_port
@@ -103,3 +107,50 @@ def test_an_existing_instance_gets_a_public_address_and_grows(home):
     assert len({certificate_at(folder, first + step) for step in (0, 10, 20)}) == 1
     file = client_settings.public_directory(folder.path) / "java-client.properties"
     assert status_with(file) == 0
+
+
+@pytest.mark.long
+def test_a_public_address_admits_no_barred_user(home):
+    folder = create(home, brokers=1)
+    context = ("--context", str(java_client_file(folder.path, folder.read())))
+    public = client_settings.public_directory(folder.path) / "java-client.properties"
+
+    def listeners(*arguments):
+        assert run("listeners", *arguments, *context).returncode == 0
+
+    def open_and_list_topics_as_bob():
+        operations.edit(folder, operations.InstanceUpdate(public_address=PUBLIC), "me")
+        finish(folder)
+        assert "orders" in run("topics", "list", "--context", str(public)).stdout
+        of_bob = public.with_name("bob.properties")
+        of_bob.write_text(public.read_text().replace("alice", "bob"))
+        return run("topics", "list", "--context", str(of_bob)).stdout
+
+    password = folder.path / "password"
+    password.write_text(PASSWORD)
+    for command in (
+        "topics create orders",
+        f"users set bob --password-file {password}",
+        "acls --add --allow-principal User:bob --operation Describe --topic orders",
+    ):
+        assert run(*command.split(), *context).returncode == 0
+    listeners("users", "INTERNAL_SASL_SSL", "alice")
+    assert "orders" not in open_and_list_topics_as_bob()
+
+    listeners("users", "PUBLIC_SASL_SSL", "alice", "bob")
+    listeners("public", "--off")
+    assert "orders" in open_and_list_topics_as_bob()
+
+
+def test_a_new_brokers_public_port_avoids_other_instances():
+    port = free_port(*(n + step for n in (0, 80, 82, 84) for step in (0, 10, 20))) + 82
+    other = replace(
+        samples.instance(State.RUNNING),
+        profile="managed",
+        host="127.0.1.1",
+        nodes=[Node(1, port, port - 2, port + 200)],
+        failed=None,
+    )
+    own = replace(other, host="127.0.0.1", public_host=PUBLIC, public_ports=[port + 12])
+    (added,) = managed.more_nodes(own, [2], [other])
+    assert added.managed_port("PUBLIC_SASL_SSL") not in (port + 2, port + 12)
