@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from kavka.broker.cluster.inter_broker_client import InterBrokerClient
 from kavka.config import siblings
 from kavka.protocol.messages.k30017_trim_volume import TrimVolumeRequest, TrimVolumeResponse
+from kavka.runtime import platform
 
 if TYPE_CHECKING:
     from kavka.broker.cluster.peers import Peers
@@ -20,16 +21,7 @@ _SILENT_RETRY_SECONDS: Final = 60.0
 
 async def context_switches() -> int:
     """Return the kernel's count of context switches since its boot, or 0 if it is unknown."""
-    return await asyncio.to_thread(_read_context_switches)
-
-
-def _read_context_switches() -> int:
-    with suppress(OSError, ValueError), open("/proc/stat", "rb") as file:
-        for line in file:
-            name, _, count = line.partition(b" ")
-            if name == b"ctxt":
-                return int(count)
-    return 0
+    return await asyncio.to_thread(platform.context_switches)
 
 
 class HostNeighbours:

@@ -24,6 +24,7 @@ class Probe(NamedTuple):
 
     status: int | None = None  # None if there was no response
     cluster_id: str | None = None
+    is_json: bool = False
 
 
 def ids_differ(one: str | None, other: str | None) -> bool:
@@ -58,11 +59,14 @@ async def _probe(send: "Transport", target: str, keys: Iterable[str]) -> Probe:
         return Probe()
     try:
         value = json.loads(body)
+    except (ValueError, RecursionError):
+        return Probe(status)
+    try:
         for key in keys:
             value = value[key]
-    except (ValueError, LookupError, TypeError, RecursionError):
-        return Probe(status)
-    return Probe(status, value if isinstance(value, str) else None)
+    except (LookupError, TypeError):
+        value = None
+    return Probe(status, value if isinstance(value, str) else None, is_json=True)
 
 
 async def is_this_host(host: str) -> bool:

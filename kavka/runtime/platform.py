@@ -690,6 +690,16 @@ def boot_session_id() -> bytes:
         return b""
 
 
+def context_switches() -> int:
+    """Return the kernel's count of context switches since its boot, or 0 without ``/proc``."""
+    with contextlib.suppress(OSError, ValueError), open("/proc/stat", "rb") as file:
+        for line in file:
+            name, _, count = line.partition(b" ")
+            if name == b"ctxt":
+                return int(count)
+    return 0
+
+
 def own_thread_cpu_us() -> int:
     """Return the CPU time of the calling thread, in microseconds."""
     return time.thread_time_ns() // 1000

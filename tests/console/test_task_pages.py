@@ -108,6 +108,7 @@ def test_alarms_are_html_escaped(monkeypatch: pytest.MonkeyPatch) -> None:
         call = SimpleNamespace(
             app=SimpleNamespace(alarms=alarms, open=True, broker_id=1), optional_user=None,
             query={}, request=SimpleNamespace(url=url, cookies={}, headers={}), form_token="",
+            instance_name="orders",
         )  # fmt: skip
         return (await show_alarms(call)).body.decode()
 

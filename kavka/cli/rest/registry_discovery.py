@@ -53,10 +53,8 @@ async def _belongs_to(cluster: ClusterClient, url: str, tls: Mapping[str, str]) 
     # The response counts first, because a broker behind a tunnel seems to be on this host.
     if probe.cluster_id and cluster.cluster_id:
         return probe.cluster_id == cluster.cluster_id
-    is_other_program = (
-        probe.status in (HTTPStatus.OK, HTTPStatus.NOT_FOUND) and not probe.cluster_id
-    )
-    if is_other_program:
+    is_web_page = probe.status == HTTPStatus.OK and not probe.is_json
+    if is_web_page or probe.status == HTTPStatus.NOT_FOUND:
         return False
     if probe.status is not None and is_verified(url, tls):
         return True

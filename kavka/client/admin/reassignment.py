@@ -381,7 +381,7 @@ async def release_throttles(
 ) -> Throttled:
     """Remove the replication throttles that no move needs, and return those that stay.
 
-    All moves share a broker's rates, whoever started them. A rate that stays slows only the
+    The moves of all tools share a broker's rates. A rate that stays slows only the
     replicas that a topic lists. Raises KafkaError.
     """
     copying = {each.topic for each in await list_reassignments(cluster) if each.adding}

@@ -25,6 +25,7 @@ EXCEPTIONS = {
     "broker/controlled_time.py": "is the event loop of a broker in a test's process",
     "broker/world.py": "defines the real environment",
     "broker/logging/watchdog.py": "measures the process in real time",
+    "broker/cluster/stall_marker.py": "signals to systemd, and only with a real ZooKeeper",
     "broker/console_host/": "starts and talks to the management process",
     "broker/statistics/counters.py": "measures the process in real time",
     "broker/statistics/machine.py": "reports host metrics",

@@ -43,6 +43,9 @@ EXCEPTIONS = {
     "management/tasks/export.py": {"os.fchmod"},
     "kavka/cli/supervised_broker.py": {"os.set_blocking"},
     "kavka/cli/commands/cluster_recover.py": {"os.geteuid"},
+    # These write a unit for systemd.
+    "kavka/cli/commands/instance_service.py": {"os.getuid"},
+    "management/instances/systemd.py": {"os.getuid"},
     # On Windows, a run of a sweep is ended at once, and without its process group.
     "kavka/testing/plugin/sweep_process.py": {"os.killpg", "signal.SIGKILL"},
     "kavka/testing/plugin/sweep_run.py": {"os.kill"},
