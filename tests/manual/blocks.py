@@ -6,7 +6,7 @@ from textwrap import dedent
 from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = [ROOT / "README.md", ROOT / "examples/README.md", *sorted((ROOT / "docs").glob("*.md"))]
+PAGES = [ROOT / "README.md", ROOT / "examples/README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 
 _BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 _DURATION = re.compile(r" in \d+\.\d\ds$", re.MULTILINE)
@@ -40,6 +40,10 @@ class Block(NamedTuple):
 def _comparable(output: str) -> str:
     lines = _DURATION.sub("", output).strip("\n").splitlines()
     return "".join(f"{line.rstrip()}\n" for line in lines)
+
+
+def is_generated(page: Path) -> bool:
+    return page.read_text(encoding="utf-8").startswith("<!-- Generated")
 
 
 def blocks(page: Path, *languages: str) -> list[Block]:

@@ -7,7 +7,7 @@ environment. Blocks are identified by their first line, without its comment.
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from tests.manual.blocks import PAGES, ROOT, Block, anchors, blocks
+from tests.manual.blocks import PAGES, ROOT, Block, anchors, blocks, is_generated
 from tests.manual.reader import PASSWORD
 
 
@@ -372,6 +372,8 @@ def _sections() -> dict[str, list[Block]]:
     """Group the runnable blocks of all pages by the key that governs them."""
     sections: dict[str, list[Block]] = {}
     for page in PAGES:
+        if is_generated(page):  # its blocks are signatures
+            continue
         name = str(page.relative_to(ROOT))
         starts = {0: name} | {
             line: f"{name}#{anchor}"

@@ -116,7 +116,6 @@ each_page = pytest.mark.parametrize(
     "page",
     [
         *PAGES,
-        *sorted(reference.DIRECTORY.glob("*.md")),
         ROOT / "CHANGELOG.md",
         ROOT / "SECURITY.md",
         ROOT / "bench/RESULTS.md",
