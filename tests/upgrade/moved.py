@@ -69,6 +69,7 @@ MOVED = {
     "kavka.testing.losses": "kavka.testing.chaos.losses",
     "kavka.testing.operations": "kavka.testing.brokers.operations",
     "kavka.testing.patches": "kavka.testing.fixtures.patches",
+    "kavka.testing.plugin.findings": "kavka.testing.sweep.findings",
     "kavka.testing.plugin_hooks": "kavka.testing.plugin.hooks",
     "kavka.testing.registry": "kavka.testing.brokers.registry",
     "kavka.testing.remote": "kavka.testing.fixtures.remote",

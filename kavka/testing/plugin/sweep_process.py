@@ -19,7 +19,7 @@ import pytest
 
 from kavka.runtime import platform
 from kavka.runtime.atomic_file import write_file
-from kavka.testing.plugin.verdicts import CRASH, HANG, Verdict
+from kavka.testing.sweep.findings import CRASH, HANG, Verdict
 
 JOB_FILE: Final = "job.json"
 RESULT_FILE: Final = "result.json"

@@ -10,19 +10,14 @@ from numbers import Number
 from pathlib import PurePath
 from traceback import format_exception_only, walk_tb
 from types import FrameType
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import pytest
 
 from kavka.testing.chaos.consequences import CLIENT_BUG, DUPLICATES, LOST
 from kavka.testing.chaos.losses import READ_BY_CONSUMER, READ_BY_TEST
 from kavka.testing.faults.fault_rules import ChaosOutcome
-
-CRASH: Final = "crash"
-HANG: Final = "hang"
-WRONG_RESULT: Final = "wrong-result"
-KINDS: Final = (LOST, CRASH, HANG, WRONG_RESULT, CLIENT_BUG, DUPLICATES)
-"""The kinds of findings, most serious first."""
+from kavka.testing.sweep.findings import CRASH, HANG, KINDS, WRONG_RESULT, Verdict
 
 _LINE_LENGTH: Final = 240
 _LIBRARY_FOLDERS: Final = tuple(map(sysconfig.get_path, ("stdlib", "purelib", "scripts")))
@@ -43,15 +38,6 @@ _WRITE_ERRORS: Final = re.compile(
     r"|KafkaTimeoutError|NotLeader|NOT_LEADER|kafka\.errors\.UnknownError"
 )
 """The clients' words for ``refused-write`` and ``write-timeout``."""
-
-
-class Verdict(NamedTuple):
-    """What went wrong in a run."""
-
-    kind: str
-    symptom: str  # what the application did
-    signature: str  # equal for equal failures, and empty if nothing shows the cause
-    cause: str = ""  # what the broker saw
 
 
 class OverdueError(TimeoutError):

@@ -4,13 +4,28 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+from kavka.testing.chaos.consequences import CLIENT_BUG, DUPLICATES, LOST
 from kavka.testing.chaos.plan import Event, parse_event
-from kavka.testing.plugin.verdicts import CRASH, KINDS
+
+CRASH: Final = "crash"
+HANG: Final = "hang"
+WRONG_RESULT: Final = "wrong-result"
+KINDS: Final = (LOST, CRASH, HANG, WRONG_RESULT, CLIENT_BUG, DUPLICATES)
+"""The kinds of findings, most serious first."""
 
 NEW: Final = "new"
 ACCEPTED: Final = "accepted"
 UNCONFIRMED: Final = "unconfirmed"
 STATUSES: Final = (NEW, UNCONFIRMED, ACCEPTED)
+
+
+class Verdict(NamedTuple):
+    """What went wrong in a run."""
+
+    kind: str
+    symptom: str  # what the application did
+    signature: str  # equal for equal failures, and empty if nothing shows the cause
+    cause: str = ""  # what the broker saw
 
 
 class Finding(NamedTuple):

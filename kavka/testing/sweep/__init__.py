@@ -1,0 +1,1 @@
+"""The parts of a sweep that need no pytest: its runs, its findings and its report."""
