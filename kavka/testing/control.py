@@ -229,13 +229,13 @@ class LocalControl:
 
     def start_chaos(self, seed: int | None = None, **selection: "Names") -> int:
         from kavka.testing.chaos.engine import ChaosRun
-        from kavka.testing.chaos.plan import RANDOM_SEEDS, Selection
+        from kavka.testing.chaos.plan import Selection
 
+        chosen, expelled = Selection.parse(**selection), self._interceptor.expelled
         if seed is None:
-            seed = Random().choice(RANDOM_SEEDS)
+            seed = Random().choice(chosen.random_seeds())
         if type(seed) is not int:
             raise ValueError(f"the seed must be an integer, not {seed!r}")
-        chosen, expelled = Selection.parse(**selection), self._interceptor.expelled
         self._interceptor.set_chaos(ChaosRun(seed, chosen, expelled, self._brokers))
         return seed
 

@@ -12,7 +12,7 @@ Names: TypeAlias = str | Collection[str]
 ALL: Final = "all"
 ROUND: Final = 10  # among this many consecutive seeds, each event fires on its first occasion
 _FIRST_RELEASE: Final = 5
-_RELEASE: Final = 8  # raise it when a release adds or changes an event
+_RELEASE: Final = 9  # raise it when a release adds or changes an event
 
 
 def seeds_of(release: int) -> range:
@@ -25,6 +25,8 @@ def seeds_of(release: int) -> range:
 
 
 RANDOM_SEEDS: Final = seeds_of(_RELEASE)
+SWEEP_SEED: Final = RANDOM_SEEDS.start
+"""The seed of every run of a sweep. It only selects the release, as the run's name is its plan."""
 
 LATE_PARTITIONS_MAX: Final = 8  # per topic
 STALL_SECONDS: Final = 1.2  # longer than the usual poll timeout
@@ -95,6 +97,12 @@ class Event(Enum):
 KEEP_GROUP: Final = (Event.COMMIT_ERROR, Event.COORDINATOR_MOVE, Event.SLOW_JOIN)
 """The events at a group's requests that cause no rebalance."""
 
+AT_HEARTBEAT: Final = (Event.EXPEL, Event.REBALANCE, Event.ANOTHER_MEMBER)
+"""The events whose occasion is a delivery of records, and which fire at the next heartbeat."""
+
+_CHANGED_SINCE_8: Final = frozenset(
+    {*AT_HEARTBEAT, Event.EARLY_REBALANCE, Event.LOG_START, Event.OUT_OF_RANGE}
+)
 _AT_FIRST: Final = (Event.SLOW_JOIN, Event.UNKNOWN_TOPIC)  # only new groups and topics have these
 _ONE_OCCASION: Final = frozenset(
     {*_AT_FIRST, Event.SMALL_FETCHES, Event.EARLY_REBALANCE}
@@ -124,6 +132,11 @@ def parse_event(text: str) -> tuple[Event, int | None]:
     if occasion > LATE_PARTITIONS_MAX and event is Event.LATE_PARTITIONS:
         raise ValueError(f"the chaos event {name} has only {LATE_PARTITIONS_MAX} occasions")
     return event, occasion
+
+
+def needs_sweep_seed(run: str) -> bool:
+    """Return whether a run like ``expel@2`` differs from the sweep's without ``SWEEP_SEED``."""
+    return parse_event(run)[0] in _CHANGED_SINCE_8
 
 
 class Selection(NamedTuple):
@@ -160,6 +173,10 @@ class Selection(NamedTuple):
             if named.setdefault(event, occasion) != occasion:
                 raise ValueError(f"the chaos event {event} is named with two different occasions")
         return named
+
+    def random_seeds(self) -> range:
+        """Return the seeds to draw from. Tests pin names too, so these keep their effect of 0.8."""
+        return seeds_of(8) if self.named_events() else RANDOM_SEEDS
 
     def allows(self, event: Event, release: int = _RELEASE) -> bool:
         """Return whether a seed of a release may have an event."""

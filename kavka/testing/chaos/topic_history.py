@@ -27,6 +27,7 @@ class TopicHistory:
 
     def __init__(self, plan: ChaosPlan, note: Callable[[Event, object], None]) -> None:
         self._events = plan.turns.keys()
+        self._spares_compacted = plan.release >= 9
         self._note = note
         self.occasions: set[Event] = set()
         """The events that had an occasion."""
@@ -59,8 +60,12 @@ class TopicHistory:
     def before_use(self, broker: "Broker", target: Target) -> None:
         """Let a log that is still empty start above offset 0."""
         log = leader_log(broker, target)
+        if log is None:
+            return
+        if log.config.compact and self._spares_compacted:
+            return  # a framework would wait for its new changelog's last record
         for event in (Event.OUT_OF_RANGE, Event.LOG_START):
-            if log is not None and log.log_end_offset == 0 and self._due(event):
+            if log.log_end_offset == 0 and self._due(event):
                 self._age(broker, target, event)
 
     def after_write(self, broker: "Broker", target: Target) -> None:

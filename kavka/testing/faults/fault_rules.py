@@ -90,6 +90,8 @@ class ChaosOutcome(NamedTuple):
     unacknowledged: str = ""  # describes a record that was stored, but whose retry was turned away
     consequences: Mapping[str, str] = {}  # the first one of each kind, such as "duplicates"
     occasions: Mapping[str, int] = {}  # how many each event had, whether or not it was planned
+    untried: Mapping[str, str] = {}  # by event: why it proved nothing, and what the test must do
+    gave_up: str = ""  # describes a consumer that stopped waiting for records that were held back
 
 
 class State(NamedTuple):
