@@ -58,12 +58,15 @@ def blocks(page: Path, *languages: str) -> list[Block]:
     return [each for each in result if each.language in languages]
 
 
+def anchor_of(heading: str) -> str:
+    """Return a heading's anchor, as GitHub spells it."""
+    return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
+
+
 def anchors(page: Path) -> dict[str, int]:
-    """Map the anchor of each heading, as GitHub spells it, to its line number."""
+    """Map the anchor of each heading to its line number."""
     text = page.read_text()
     return {
-        re.sub(r"[^\w\- ]", "", found[1].lower()).replace(" ", "-"): (
-            text.count("\n", 0, found.start()) + 1
-        )
+        anchor_of(found[1]): text.count("\n", 0, found.start()) + 1
         for found in _HEADING.finditer(text)
     }

@@ -154,6 +154,7 @@ EXPECTED = {
         },
         not_run={"mkdir -p orders": "needs an SSH server"},
     ),
+    "docs/testing.md": Expected(TUTORIAL),
     "docs/tutorial.md": Expected(
         TUTORIAL,
         by_hand={"kavka groups describe billing": LAG_IN_THE_CONSOLE},
@@ -184,8 +185,7 @@ EXPECTED = {
         },
     ),
     "docs/copy.md": Expected(
-        RUNNING,
-        shows={"(": "No damage."},
+        SERVICE,
         not_run={
             "rclone copy ./backup remote:backup --exclude '/manifest*' &&": (
                 "tests/copying/test_upload.py runs it"
@@ -222,12 +222,13 @@ EXPECTED = {
         )
     ),
     "docs/configuration.md": Expected(
-        RUNNING, not_run={"kavka overrides list --config server.properties": ROUTINE}
+        not_run={"kavka overrides list --config server.properties": ROUTINE}
     ),
     "docs/schema-registry.md": Expected(
+        exit_codes={"sed s/long/string/ visit.avsc > changed.avsc": 1},
         shows={
             "curl http://127.0.0.1:8081/subjects/orders-value/versions"
-            """ -d '{"schema": "\\"string\\""}'""": '["orders-value"]',
+            """ -d '{"schema": "\\"string\\""}'""": '["orders-value","visits-value"]',
             "curl -X PUT http://127.0.0.1:8081/mode/payments-value"
             """ -d '{"mode": "IMPORT"}'""": '"version":3,"id":57',
         },
@@ -235,10 +236,7 @@ EXPECTED = {
     "docs/tools.md#console-commands": Expected(
         f"{SECURED}{WITH_TOKEN}",
         by_hand={"kavka capacity show": "grep '^export ' docs/tools.md > .exported"},
-        shows={
-            "kavka capacity show": "produce_reject",
-            "kavka export --topic orders --output orders.jsonl": "30 records",
-        },
+        shows={"kavka capacity show": "produce_reject"},
     ),
     "docs/containers.md": Expected(
         not_run={
@@ -253,7 +251,6 @@ EXPECTED = {
                 f"sed -i 's/[*][*]*/{PASSWORD}/' admin.properties kcat.conf"
             )
         },
-        shows={"export KAVKA_COMMAND_CONFIG=$PWD/admin.properties": "Hello, Kavka"},
         not_run={
             "python3 -m venv /opt/kavka-1": DOWNLOADS,
             "chown -R kavka /etc/kavka /var/lib/kavka": "there is no such user here",
@@ -298,9 +295,7 @@ EXPECTED = {
             " listeners=PLAINTEXT://:9392 > kafka/config/server.properties",
         },
     ),
-    "docs/share-groups.md": Expected(
-        RUNNING, shows={"seq 5 | kavka produce --topic jobs": "1\n2\n3"}
-    ),
+    "docs/share-groups.md": Expected(RUNNING),
     "docs/sizing.md": Expected(
         RUNNING,
         shows={"kavka sizing --mb-per-second 210 --machines 3": "brokers.per.machine           4"},
@@ -309,6 +304,13 @@ EXPECTED = {
         not_run={
             "bash tests/run": SUITE,
             ".venv/bin/python -m pytest tests/unit/broker/test_server.py": SUITE,
+            ".venv/bin/python -m tests.simulator 1 100": LONG,
+            ".venv/bin/pip install -e '.[bench]'": BENCHMARK,
+        }
+    ),
+    "docs/reference/test-suite.md": Expected(
+        not_run={
+            ".venv/bin/python -m tests.drills --zones kill": LONG,
             ".venv/bin/pip install -e '.[test,chromium]'": LONG,
             ".venv/bin/python -m tests.differential 1 2000": LONG,
             ".venv/bin/python -m pytest tests/soak --long -k full": LONG,
@@ -317,7 +319,6 @@ EXPECTED = {
             ".venv/bin/python -m tests.rehearsal --help": LONG,
             'class SmallRecords(Feature, name="small-records"):': "an excerpt",
             "KAVKA_FUZZ_FRAMES=1000000 .venv/bin/python -m pytest tests/fuzz": LONG,
-            ".venv/bin/pip install -e '.[bench]'": BENCHMARK,
         }
     ),
     "docs/troubleshooting.md": Expected(
@@ -345,15 +346,11 @@ EXPECTED = {
     ),
     "docs/tools.md": Expected(
         SECURED_RUNNING,
-        until_ctrl_c={
-            "echo 'hello' | kavka produce --topic orders": "hello",
-            "kavka consume --topic orders --from-beginning --group billing"
-            " --formatter-property print.key=true": "null\thello",
-        },
         not_run={
             """echo '{"topics": [{"topic": "orders"}], "version": 1}' > topics.json""": CLUSTER,
             "kavka reassign --execute --reassignment-json-file plan.json"
-            " --throttle 50000000": CLUSTER,
+            " --throttle 50000000 --wait": CLUSTER,
+            "kavka reassign verify --reassignment-json-file plan.json --wait": CLUSTER,
             "kavka transactions abort --topic orders --partition 0 --start-offset 120": (
                 "nothing hangs there"
             ),

@@ -39,7 +39,7 @@ class Reader:
             if not entry.name.startswith(".") and entry.name != "kavka-data":
                 (directory / entry.name).symlink_to(entry)
         (directory / ".venv").symlink_to(sys.prefix)
-        (directory / ".curlrc").write_text("fail-with-body\n")
+        (directory / ".curlrc").write_text("fail-with-body\nno-progress-meter\n")
         (directory / ".typed").write_text(f"{PASSWORD}\n")
         self._home = {
             "HOME": str(directory),

@@ -1,4 +1,4 @@
-"""The pages in ``docs/reference``. ``python -m tests.manual.reference`` writes them."""
+"""The generated pages in ``docs/reference``. ``python -m tests.manual.reference`` writes them."""
 
 import ast
 import inspect
@@ -11,7 +11,11 @@ from functools import cache
 from pathlib import Path
 from unittest.mock import MagicMock, patch
 
+import click
+
 import kavka.testing
+from kavka.cli.main import cli
+from kavka.cli.syntax import grammar, help_pages, vocabulary
 from kavka.config.group import GROUP_OPTIONS
 from kavka.config.kafka_table import UNSUPPORTED
 from kavka.config.option import Option
@@ -19,7 +23,8 @@ from kavka.config.options import ALIASES, BROKER_OPTIONS, DYNAMIC_ONLY_OPTIONS
 from kavka.config.topic import TOPIC_OPTIONS
 from kavka.management.metrics import exposition
 from kavka.management.metrics.text_format import PrometheusWriter
-from tests.manual.blocks import ROOT
+from tests.manual.blocks import ROOT, anchor_of
+from tests.manual.subjects import SUBJECTS, subject_of
 
 COMMAND = "python -m tests.manual.reference"
 DIRECTORY = ROOT / "docs/reference"
@@ -39,6 +44,100 @@ def _table(header: str, rows: Iterable[Iterable[str]]) -> str:
 
 def _code(names: Iterable[str]) -> str:
     return ", ".join(f"`{name}`" for name in names)
+
+
+def _link(heading: str) -> str:
+    return f"[{heading}](#{anchor_of(heading)})"
+
+
+# -- commands -------------------------------------------------------------------------------
+# The page is built from the declarations, because the layout of --help varies with click's version.
+
+
+def _subcommands(command: click.Command) -> dict[str, click.Command]:
+    if not isinstance(command, click.Group):
+        return {}
+    context = click.Context(command)
+    found = {name: command.get_command(context, name) for name in command.list_commands(context)}
+    return {name: each for name, each in found.items() if not each.hidden}
+
+
+def _summaries(by_path: Mapping[str, click.Command]) -> str:
+    rows = (
+        (_link(f"`kavka {path}`"), command.get_short_help_str(limit=1000))
+        for path, command in by_path.items()
+    )
+    return _table("Command | Purpose", rows)
+
+
+def _placeholder(parameter: click.Parameter) -> str:
+    if parameter.metavar:
+        return parameter.metavar
+    if isinstance(parameter.type, click.Choice):
+        return "|".join(parameter.type.choices)
+    if isinstance(parameter, click.Option):
+        return parameter.type.name.removesuffix(" range").upper()
+    name = parameter.name.upper() + ("..." if parameter.nargs == -1 else "")
+    return name if parameter.required else f"[{name}]"
+
+
+def _usage(command: click.Command, path: str) -> str:
+    words = ["kavka", path, help_pages.with_help(command, path).options_metavar]
+    words += [_placeholder(each) for each in command.params if isinstance(each, click.Argument)]
+    if isinstance(command, click.Group):
+        words.append("COMMAND")
+    return " ".join(words)
+
+
+def _option_row(command: click.Command, option: click.Option) -> tuple[str, str]:
+    spellings = grammar.options_of(command).items()
+    short = [name for name, each in spellings if each is option and len(name) == 2]
+    names = list(dict.fromkeys([*short, *option.opts, *option.secondary_opts]))
+    if not option.is_flag:
+        names[-1] += f" {_placeholder(option)}"
+    notes = [" ".join((option.help or "").split())]
+    if option.show_default:
+        default = option.default if option.show_default is True else option.show_default
+        notes.append(f"Default: `{default}`.")
+    if option.show_envvar:
+        notes.append(f"Variable: `{option.envvar}`.")
+    if option.required:
+        notes.append("Required.")
+    return _code(names), " ".join(notes)
+
+
+def _command(command: click.Command, path: str, level: int) -> Iterator[str]:
+    yield f"{'#' * level} `kavka {path}`"
+    yield f"```text\n{_usage(command, path)}\n```"
+    for paragraph in inspect.cleandoc(command.help.partition("\f")[0]).strip().split("\n\n"):
+        is_preformatted = paragraph.startswith("\b")
+        yield f"```text{paragraph[1:]}\n```" if is_preformatted else _escaped(paragraph)
+    if path in vocabulary.VERBS:
+        yield f"Verbs: {_code(vocabulary.VERBS[path])}."
+    if examples := help_pages.examples_of(command, path):
+        yield _table("Task | Example", ((each.task, f"`kavka {each.line}`") for each in examples))
+    options = (each for each in command.params if isinstance(each, click.Option))
+    if rows := [_option_row(command, each) for each in options if not each.hidden]:
+        yield _table("Option | Description", rows)
+    if children := {f"{path} {name}": each for name, each in _subcommands(command).items()}:
+        yield _summaries(children)
+    for child_path, child in children.items():
+        yield from _command(child, child_path, level + 1)
+
+
+def commands() -> Iterator[str]:
+    yield "# Commands"
+    yield (
+        "This page lists every command with its options, as `kavka help COMMAND` does.\n"
+        "[Command-line tools](../tools.md) shows the common tasks, and\n"
+        "[Command-line rules](command-line.md) covers contexts, times and exit codes."
+    )
+    found = _subcommands(cli)
+    order = " ".join(help_pages.SECTIONS.values()).split()
+    by_task = {name: found[name] for name in (*order, *found)}
+    yield _summaries(by_task)
+    for name, command in by_task.items():
+        yield from _command(command, name, level=2)
 
 
 # -- settings -------------------------------------------------------------------------------
@@ -67,9 +166,15 @@ def _options(options: Mapping[str, Option], *, update_mode: bool = False) -> str
 def settings() -> Iterator[str]:
     yield "# Settings"
     yield "[Configuration](../configuration.md) explains how to set them, and when defaults differ."
+    yield "There are settings for a [broker](#broker), a [topic](#topic) and a [group](#group)."
     yield "## Broker"
     yield "Changing a `read-only` setting needs a restart. The others are dynamic."
-    yield _options(BROKER_OPTIONS, update_mode=True)
+    by_subject = {subject: {} for subject in SUBJECTS}
+    for name, option in BROKER_OPTIONS.items():
+        by_subject[subject_of(name)][name] = option
+    yield "\n".join(f"* {_link(title)}" for title in (*by_subject, "Dynamic only"))
+    for subject, options in by_subject.items():
+        yield from (f"### {subject}", _options(options, update_mode=True))
     yield from ("### Dynamic only", _options(DYNAMIC_ONLY_OPTIONS))
     for title, options in (("Topic", TOPIC_OPTIONS), ("Group", GROUP_OPTIONS)):
         yield f"## {title}"
@@ -222,7 +327,7 @@ def pages() -> dict[Path, str]:
     notice = f"<!-- Generated from the source by `{COMMAND}`. Do not edit. -->"
     return {
         DIRECTORY / f"{page.__name__}.md": "\n\n".join((notice, *page())) + "\n"
-        for page in (settings, metrics, fixture)
+        for page in (commands, settings, metrics, fixture)
     }
 
 

@@ -24,6 +24,7 @@ FIRST_PAGES = (
     "examples/README.md",
     "docs/api.md",
     "docs/install.md",
+    "docs/reference/testing.md",
     "docs/security.md",
     "docs/testing.md",
     "docs/tutorial.md",
@@ -110,6 +111,13 @@ def test_reference_is_current() -> None:
     pages = reference.pages()
     outdated = [path.name for path in pages if path.read_text(encoding="utf-8") != pages[path]]
     assert not outdated, f"run {reference.COMMAND}"
+
+
+def test_a_setting_without_a_subject_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    options = {"log.novelty": reference.BROKER_OPTIONS["log.dirs"]}
+    monkeypatch.setattr(reference, "BROKER_OPTIONS", options)
+    with pytest.raises(LookupError, match=r"log\.novelty has no subject"):
+        list(reference.settings())
 
 
 each_page = pytest.mark.parametrize(

@@ -32,8 +32,8 @@ def pages() -> dict[str, str]:
     """Return the text that each page must have, by its path in the repository."""
     configured = load.read(None, {"KAFKA_DELETE_TOPIC_ENABLE": "true"}, kafka_env=True).config
     tables = {
-        "docs/testing.md": _table({"Fixture": BrokerConfig(fixture_settings({}))}),
-        "docs/containers.md": _table({"Image": BrokerConfig(), "With `KAFKA_*`": configured}),
+        "docs/reference/testing.md": _table({"Fixture": BrokerConfig(fixture_settings({}))}),
+        "docs/reference/image.md": _table({"Image": BrokerConfig(), "With `KAFKA_*`": configured}),
     }
     texts = {path: (ROOT / path).read_text() for path in tables}
     assert all(map(_TABLE.search, texts.values()))

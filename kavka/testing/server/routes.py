@@ -1,4 +1,4 @@
-"""The routes of the HTTP control API, which ``docs/testing.md`` lists.
+"""The routes of the HTTP control API, which ``docs/reference/control-api.md`` lists.
 
 The first part of a path selects a function, which serves all routes of that resource.
 """
