@@ -1,4 +1,4 @@
-"""The failures of the table in docs/cluster.md, and those of the links between the servers.
+"""The failures in docs/reference/failures.md, and those of the links between the servers.
 
 A scenario injects its fault, checks what must hold while the fault lasts, and removes it. It does
 only what the manual tells an operator to do. :meth:`Drill.finish` then checks the recovery.

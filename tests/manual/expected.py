@@ -66,7 +66,6 @@ kavka users set admin --config server.properties
 {START}
 """
 
-CATCH_UP = "kavka consume --topic orders --group billing --max-messages 10 > /dev/null"
 SERVICE = """
 mkdir /var/lib/kavka
 printf '%s\\n' log.dirs=/var/lib/kavka group.initial.rebalance.delay.ms=0 > server.properties
@@ -128,6 +127,28 @@ curl -s http://127.0.0.1:9999/consumers/billing | tr '\\n' ' ' | sed 's/<[^>]*>/
 grep -E 'Consumers .* Total lag +2 .* State +Empty' page.txt
 """
 
+ORDERS_ON_THREE_BROKERS = """
+kavka topics create orders --replica-assignment 1:2:3,2:3:1,3:1:2
+seq 30 | kavka produce orders
+kavka consume orders --group billing --from-beginning --max-messages 30 > /dev/null
+"""
+
+
+def _cluster(brokers: int) -> str:
+    """Return a command that runs a cluster, and prints the ready line that the reader awaits."""
+    reword = "trap '' INT; sed -u 's/^The cluster is ready/kavka is ready/'"
+    return f"kavka cluster up --brokers {brokers} > >({reword})"
+
+
+def _stop_broker(broker: int) -> str:
+    """Return commands that stop a broker of that cluster, and wait for its exit."""
+    return f"""
+pid=$(ss -Hltnp sport {9091 + broker} | grep -oP 'pid=\\K[0-9]+')
+kill $pid
+tail --pid $pid -f /dev/null
+"""
+
+
 BENCHMARK = "a benchmark that takes minutes"
 CONTAINERS = "needs a container engine"
 SUITE = "would run the test suite recursively"
@@ -177,13 +198,6 @@ EXPECTED = {
             "kavka check --encryption-keys encryption.keys /var/lib/kavka": "payload: 9",
         },
     ),
-    "docs/operations.md#backup-and-restore": Expected(
-        SERVICE,
-        shows={
-            "kavka copy --from ./backup --to 127.0.0.1:9092 --topic orders --as orders-restored"
-            " --until 2040-01-31T09:00": "Groups: billing"
-        },
-    ),
     "docs/copy.md": Expected(
         SERVICE,
         not_run={
@@ -193,19 +207,44 @@ EXPECTED = {
         },
     ),
     "docs/cluster.md": Expected(
-        RUNNING,
+        until_ctrl_c={"kavka cluster up --brokers 3": "The cluster is ready"},
         by_hand={
             "kavka certs generate --host host1 --host host2 --host host3 --config server.properties"
             " --user admin": "printf '%s\\n' log.dirs=secured listeners=SASL_SSL://host1:9093 >"
             " server.properties"
         },
+        not_run={"kavka cluster info --bootstrap-server host1:9092": "needs three hosts"},
+    ),
+    "docs/cluster.md#expand-a-standalone-broker": Expected(
+        _cluster(3),
+        by_hand={
+            "kavka cluster replicate --all --replication-factor 3 --throttle 50000000": (
+                "kavka topics create orders --replication-factor 1"
+            )
+        },
+    ),
+    "docs/cluster-maintenance.md": Expected(
+        _cluster(4),
+        by_hand={
+            # The reader's option fail-with-body conflicts with -f.
+            "until curl -sf http://127.0.0.1:9999/readyz/in-sync; do sleep 1; done": "rm .curlrc",
+            "kavka cluster spread --dry-run": ORDERS_ON_THREE_BROKERS,
+            "kavka cluster unregister --id 4": _stop_broker(4),
+        },
+        not_run={"systemctl restart kavka": ROUTINE},
+    ),
+    "docs/cluster-recovery.md": Expected(
+        _cluster(3),
+        by_hand={
+            "kavka doctor --bootstrap-server localhost:9092": (
+                f"kavka topics create orders{_stop_broker(3)}"
+            )
+        },
+        exit_codes={"kavka doctor --bootstrap-server localhost:9092": 1},
         not_run={
             "zookeeper-shell.sh host1:2181/kafka get"
             " /brokers/topics/orders/partitions/0/state": "is a tool of Apache Kafka",
             "kavka elect --election-type unclean --topic orders --partition 0": CLUSTER,
-            "kavka cluster replicate --all --replication-factor 3 --throttle 50000000": ROUTINE,
-            "kavka cluster spread --throttle 50000000": "tests/cluster/test_machines.py does it",
-            "kavka cluster up --brokers 3": "tests/cluster/test_cli.py does it",
             "kavka cluster recover --brokers 1,2,3"
             " --config server.properties": "tests/cluster/test_restore.py does it",
         },
@@ -257,19 +296,26 @@ EXPECTED = {
         },
     ),
     "docs/instances.md": Expected(
-        shows={"kavka instance create orders --brokers 1": "orders  RUNNING"},
+        by_hand={"kavka instance restart orders": "seq 30 | kavka produce orders"},
         not_run={
             "kavka instance unit orders > kavka-orders.service": "needs"
             " systemd; tests/instances/test_service.py runs what the file says",
         },
     ),
     "docs/listeners.md": Expected(
+        "kavka serve --set listeners=PLAINTEXT://:9092"
+        " --set advertised.listeners=PLAINTEXT://kafka.example.org:9092"
+    ),
+    "docs/listeners.md#change-listeners-without-a-restart": Expected(
         RUNNING,
         shows={
-            "curl http://127.0.0.1:9999/api/v1/listeners": '"good":true',
             "curl -X PUT http://127.0.0.1:9999/api/v1/listeners/PLAINTEXT/sources": "has nothing",
         },
     ),
+    "docs/reference/listeners.md": Expected(
+        RUNNING, shows={"curl http://127.0.0.1:9999/api/v1/listeners": '"good":true'}
+    ),
+    "docs/reference/monitoring.md": Expected(RUNNING),
     "docs/instances.md#the-managed-profile": Expected(
         shows={
             "curl -X PUT http://127.0.0.1:9999/api/v1/public-access"
@@ -281,7 +327,13 @@ EXPECTED = {
     ),
     "docs/management.md": Expected(CONSOLE),
     "docs/operations.md": Expected(
-        SERVICE, by_hand={"kavka check /var/lib/kavka": "systemctl stop kavka"}
+        SERVICE,
+        by_hand={"kavka check /var/lib/kavka": "systemctl stop kavka"},
+        shows={
+            "kavka copy --from ./backup --to 127.0.0.1:9092 --topic orders --as orders-restored"
+            " --until 2040-01-31T09:00": "Groups: billing"
+        },
+        not_run={"kavka capacity show": "the page shows its output for a full volume"},
     ),
     "docs/migration.md": Expected(
         KAFKA,
@@ -296,10 +348,7 @@ EXPECTED = {
         },
     ),
     "docs/share-groups.md": Expected(RUNNING),
-    "docs/sizing.md": Expected(
-        RUNNING,
-        shows={"kavka sizing --mb-per-second 210 --machines 3": "brokers.per.machine           4"},
-    ),
+    "docs/sizing.md": Expected(RUNNING),
     "docs/contributing.md": Expected(
         not_run={
             "bash tests/run": SUITE,
@@ -321,10 +370,7 @@ EXPECTED = {
             "KAVKA_FUZZ_FRAMES=1000000 .venv/bin/python -m pytest tests/fuzz": LONG,
         }
     ),
-    "docs/troubleshooting.md": Expected(
-        SERVICE,
-        by_hand={"kavka doctor --group billing": CATCH_UP},  # otherwise it reports lag and fails
-    ),
+    "docs/troubleshooting.md": Expected(SERVICE, exit_codes={"kavka doctor --group billing": 1}),
     "examples/README.md": Expected(
         RUNNING,
         shows={

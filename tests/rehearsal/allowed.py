@@ -29,7 +29,7 @@ ALLOWED = [
         "expand|expand-instance",
         "settings",
         f"^({'|'.join(_EXPANSION_CHANGES)}) instead of",
-        "cluster.md#expand-a-standalone-broker",
+        "reference/cluster.md#added-replicas",
     ),
     Allowed(
         "expand-instance", "settings", r"min\.insync\.replicas.* is '2'", "instances.md#scale-up"
@@ -44,14 +44,14 @@ ALLOWED = [
         "rotate-broker-password",
         "settings",
         r"super\.users",
-        "cluster.md#change-the-inter-broker-password",
+        "cluster-maintenance.md#change-the-inter-broker-password",
     ),
     # Users and ACLs are gone until the operator has set them again.
     Allowed(
         "recover-lost-zookeeper",
         "writes|groups",
         "AUTHORIZATION|AUTHENTICATION",
-        "cluster.md#recover-zookeepers-data",
+        "cluster-recovery.md#recover-zookeepers-data",
     ),
     Allowed("repair-damage", "damaged-file", "Found damaged", "operations.md#damaged-files"),
 ]

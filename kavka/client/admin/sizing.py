@@ -17,7 +17,7 @@ _USABLE: Final = 0.95  # fraction of a disk that remains after formatting
 _THRESHOLD: Final = cast(int, BROKER_OPTIONS["capacity.threshold.percent"].default) / 100
 _DAY_SECONDS: Final = 86_400
 _MB_PER_GB: Final = 1_000
-# docs/sizing.md has the measurements behind these.
+# docs/reference/sizing.md has the measurements behind these.
 _CORES_PER_MB_AND_COPY: Final = 0.037 / 4  # three replicas and one consumer group
 _IDLE_CORES: Final = 0.006  # of each broker
 _IDLE_CORES_PER_PEER: Final = 0.0011

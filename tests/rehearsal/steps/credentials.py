@@ -55,7 +55,9 @@ def rotate_user_password(site, load):
         site.kavka(f"users set app {site.password_option('app')}")
 
 
-@step("cluster.md#change-the-inter-broker-password", by_hand, replicated, has("security"))
+@step(
+    "cluster-maintenance.md#change-the-inter-broker-password", by_hand, replicated, has("security")
+)
 def rotate_broker_password(site, load):
     old = site.broker_user
     new = f"broker{len(site.super_users)}"

@@ -30,7 +30,7 @@ def roll_back(site, load):
         machine.program = previous
 
 
-@step("cluster.md#rolling-restart", by_hand)
+@step("cluster-maintenance.md#rolling-restart", by_hand)
 def restart(site, load):
     site.restart()
 
@@ -50,13 +50,13 @@ def expand(site, load):
     replicate_all(site)
 
 
-@step("cluster.md#add-a-machine", by_hand, replicated)
+@step("cluster-maintenance.md#add-a-machine", by_hand, replicated)
 def add_machine(site, load):
     _join(site, 1)
     spread(site)
 
 
-@step("cluster.md#retire-a-machine", by_hand, lambda site: len(site.machines) > 3)
+@step("cluster-maintenance.md#retire-a-machine", by_hand, lambda site: len(site.machines) > 3)
 def retire_machine(site, load):
     machine = site.random.choice(site.machines)
     move_all_to(site, [each.id for each in site.brokers if each.id not in machine.broker_ids])
@@ -67,7 +67,7 @@ def retire_machine(site, load):
         site.kavka(f"cluster unregister --id {broker_id}")
 
 
-@step("cluster.md#replace-a-machine", by_hand, replicated)
+@step("cluster-maintenance.md#replace-a-machine", by_hand, replicated)
 def replace_machine(site, load):
     """Start a machine at another address, with the id of one that is gone."""
     old = site.random.choice(site.machines)
@@ -91,7 +91,7 @@ def _commands_against_old_addresses(machine: Machine) -> list[str]:
     return re.findall(r"kavka (overrides delete \S+ listeners .*)--config FILE", log)
 
 
-@step("cluster.md#failures", by_hand, replicated)
+@step("reference/failures.md#failures", by_hand, replicated)
 def replace_disk(site, load):
     machine = site.random.choice(site.machines)
     site.stop(machine)

@@ -149,7 +149,7 @@ def _lift_safeguards(site: Cluster, undo_commands: list[str]) -> None:
         site.kavka(line)
 
 
-@step("cluster.md#recover-zookeepers-data", by_hand, replicated)
+@step("cluster-recovery.md#recover-zookeepers-data", by_hand, replicated)
 def recover_lost_zookeeper(site, load):
     # The manual keeps all clients away. Only those that depend on their group's configs need it.
     if "dead-letters" in site.features:
@@ -163,7 +163,7 @@ def recover_lost_zookeeper(site, load):
     _lift_safeguards(site, undo_commands)
 
 
-@step("cluster.md#recover-zookeepers-data", by_hand, replicated)
+@step("cluster-recovery.md#recover-zookeepers-data", by_hand, replicated)
 def recover_outdated_zookeeper(site, load):
     """Restore a ZooKeeper that has missed elections, a schema, and a new and a deleted topic."""
     saved = _save_zookeeper_data(site)
