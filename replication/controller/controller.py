@@ -500,10 +500,14 @@ class Controller:
         """
         began = self._clock.monotonic()
         leaders: dict[TopicPartition, int] = {}
-        led = set() if self._handlers is None else self._handlers.with_leaders(partitions)
+        offline: set[TopicPartition] = set()
+        if election is ElectionType.UNCLEAN:
+            if self._handlers is None or not self._handlers.has_loaded:
+                raise _not_controller()  # it cannot tell yet where the operator accepts a loss
+            offline = self._handlers.offline(partitions)
 
         async def elect(handlers: EventHandlers) -> dict[TopicPartition, Outcome]:
-            outcomes = dict(await handlers.elect(election, partitions, led))
+            outcomes = dict(await handlers.elect(election, partitions, offline))
             for tp, error in outcomes.items():
                 if error is None:
                     leaders[tp] = handlers.cluster.get(tp).leader

@@ -7,7 +7,7 @@ duplicate events are harmless.
 
 import asyncio
 import contextlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
 from functools import partial
 from itertools import chain
 
@@ -67,6 +67,7 @@ class EventHandlers:
         self._store = controller.store
         self._pacer = controller.pacer
         self.cluster = controller.cluster
+        self.has_loaded = False  # ``cluster`` has all partitions and their states
         self.leadership = LeaderElector(controller)
         self._stale = StaleReplicas(controller)
         self.deletion = TopicDeletion(controller, self._stale, self._send)
@@ -106,6 +107,7 @@ class EventHandlers:
         for name in cluster.topics:
             self._changed_topics.add(name)
         await self._controller.read_states([tp for tp, _ in cluster.partitions()])
+        self.has_loaded = True
         await self._stale.load()
         await self.deletion.load()
         await self._isolated.load()
@@ -517,18 +519,22 @@ class EventHandlers:
 
     # -- admin requests -----------------------------------------------------------------------
 
-    def with_leaders(self, partitions: Sequence[TopicPartition] | None) -> set[TopicPartition]:
-        """Return those of these partitions, or of all if None, that have a leader now."""
+    def offline(self, partitions: Sequence[TopicPartition] | None) -> set[TopicPartition]:
+        """Return those of these partitions, or of all if None, that have lost their leader."""
         if partitions is None:
             partitions = [tp for tp, _ in self.cluster.partitions()]
+        return {tp for tp in self._started(partitions) if not self.leadership.has_leader(tp)}
+
+    def _started(self, partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
+        """Return those partitions that are in use and have had a leader."""
         existing = self._in_use(filter(self.cluster.find, partitions))
-        return set(filter(self.leadership.has_leader, existing))
+        return [tp for tp in existing if self.cluster.get(tp).state is not None]
 
     async def elect(
         self,
         election: ElectionType,
         partitions: Sequence[TopicPartition] | None,
-        led_at_request: Iterable[TopicPartition] = (),
+        offline_at_request: Set[TopicPartition] = frozenset(),
     ) -> Mapping[TopicPartition, Outcome]:
         """Elect leaders for these partitions, or for all if None.
 
@@ -540,9 +546,9 @@ class EventHandlers:
         batch = self._controller.batch()
         outcomes: dict[TopicPartition, Outcome] = dict.fromkeys(partitions)
         if election is ElectionType.UNCLEAN:
-            spared = self.with_leaders(partitions).union(led_at_request)
+            accepted = self.offline(partitions) & offline_at_request
             not_needed = KafkaError(ErrorCode.ELECTION_NOT_NEEDED, "Leader election not needed.")
-            outcomes |= {tp: not_needed for tp in partitions if tp in spared}
+            outcomes |= {tp: not_needed for tp in self._started(partitions) if tp not in accepted}
             brokers = self.leadership.log_ends.request(self._in_use(partitions), batch)
             await self._send(batch)
             await self.leadership.log_ends.wait_for(brokers)
