@@ -184,6 +184,9 @@ class ReassignmentManager:
             replicas = {tp: broker for broker, tp in deleted if broker == gone}
             await self._leadership.remove_from_isr(replicas, batch)
         await self._delete_replicas(deleted, batch)
+        # A move whose replacement was not stored goes on, but its new replicas are fenced by now.
+        continuing = [tp for tp in origins if tp in dropped and outcomes[tp] is not None]
+        await self._start(continuing, batch)
         return outcomes
 
     async def _start(

@@ -8,7 +8,7 @@ from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
 from kavka.replication.controller import event_handlers
 from kavka.replication.controller.operations import ElectionType
-from kavka.replication.store.base import Create
+from kavka.replication.store.base import Create, TooLarge
 from kavka.replication.znodes import TopicNode
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.steps import epoch_of, pass_time
@@ -119,6 +119,26 @@ def test_a_cancellation_that_a_dying_controller_only_recorded_stops_the_new_repl
     site.network.heal_all()
     pass_time(site, 5)
     assert site.isr(ORDERS) == {site.leader}
+
+
+def test_a_move_goes_on_if_its_replacement_is_too_large_to_store(site, monkeypatch):
+    async def too_large(names):
+        return dict.fromkeys(names, TooLarge("too large"))
+
+    site.create("orders", [site.leader])
+    site.network.reject(site.empty, site.leader)
+    process = site.nodes[site.first].process
+    controller = process.broker.controller
+    process.loop.start(controller.alter_reassignments({ORDERS: [site.empty]}))
+    pass_time(site, 1)
+    with monkeypatch.context() as patch:
+        patch.setattr(controller._active, "write_topics", too_large)
+        larger = {ORDERS: [site.complete, site.slow]}
+        replacement = process.loop.start(controller.alter_reassignments(larger))
+        site.wait(replacement.done)
+    assert replacement.result()[ORDERS].code is ErrorCode.POLICY_VIOLATION
+    site.network.heal_all()
+    site.wait(lambda: site.isr(ORDERS) == {site.empty})
 
 
 def test_an_allow_does_not_pass_a_deny_that_meets_other_writers():
