@@ -435,8 +435,6 @@ async def _start(
     cluster: "ClusterClient", file: _ReassignmentFile, execution: _Execution, rollback: str
 ) -> None:
     """Start all moves at once, as Kafka's tool does."""
-    from asyncio import CancelledError
-
     from kavka.client.admin.reassignment import begin_reassignment, may_have_started
     from kavka.client.admin.throttles import DIRECTORY_RATE, set_rates
     from kavka.protocol.errors import KafkaError
@@ -449,15 +447,12 @@ async def _start(
         results = await begin_reassignment(
             cluster, plan, throttle, keep_factor=execution.options.keep_factor
         )
-    except (KafkaError, BrokerUnavailable) as failure:
+    except (KafkaError, BrokerUnavailable, asyncio.CancelledError) as failure:  # Ctrl-C cancels
         if may_have_started(plan, failure):
             click.echo(rollback)  # a second run can no longer print it
             warn("Some moves may have started. Run the command again with --additional to finish")
         if throttle is not None and not is_script():
             click.echo(_VERIFY, err=True)
-        raise
-    except CancelledError:  # Ctrl-C
-        click.echo(rollback)
         raise
     click.echo(rollback)
     failed = [f"{tp}: {error}" for tp, error in sorted(results.items()) if error is not None]

@@ -413,7 +413,7 @@ async def submit(
     return results
 
 
-def may_have_started(plan: Plan, error: KafkaError | BrokerUnavailable) -> bool:
+def may_have_started(plan: Plan, error: BaseException) -> bool:
     """Return whether moves of a plan may run although :func:`submit` has raised ``error``."""
     is_refusal = isinstance(error, KafkaError) and error.code is not ErrorCode.REQUEST_TIMED_OUT
     return len(plan) > _MOVES_PER_REQUEST or not is_refusal
