@@ -37,9 +37,11 @@ from kavka.config.options import (
     synonyms_of,
 )
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import require_topic_name
 from kavka.replication.controller.operations import store_failure, store_timeout
 from kavka.replication.controller.override_store import ConcurrentChange, OverrideStore
+from kavka.replication.deleted_topics import TopicDeleted
 from kavka.replication.store.base import ANY_VERSION, StoreError
 from kavka.replication.znodes import DEFAULT_ENTITY, group_node
 from kavka.runtime.loggers import get_logger
@@ -355,7 +357,8 @@ class ConfigAdmin:
         KafkaError.
         """
         if kind is ConfigResourceType.TOPIC:
-            await self._replace_topic(name, overrides, validate_only, ANY_VERSION)
+            topic_id = self._topic_id(name)
+            await self._replace_topic(name, topic_id, overrides, validate_only, ANY_VERSION)
             return
         if kind is ConfigResourceType.GROUP:
             changes = [ConfigChange(key, AlterConfigOp.SET, overrides[key]) for key in overrides]
@@ -367,14 +370,25 @@ class ConfigAdmin:
             named = overrides if overrides == self._config.dynamic_broker else ()
             await self._replace_broker(name, overrides, named, validate_only, {}, ANY_VERSION)
 
+    def _topic_id(self, name: str) -> bytes:
+        """Return a topic's id, or ZERO_UUID if this broker cannot know it."""
+        if self._config.has_fixed_protocol:
+            return ZERO_UUID  # the controller may send no ids, so a cached one can stay outdated
+        return self._metadata.topic_id(name) or ZERO_UUID
+
     async def _replace_topic(
-        self, name: str, overrides: Mapping[str, str], validate_only: bool, version: int
+        self,
+        name: str,
+        topic_id: bytes,
+        overrides: Mapping[str, str],
+        validate_only: bool,
+        version: int,
     ) -> None:
         self._validate_topic(name, overrides)
         if topic.enables_encryption(overrides, self._store.topic_overrides(name)):
             await self._require(self._missing_keys, ErrorCode.INVALID_CONFIG)
         if not validate_only:
-            await self._write("topics", name, overrides, version)
+            await self._write("topics", name, overrides, version, topic_id)
 
     async def _replace_broker(
         self,
@@ -477,10 +491,11 @@ class ConfigAdmin:
         async with store_timeout(), self._altering_topics.setdefault(name, asyncio.Lock()):
             # As in Kafka, an invalid change is reported before an unknown topic.
             is_known = name in self._metadata.topics
+            topic_id = self._topic_id(name)  # the name may pass to a new topic during the read
             overrides, version = await self._read("topics", name) if is_known else ({}, ANY_VERSION)
             for change in changes:
                 apply(change, overrides, ConfigResourceType.TOPIC)
-            await self._replace_topic(name, overrides, validate_only, version)
+            await self._replace_topic(name, topic_id, overrides, validate_only, version)
 
     async def _change_broker(
         self, name: str, changes: Sequence[ConfigChange], validate_only: bool
@@ -596,9 +611,7 @@ class ConfigAdmin:
         except ConfigError as error:
             raise KafkaError(ErrorCode.INVALID_CONFIG, error.message) from None
         if name not in self._metadata.topics:
-            raise KafkaError(
-                ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist."
-            )
+            raise _unknown_topic(name)
 
     async def _describe(self, entity_type: "EntityType", name: str) -> Mapping[str, str]:
         try:
@@ -615,7 +628,12 @@ class ConfigAdmin:
             raise store_failure(error) from None
 
     async def _write(
-        self, entity_type: "EntityType", name: str, overrides: Mapping[str, str], version: int
+        self,
+        entity_type: "EntityType",
+        name: str,
+        overrides: Mapping[str, str],
+        version: int,
+        topic_id: bytes = ZERO_UUID,
     ) -> None:
         for key, value in overrides.items():
             if len(value) > STRING_BYTES_MAX or len(value.encode()) > STRING_BYTES_MAX:
@@ -633,7 +651,9 @@ class ConfigAdmin:
             )
         try:
             async with store_timeout():
-                await self._store.alter(entity_type, name, overrides, version)
+                await self._store.alter(entity_type, name, overrides, version, topic_id)
+        except TopicDeleted:
+            raise _unknown_topic(name) from None
         except StoreError as error:
             raise store_failure(error) from None
         log.info(
@@ -667,6 +687,10 @@ class ConfigAdmin:
                 f"Unexpected broker id, expected {self._node_id} {alternative}but received {name}",
             )
         return True
+
+
+def _unknown_topic(name: str) -> KafkaError:
+    return KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist.")
 
 
 def _source(synonyms: Sequence[ConfigSynonym]) -> ConfigSource:

@@ -22,6 +22,10 @@ from kavka.replication.store.base import (
 from kavka.runtime.time_slicing import map_in_batches
 
 
+class TopicDeleted(NoNode):
+    """The topic that a write was meant for has been deleted. Another may have its name."""
+
+
 async def read_ids(store: MetadataStore) -> set[bytes]:
     """Return the listed ids. Create the list if an operator has removed it. Raises StoreError."""
     try:
@@ -45,10 +49,20 @@ def add_id(topic_id: bytes) -> Operation:
 async def write_to_topic(
     store: MetadataStore, name: str, topic_id: bytes, operations: Sequence[Operation]
 ) -> None:
+    """Work like :func:`multi_on_topic`, but raise the failed operation's own error."""
+    try:
+        await multi_on_topic(store, name, topic_id, operations)
+    except MultiFailed as failure:
+        raise failure.error from None
+
+
+async def multi_on_topic(
+    store: MetadataStore, name: str, topic_id: bytes, operations: Sequence[Operation]
+) -> None:
     """Change a topic's znodes in one transaction, unless that topic has been deleted.
 
     A version check is not enough: a new topic of the same name has the same paths, and its versions
-    start at zero again. Raises NoNode for a deleted topic, or the error of the failed operation.
+    start at zero again. Raises TopicDeleted, or the errors of ``store.multi``.
     """
     # ZooKeeper has no other way to make a transaction depend on the absence of a znode.
     require_unlisted = [add_id(topic_id), Delete(znodes.deleted_topic_path(topic_id))]
@@ -57,15 +71,22 @@ async def write_to_topic(
         return
     except MultiFailed as failure:
         if failure.index >= len(require_unlisted):
-            raise failure.error from None
+            raise MultiFailed(failure.index - len(require_unlisted), failure.error) from None
+    if not await _is_in_use(store, name, topic_id):
+        raise TopicDeleted(znodes.topic_path(name))
+    await store.multi(operations)
+
+
+async def _is_in_use(store: MetadataStore, name: str, topic_id: bytes) -> bool:
+    # A deletion lists the id before it removes the topic's znode, which goes with the marker.
+    if await store.exists(znodes.delete_topic_path(name)) is not None:
+        return False
     path = znodes.topic_path(name)
-    data, _ = await store.get(path)
-    if not is_same_topic(topic_id, znodes.decode_topic(path, data).topic_id):
-        raise NoNode(path)
     try:
-        await store.multi(operations)
-    except MultiFailed as failure:
-        raise failure.error from None
+        data, _ = await store.get(path)
+    except NoNode:
+        return False
+    return is_same_topic(topic_id, znodes.decode_topic(path, data).topic_id)
 
 
 async def remove_oldest(store: MetadataStore, ids: set[bytes], keep: int) -> None:

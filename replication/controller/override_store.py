@@ -17,7 +17,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Final, get_args
 
 from kavka.protocol.schema import ZERO_UUID
-from kavka.replication import znodes
+from kavka.replication import deleted_topics, znodes
 from kavka.replication.metadata import is_same_topic
 from kavka.replication.store.base import (
     ANY_VERSION,
@@ -28,6 +28,7 @@ from kavka.replication.store.base import (
     MultiFailed,
     NodeExists,
     NoNode,
+    Operation,
     SessionExpired,
     SetData,
     Stat,
@@ -277,13 +278,15 @@ class OverrideStore:
         name: str,
         overrides: Mapping[str, str],
         version: int = ANY_VERSION,
+        topic_id: bytes = ZERO_UUID,
     ) -> None:
         """Replace an entity's config overrides, and notify all brokers.
 
         The caller must validate the values. Subscribers on this broker are called before this
         method returns. Raises StoreError, and ConcurrentChange if ``version`` is outdated.
+        Raises TopicDeleted if the entity is the topic with ``topic_id``, and that is gone.
         """
-        await self._write(entity_type, name, overrides, version)
+        await self._write(entity_type, name, overrides, version, topic_id)
         self._apply(entity_type, name, dict(overrides))
 
     async def update(
@@ -310,7 +313,12 @@ class OverrideStore:
                 return
 
     async def _write(
-        self, entity_type: EntityType, name: str, overrides: Mapping[str, str], version: int
+        self,
+        entity_type: EntityType,
+        name: str,
+        overrides: Mapping[str, str],
+        version: int,
+        topic_id: bytes,
     ) -> None:
         """Write an entity's overrides, and the notification that tells all brokers to reread them.
 
@@ -324,13 +332,21 @@ class OverrideStore:
             znodes.encode_config_change(entity_type, name),
             sequence=True,
         )
+
+        async def commit(write: Operation) -> None:
+            operations = [write, notification]
+            if topic_id == ZERO_UUID:
+                await self._store.multi(operations)
+            else:
+                await deleted_topics.multi_on_topic(self._store, name, topic_id, operations)
+
         # No other event removes a group's znode, so it goes with the last override.
         is_removal = entity_type == "groups" and not overrides
         while True:
             if version != _NO_NODE:
                 write = Delete(path, version) if is_removal else SetData(path, body, version)
                 try:
-                    await self._store.multi([write, notification])
+                    await commit(write)
                     return
                 except MultiFailed as failure:
                     if failure.index != 0 or not isinstance(failure.error, BadVersion | NoNode):
@@ -341,7 +357,7 @@ class OverrideStore:
                 return
             await check_child_limit(self._store, path)
             try:
-                await self._store.multi([Create(path, body), notification])
+                await commit(Create(path, body))
                 return
             except MultiFailed as failure:
                 if failure.index != 0:

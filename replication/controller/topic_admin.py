@@ -7,6 +7,7 @@ their order follow Kafka 4's ``ReplicationControlManager``.
 import asyncio
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from itertools import chain
 from random import Random
 from typing import NamedTuple
@@ -34,9 +35,10 @@ from kavka.replication.controller.operations import (
     store_failure,
 )
 from kavka.replication.controller.partition_cap import PartitionCap, PartitionReservation
+from kavka.replication.deleted_topics import TopicDeleted, write_to_topic
 from kavka.replication.membership import known_brokers
 from kavka.replication.membership.registration import missing_keys
-from kavka.replication.metadata import MetadataCache
+from kavka.replication.metadata import MetadataCache, TopicMetadata
 from kavka.replication.store.base import (
     BadVersion,
     Create,
@@ -383,8 +385,11 @@ class TopicAdmin:
             if permit is not None:
                 permit(len(added))
             extended = topic._replace(partitions={**topic.partitions, **added})
+            update = SetData(path, znodes.encode_topic(extended), stat.version)
             try:
-                await self._store.set(path, znodes.encode_topic(extended), stat.version)
+                await write_to_topic(self._store, request.topic, topic.topic_id, [update])
+            except NoNode:
+                raise _unknown(request.topic) from None
             except BadVersion:
                 if not await self._was_written(request.topic, extended):
                     raise KafkaError(
@@ -436,16 +441,16 @@ class TopicAdmin:
 
     async def mark_for_deletion(self, names: Sequence[str]) -> dict[str, Outcome]:
         """Mark topics for deletion in the store. The controller then deletes them."""
-        known = [name for name in names if name in self._metadata.topics]
-        results = await gather_in_batches(self._mark_one, known)
+        topics = self._metadata.topics
+        known = [name for name in names if name in topics]
+        results = await gather_in_batches(self._mark_one, [topics[name] for name in known])
         outcomes: dict[str, Outcome] = {name: _unknown(name) for name in names}
         return {**outcomes, **_outcomes(known, results)}
 
-    async def _mark_one(self, name: str) -> None:
-        try:
-            await self._store.create(znodes.delete_topic_path(name))
-        except NodeExists:
-            return  # already marked
+    async def _mark_one(self, topic: TopicMetadata) -> None:
+        mark = Create(znodes.delete_topic_path(topic.name))
+        with suppress(NodeExists, TopicDeleted):  # an earlier request or attempt has marked it
+            await write_to_topic(self._store, topic.name, topic.topic_id, [mark])
 
 
 def _exists(topic: str) -> KafkaError:

@@ -282,7 +282,7 @@ class Repairer:
                 state, own, DataLoss.UNACKNOWLEDGED if has_elr else DataLoss.TAIL
             )
 
-        if await update_state(self._store, tp, without_leader):
+        if await update_state(self._store, tp, partition.topic_id, without_leader):
             repair.handovers += 1
             repair.next_handover = self._now() + backoff(repair.handovers, *_HANDOVER_SECONDS)
             log.warning("Gave up the leadership of a damaged replica partition=%s", tp)

@@ -15,7 +15,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.metadata import is_same_topic
 from kavka.replication.replicas.isr_writer import notify_controller
-from kavka.replication.stale_disks.unclean_start import NO_LEADER, update_states
+from kavka.replication.stale_disks.unclean_start import NO_LEADER, PartitionWithId, update_states
 from kavka.replication.store.base import MetadataStore
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.znodes import StateNode, TopicNode
@@ -40,7 +40,7 @@ async def adopt_at_startup(
     registers, so this cannot be left to :class:`CopiedLogs`.
     """
     epochs = {
-        each.topic_partition: each.leader_epochs.highest_loaded
+        (each.topic_partition, topic.topic_id): each.leader_epochs.highest_loaded
         for each in logs
         if 0 < each.leader_epochs.highest_loaded <= MAX_ADOPTED_EPOCH
         and (topic := topics.get(each.topic_partition.topic)) is not None
@@ -55,7 +55,7 @@ class CopiedLogs:
 
     def __init__(self, store: MetadataStore) -> None:
         self._store = SessionRetryingStore(store)
-        self._pending: dict[TopicPartition, int] = {}
+        self._pending: dict[PartitionWithId, int] = {}
         self._task: asyncio.Task[None] | None = None
 
     def adopt(self, copied: Log) -> None:
@@ -67,7 +67,7 @@ class CopiedLogs:
                 f"the log in {copied.directory} has leader epoch {epoch}, which is too high to "
                 "continue from; it is probably corrupt, so run kavka check",
             )
-        self._pending[copied.topic_partition] = epoch
+        self._pending[copied.topic_partition, copied.topic_id] = epoch
         if self._task is None or self._task.done():
             self._task = start_restarting(self._adopt_pending)
 
@@ -80,8 +80,8 @@ class CopiedLogs:
         while epochs := dict(self._pending):
             await _raise_epochs(self._store, epochs)
             # All of them, because an attempt that failed may have raised some.
-            await notify_controller(self._store, list(epochs))
-            self._pending = {tp: e for tp, e in self._pending.items() if epochs.get(tp) != e}
+            await notify_controller(self._store, [tp for tp, _ in epochs])
+            self._pending = {key: e for key, e in self._pending.items() if epochs.get(key) != e}
 
 
 def _with_epoch(epoch: int, state: StateNode) -> StateNode | None:
@@ -91,10 +91,10 @@ def _with_epoch(epoch: int, state: StateNode) -> StateNode | None:
 
 
 async def _raise_epochs(
-    store: MetadataStore, epochs: Mapping[TopicPartition, int]
+    store: MetadataStore, epochs: Mapping[PartitionWithId, int]
 ) -> list[TopicPartition]:
     """Raise the stored leader epochs that are below ``epochs``, and return their partitions."""
-    changes = {tp: partial(_with_epoch, epochs[tp]) for tp in sorted(epochs)}
+    changes = {each: partial(_with_epoch, epochs[each]) for each in sorted(epochs)}
     raised = await update_states(store, changes)
     if raised:
         log.warning(
@@ -102,6 +102,6 @@ async def _raise_epochs(
             "replica needs the same copy partitions=%d first=%s leader_epoch=%d",
             len(raised),
             raised[0],
-            epochs[raised[0]],
+            next(epoch for (tp, _), epoch in epochs.items() if tp == raised[0]),
         )
     return raised

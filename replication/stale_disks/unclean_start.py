@@ -25,9 +25,9 @@ from collections.abc import Callable, Mapping
 from functools import partial
 
 from kavka.protocol.topics import TopicPartition
-from kavka.replication import znodes
+from kavka.replication import deleted_topics, znodes
 from kavka.replication.replicas.isr_writer import notify_controller
-from kavka.replication.store.base import BadVersion, MetadataStore, NoNode
+from kavka.replication.store.base import BadVersion, MetadataStore, NoNode, SetData
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.stored_metadata import read_topic_nodes
 from kavka.replication.znodes import BadNode, StateNode, TopicNode
@@ -40,6 +40,7 @@ log = get_logger("kavka.replication")
 NO_LEADER = -1
 
 StateChange = Callable[[StateNode], StateNode | None]
+PartitionWithId = tuple[TopicPartition, bytes]  # with the id of its topic
 
 
 def state_after_loss(
@@ -88,14 +89,16 @@ async def leave_isrs(
     """
     store = SessionRetryingStore(store)
     topics = await read_topic_nodes(store) if topics is None else topics
-    changes: dict[TopicPartition, StateChange] = {}
-    for tp, replicas in _replicas_of(topics, broker_id).items():
+    changes: dict[PartitionWithId, StateChange] = {}
+    for (tp, topic_id), replicas in _replicas_of(topics, broker_id).items():
         loss = loss_of(tp)
         if loss is DataLoss.NONE:
             continue
         # A sole replica continues with the records it has, in a new leader epoch.
         loss = loss if replicas > 1 else DataLoss.UNACKNOWLEDGED
-        changes[tp] = partial(state_after_loss, broker_id=broker_id, loss=loss, has_elr=has_elr)
+        changes[tp, topic_id] = partial(
+            state_after_loss, broker_id=broker_id, loss=loss, has_elr=has_elr
+        )
     left = await update_states(store, changes)
     if left:
         await notify_controller(store, left)
@@ -111,10 +114,10 @@ async def leave_isrs(
 
 def _replicas_of(
     topics: Mapping[str, TopicNode | None], broker_id: int
-) -> dict[TopicPartition, int]:
+) -> dict[PartitionWithId, int]:
     """Return the broker's partitions, each with its number of replicas."""
     return {
-        TopicPartition(name, index): len(replicas)
+        (TopicPartition(name, index), topic.topic_id): len(replicas)
         for name, topic in topics.items()
         if topic is not None  # otherwise it is too corrupt to have a leader
         for index, replicas in sorted(topic.partitions.items())
@@ -123,14 +126,16 @@ def _replicas_of(
 
 
 async def update_states(
-    store: MetadataStore, changes: Mapping[TopicPartition, StateChange]
+    store: MetadataStore, changes: Mapping[PartitionWithId, StateChange]
 ) -> list[TopicPartition]:
     """Apply each partition's change, and return those whose state changed. Raises StoreError."""
-    results = iterate_results(lambda tp: update_state(store, tp, changes[tp]), [*changes])
-    return [tp async for tp, has_changed in results if has_changed]
+    results = iterate_results(lambda each: update_state(store, *each, changes[each]), [*changes])
+    return [tp async for (tp, _), has_changed in results if has_changed]
 
 
-async def update_state(store: MetadataStore, tp: TopicPartition, change: StateChange) -> bool:
+async def update_state(
+    store: MetadataStore, tp: TopicPartition, topic_id: bytes, change: StateChange
+) -> bool:
     """Store what ``change`` makes of a partition's state, if anything; return whether it did."""
     path = znodes.state_path(*tp)
     attempted = False  # a write whose response was lost conflicts with itself when it is resent
@@ -141,7 +146,8 @@ async def update_state(store: MetadataStore, tp: TopicPartition, change: StateCh
             if state is None:
                 return attempted
             attempted = True
-            await store.set(path, znodes.encode_state(state), stat.version)
+            update = SetData(path, znodes.encode_state(state), stat.version)
+            await deleted_topics.write_to_topic(store, tp.topic, topic_id, [update])
         except (NoNode, BadNode):
             return False
         except BadVersion:

@@ -72,7 +72,9 @@ async def _require_kept_out(store: MetadataStore, survey: Survey) -> None:
 async def _keep_or_leave(store: MetadataStore, copy: Copy) -> bool:
     """Update the state of a log's partition, and return whether the log stays in use."""
     tp = partition_of(copy)
-    await update_state(store, tp, partial(_state_after_rejoin, copy))
+    await update_state(
+        store, tp, znodes.decode_uuid(copy.topic_id), partial(_state_after_rejoin, copy)
+    )
     path = znodes.state_path(*tp)
     try:
         return _is_last(copy, znodes.decode_state(path, (await store.get(path))[0]))

@@ -61,7 +61,7 @@ class Store:
     async def read_versioned(self, entity_type: str, name: str) -> tuple[dict[str, str], int]:
         return await self.read(entity_type, name), 0
 
-    async def alter(self, entity_type, name, overrides, version=-1) -> None:
+    async def alter(self, entity_type, name, overrides, version=-1, topic_id=None) -> None:
         if self.broken:
             raise StoreUnavailable("nobody there")
         self.entities[entity_type, name] = dict(overrides)
@@ -87,7 +87,7 @@ class Harness:
     def __init__(self, static: Mapping[str, str] = STATIC) -> None:
         self.store = Store()
         self.config = BrokerConfig(static)
-        metadata = SimpleNamespace(topics={"t1": None, "t2": None})
+        metadata = SimpleNamespace(topics={"t1": None, "t2": None}, topic_id=lambda name: None)
         BrokerOverrides(self.config, 7, self.store)
         config_admin = ConfigAdmin(self.config, 7, metadata, self.store)  # type: ignore[arg-type]
         self.broker: Any = SimpleNamespace(

@@ -36,7 +36,9 @@ class Store:
     async def read_versioned(self, kind: str, name: str) -> tuple[dict[str, str], int]:
         return await self.read(kind, name), 0
 
-    async def alter(self, kind: str, name: str, overrides: dict[str, str], version=-1) -> None:
+    async def alter(
+        self, kind: str, name: str, overrides: dict[str, str], version=-1, topic_id=None
+    ) -> None:
         self.stored = dict(overrides)
         self.load()
 
