@@ -117,7 +117,8 @@ class _Sweep:
         def attempt(run: str) -> Attempt:
             result = self._launcher.run(job._replace(run=run))
             command = self._command(item, run, result)
-            return Attempt(result.verdict, result.has_fired, command, result.report)
+            failures = {item.nodeid: result.verdict} if result.verdict else {}
+            return Attempt(failures, result.has_fired, command, result.report)
 
         def show(progress: str) -> None:
             self._show(f"{item.name} {progress}")

@@ -31,6 +31,7 @@ _UNITTEST_COMPARISONS: Final = (
 )
 _EMPTY_RESULT_ERRORS: Final = (AttributeError, LookupError, StopIteration, TypeError, ValueError)
 _LOGGED_MAX: Final = 100
+_OBJECT_ADDRESS: Final = re.compile(r" at 0x\w+")
 _BROKER_ERROR: Final = re.compile(r'(?<=code=)[A-Z]\w+|(?<=Broker: )[^"]+')
 """librdkafka's name and text for an error code, which differ between events that fail one call."""
 _WRITE_ERRORS: Final = re.compile(
@@ -111,6 +112,8 @@ def _describe(kind: str, error: BaseException, cause: str, logged: Sequence[str]
         if not evidence and not cause:
             return Verdict(kind, symptom, "")
         evidence.append(_without_numbers(cause))
+    elif kind not in (CRASH, DUPLICATES):  # different bugs fail one check with different values
+        evidence.append(_OBJECT_ADDRESS.sub("", "".join(format_exception_only(error))))
     return Verdict(kind, symptom, "\n".join([signature(error), *evidence]), cause)
 
 

@@ -10,7 +10,8 @@ from kavka.testing.chaos.plan import Event, parse_event
 CRASH: Final = "crash"
 HANG: Final = "hang"
 WRONG_RESULT: Final = "wrong-result"
-KINDS: Final = (LOST, CRASH, HANG, WRONG_RESULT, CLIENT_BUG, DUPLICATES)
+FAILED: Final = "failed"  # a command's test, of which the sweep sees no exception
+KINDS: Final = (LOST, CRASH, HANG, FAILED, WRONG_RESULT, CLIENT_BUG, DUPLICATES)
 """The kinds of findings, most serious first."""
 
 NEW: Final = "new"
@@ -42,7 +43,7 @@ class Finding(NamedTuple):
 
 
 class Acceptance(NamedTuple):
-    """A line of ``kavka_chaos_accept``: ``KIND[:TEXT] [EVENT,...] [TEST]``."""
+    """A line that accepts findings: ``KIND[:TEXT] [EVENT,...] [TEST]``."""
 
     line: str
     kind: str
@@ -51,7 +52,7 @@ class Acceptance(NamedTuple):
     test: str
 
     @classmethod
-    def parse(cls, line: str) -> "Acceptance":
+    def parse(cls, line: str, source: str = "kavka_chaos_accept") -> "Acceptance":
         """Validate a line. Raises ValueError."""
         parts = re.split(r"(?<![,\s])\s+", line.strip(), maxsplit=2)  # a space may follow a comma
         first, names, test = [*parts, "*", "*"][:3]
@@ -61,7 +62,7 @@ class Acceptance(NamedTuple):
                 raise ValueError(f"unknown kind {kind!r}; the kinds are {', '.join(KINDS)}")
             events = [] if names == "*" else list(map(parse_event, re.split(r",\s*", names)))
         except ValueError as error:
-            raise ValueError(f"in the line {line!r} of kavka_chaos_accept: {error}") from None
+            raise ValueError(f"in the line {line!r} of {source}: {error}") from None
         return cls(line, kind, text, events, test)
 
     def matches(self, finding: Finding) -> bool:
@@ -107,26 +108,26 @@ def table(findings: Sequence[Finding]) -> Iterator[str]:
         kind = first.kind if first.status == NEW else f"{first.kind} ({first.status})"
         for each in group:
             yield row(each.test, each.run, kind)
-        yield f"  Result: {first.symptom}"
+        yield from _detail_lines("Result", group, [each.symptom for each in group])
         if first.status != ACCEPTED:
-            yield from _broker_lines(group)
+            yield from _detail_lines("Broker", group, [each.cause for each in group])
         yield f"  Repeat: {first.command}"
         if first.status == NEW:
             yield f"  Accept: {_accepting_line(group)}"
         yield ""
 
 
-def _broker_lines(group: Sequence[Finding]) -> Iterator[str]:
-    """Yield each thing that the broker saw, with its rows unless it applies to all."""
+def _detail_lines(label: str, group: Sequence[Finding], texts: Sequence[str]) -> Iterator[str]:
+    """Yield each different text of a group's rows, with its rows unless it applies to all."""
     is_one_test = len({each.test for each in group}) == 1
     rows: dict[str, list[str]] = {}
-    for each in group:
+    for each, text in zip(group, texts, strict=True):
         name = each.run if is_one_test else f"{each.test} {each.run}"
-        rows.setdefault(each.cause, []).append(name)
-    for cause, names in rows.items():
-        if cause:
+        rows.setdefault(text, []).append(name)
+    for text, names in rows.items():
+        if text:
             scope = f"[{', '.join(names)}] " if len(rows) > 1 else ""
-            yield f"  Broker: {scope}{cause}"
+            yield f"  {label}: {scope}{text}"
 
 
 def _accepting_line(group: Sequence[Finding]) -> str:

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from kavka.testing.chaos.plan import parse_event
+from kavka.testing.chaos.plan import Event, parse_event
 from kavka.testing.sweep.findings import (
     ACCEPTED,
     NEW,
@@ -25,13 +25,15 @@ class OptionNames(NamedTuple):
 
 
 def failure_text(reports: Mapping[Finding, str]) -> str:
-    """Describe a test's new findings, with one report for those that are equal."""
+    """Describe a test's new findings, with one report for each different result."""
     parts = []
     for group in merge(list(reports)):
-        first = group[0]
-        runs = ", ".join(each.run for each in group)
-        parts.append(f"{first.kind} after {runs}: {first.symptom}\nRepeat: {first.command}")
-        parts.append(reports[first])
+        for symptom in dict.fromkeys(each.symptom for each in group):
+            equal = [each for each in group if each.symptom == symptom]
+            first = equal[0]
+            runs = ", ".join(each.run for each in equal)
+            parts.append(f"{first.kind} after {runs}: {symptom}\nRepeat: {first.command}")
+            parts.append(reports[first])
     return "\n\n".join(parts)
 
 
@@ -40,21 +42,36 @@ def conclusion(
     accepted: Sequence[Acceptance],
     names: OptionNames,
     omissions: Iterable[str] = (),
+    unit: str = "test",
 ) -> Iterator[str]:
     """Yield the lines of the table, of what the sweep has left out, and of the totals."""
     findings = [Finding(**each) for summary in summaries for each in summary.findings]
     yield from table(findings)
     yield from omissions
-    if idle := _idle_events(summaries):
-        yield f"Never fired, as the tests ended first: {', '.join(idle)}"
-        yield "  Write more input after the first result, and wait for its result too."
-        yield "  For a rebalance, also lower the consumer's heartbeat.interval.ms."
-    if any(each.optional_events for each in summaries):
-        yield f"To try restarts, refused writes and more, add {names.events}=all"
+    yield from _idle_lines(summaries)
+    optional = {event for each in summaries for event in each.optional_events}
+    if optional:
+        yield f"Off by default: {', '.join(each for each in map(str, Event) if each in optional)}"
+        yield f"  They find other bugs. To try them, add {names.events}=all"
     for each in accepted:
         if not any(map(each.matches, findings)):
             yield f"No finding matches this line of {names.accept}: {each.line}"
-    yield _totals(summaries, findings)
+    yield _totals(summaries, findings, unit)
+
+
+def _idle_lines(summaries: Sequence[Summary]) -> Iterator[str]:
+    """Name the events that no run has tried, and say what the tests must do to try them."""
+    known = {event: text for each in summaries for event, text in each.advice.items()}
+    events_by_advice: dict[str, list[str]] = {}
+    for event in _idle_events(summaries):
+        events_by_advice.setdefault(known.get(event, ""), []).append(event)
+    for advice, events in events_by_advice.items():
+        if advice:
+            yield f"Not tried: {', '.join(events)}"
+            yield f"  {advice}"
+        else:
+            yield f"Never fired, as the tests ended first: {', '.join(events)}"
+            yield "  Write more input after the first result, and wait for its result too."
 
 
 def _idle_events(summaries: Sequence[Summary]) -> list[str]:
@@ -65,12 +82,12 @@ def _idle_events(summaries: Sequence[Summary]) -> list[str]:
     return [event for event, count in fired.items() if not count]
 
 
-def _totals(summaries: Sequence[Summary], findings: Sequence[Finding]) -> str:
+def _totals(summaries: Sequence[Summary], findings: Sequence[Finding], unit: str) -> str:
     counts = Counter(group[0].status for group in merge(findings))
     runs = [len(each.runs) for each in summaries if each.runs]
     parts = [_counted(counts[NEW], "new finding")]
     parts += [f"{counts[each]} {each}" for each in (UNCONFIRMED, ACCEPTED) if counts[each]]
-    extent = f"{_counted(sum(runs), 'run')} of {_counted(len(runs), 'test')}"
+    extent = f"{_counted(sum(runs), 'run')} of {_counted(len(runs), unit)}"
     return f"{', '.join(parts)} in {extent}"
 
 

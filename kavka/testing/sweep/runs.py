@@ -2,10 +2,20 @@
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cache
 from typing import Final, NamedTuple
 
+from kavka.testing.chaos.consequences import LOST
 from kavka.testing.chaos.plan import ALL, Selection, parse_event
-from kavka.testing.sweep.findings import ACCEPTED, NEW, UNCONFIRMED, Acceptance, Finding, Verdict
+from kavka.testing.sweep.findings import (
+    ACCEPTED,
+    CRASH,
+    NEW,
+    UNCONFIRMED,
+    Acceptance,
+    Finding,
+    Verdict,
+)
 
 TIMEOUT_MAX: Final = 86_400
 _HANG_SECONDS: Final = 40.0  # longer than the fixture waits under chaos, since it explains more
@@ -19,18 +29,30 @@ class Summary:
 
     test: str
     obstacle: str = ""  # why the test was not swept
-    runs: dict[str, bool] = field(default_factory=dict)  # whether the event of each has fired
+    runs: dict[str, bool] = field(default_factory=dict)  # whether each has tried its event
+    advice: dict[str, str] = field(default_factory=dict)  # by an event that was not tried
     findings: list[dict[str, str]] = field(default_factory=list)
     optional_events: list[str] = field(default_factory=list)  # had an occasion, and were not tried
 
 
 class Attempt(NamedTuple):
-    """The result of running a test once under an event."""
+    """The result of running a test or a command once under an event."""
 
-    verdict: Verdict | None
+    failures: Mapping[str, Verdict]  # by test
     has_fired: bool
     command: str  # repeats the run
     report: str
+    untried: Mapping[str, str] = {}  # this field and the next are those of its ChaosOutcome
+    gave_up: str = ""
+
+    def was_impatient(self, test: str) -> bool:
+        """Return whether a test may have failed only because it did not wait for its records."""
+        verdict = self.failures.get(test)
+        return bool(self.gave_up and verdict and verdict.kind not in (CRASH, LOST))
+
+    def blames_event(self, test: str) -> bool:
+        """Return whether a test has failed in a way for which the event can be the cause."""
+        return self.has_fired and test in self.failures and not self.was_impatient(test)
 
 
 class Sweep(NamedTuple):
@@ -77,21 +99,41 @@ class Sweep(NamedTuple):
         """Make the runs, note them in the summary, and yield each new finding with its report."""
         for number, run in enumerate(runs, 1):
             first = attempt(run)
-            summary.runs[run] = first.has_fired
             progress = f"[{number}/{len(runs)}] {run}"
-            if first.verdict is None:
-                show(f"{progress}: {'ok' if first.has_fired else 'did not fire'}")
+            if not first.failures:
+                show(f"{progress}: {_note_pass(summary, run, first)}")
                 continue
-            finding = Finding(summary.test, run, first.command, NEW, *first.verdict)
+            findings = self._confirm(run, first, attempt)
+            summary.runs[run] = first.has_fired
+            summary.findings += [each._asdict() for each in findings]
+            results = dict.fromkeys(f"{each.kind} ({each.status})" for each in findings)
+            show(f"{progress}: {', '.join(results)}")
+            yield from ((each, first.report) for each in findings if each.status == NEW)
+
+    def _confirm(
+        self, run: str, first: Attempt, attempt: Callable[[str], Attempt]
+    ) -> list[Finding]:
+        """Return the findings of a failed run. One is new only if its test fails a second time."""
+        second_attempt = cache(attempt)  # made only if needed, and once for all tests
+        findings = []
+        for test, verdict in first.failures.items():
+            finding = Finding(test, run, first.command, NEW, *verdict)
             if any(each.matches(finding) for each in self.accepted):
                 finding = finding._replace(status=ACCEPTED)
-            elif not (_blames_event(first) and _blames_event(attempt(run))):
+            elif first.was_impatient(test):
+                finding = finding._replace(status=UNCONFIRMED, cause=first.gave_up)
+            elif not (first.blames_event(test) and second_attempt(run).blames_event(test)):
                 finding = finding._replace(status=UNCONFIRMED)
-            summary.findings.append(finding._asdict())
-            show(f"{progress}: {finding.kind} ({finding.status})")
-            if finding.status == NEW:
-                yield finding, first.report
+            findings.append(finding)
+        return findings
 
 
-def _blames_event(attempt: Attempt) -> bool:
-    return attempt.has_fired and attempt.verdict is not None
+def _note_pass(summary: Summary, run: str, attempt: Attempt) -> str:
+    """Note whether a run that has passed shows anything, and return the words for that."""
+    event = str(parse_event(run)[0])
+    if event in attempt.untried:
+        summary.runs[run] = False
+        summary.advice[event] = attempt.untried[event]
+        return "not tried"
+    summary.runs[run] = attempt.has_fired
+    return "ok" if attempt.has_fired else "did not fire"
