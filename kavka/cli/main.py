@@ -52,6 +52,7 @@ _MODULES: Final = {
     "scrub": "scrub",
     "serve": "serve",
     "sizing": "sizing",
+    "sweep": "sweep",
     "tasks": "tasks",
     "topics": "topics",
     "transactions": "transactions",

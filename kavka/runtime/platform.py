@@ -716,6 +716,13 @@ def thread_cpu_clock(thread: int) -> Callable[[], float]:
     return lambda: time.clock_gettime(clock)
 
 
+def adopt_orphans() -> None:
+    """Become the parent of each descendant whose own parent ends. Only Linux can do that."""
+    set_child_subreaper = 36
+    if prctl := _libc_function("prctl"):
+        prctl(set_child_subreaper, 1, 0, 0, 0)
+
+
 def watch_parent() -> Callable[[], bool]:
     """Return a function that reports whether this process's parent is still running."""
     if not WINDOWS:

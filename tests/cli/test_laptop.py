@@ -22,7 +22,7 @@ from tests.support.broker_process import wait_for
 LOCAL = (
     "backup check", "backup list", "backup prune", "certs generate", "certs show", "check",
     "cluster recover", "cluster rejoin", "cluster up", "dump-log", "encrypt", "export-truncated",
-    "instance", "overrides delete", "overrides list", "salvage", "serve", "sizing",
+    "instance", "overrides delete", "overrides list", "salvage", "serve", "sizing", "sweep",
 )  # fmt: skip
 """The commands that work on this host's files and processes, or on an address in an argument."""
 

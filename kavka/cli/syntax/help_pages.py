@@ -12,7 +12,7 @@ from kavka.cli.syntax.grammar import options_of
 from kavka.cli.syntax.vocabulary import NAMES, VERBS
 
 SECTIONS: Final = {
-    "Run brokers": "serve cluster instance",
+    "Run brokers": "serve cluster instance sweep",
     "Topics and records": "topics produce consume groups records schemas transactions configs",
     "Security": "users acls certs listeners audit encrypt",
     "Operate a cluster": "doctor reassign elect capacity sizing tasks",

@@ -72,7 +72,7 @@ def serve(
             control.reset()
             control.start_chaos(seed, **selected)
 
-        server = _ControlServer(control, reset if chaos else control.reset)
+        server = ControlServer(control, reset if chaos else control.reset)
         ready = {"control": server.url, **broker.access.to_json()}
         if settings.get(SCHEMA_REGISTRY_SETTING):
             ready["schema_registry_url"] = broker.schema_registry_url
@@ -106,7 +106,7 @@ def _print_chaos(control: "Control", seed: int | None, selection: "Selection | N
         print(text, file=sys.stderr, flush=True)
 
 
-class _ControlServer:
+class ControlServer:
     """The socket and thread of the HTTP control API.
 
     Many tests never use the API, so the HTTP modules are imported at the first connection.

@@ -1,0 +1,1 @@
+"""``kavka sweep``: a sweep of a test command in any language."""

@@ -1,0 +1,54 @@
+"""The failed tests that a command's output names. Only its exit status says whether it failed."""
+
+import re
+from pathlib import Path
+from typing import Final
+
+WHOLE_COMMAND: Final = "command"
+"""The name of the test for a failure that belongs to none."""
+
+_READ_BYTES_MAX: Final = 64 << 20
+_TAIL_LINES: Final = 30
+_LINE_LENGTH: Final = 240
+_COLOUR: Final = re.compile(r"\x1b\[[\d;]*[A-Za-z]")
+_FAILURES: Final = (
+    # go test
+    r"^ *--- FAIL: (?P<test>\S+) .*(?P<message>(\n +(?!--- )\S.*){0,4})",
+    r"^(?P<message>panic: (?!.*\[recovered).*)",
+    # Maven's Surefire and Failsafe
+    r"^\[ERROR\] (?!Tests run)(?P<test>.+?) (--)? Time elapsed.*<<< .*(?P<message>(\n\S.*){0,2})",
+    # Gradle
+    r"^(?=.* > )(?P<test>\w.*) FAILED\n(?P<message>.*)",
+    # Jest
+    r"^  ● (?!Console$)(?P<test>.+)(?P<message>(\n+    [^\s>].*){0,3})",
+    # node --test, with its reporters spec and tap
+    r"^ *✖ (?P<test>.+) \([\d.]+ms\)(?P<message>(\n+ +[^\s✖✔▶].*){0,4})",
+    r"^ *not ok \d+ - (?!.* # TODO)(?P<test>.+)"
+    r"((\n .*){1,8}?\n +error: (\|-)?(?P<message>.*(\n +[^:\n]*:?$){0,9}))?",
+)
+
+
+def read(path: Path) -> str:
+    """Return a command's output without colours, or the end of a huge one."""
+    with path.open("rb") as file:
+        file.seek(max(0, path.stat().st_size - _READ_BYTES_MAX))
+        text = file.read().decode(errors="replace")
+    return _COLOUR.sub("", text).replace("\r\n", "\n")
+
+
+def tail(output: str) -> str:
+    """Return the last lines of an output."""
+    return "\n".join(line[:_LINE_LENGTH] for line in output.splitlines()[-_TAIL_LINES:])
+
+
+def failed_tests(output: str) -> dict[str, str]:
+    """Return the start of each failed test's message, which may be empty."""
+    messages: dict[str, str] = {}
+    for pattern in _FAILURES:
+        for match in re.finditer(pattern, output, re.MULTILINE):
+            test = match.groupdict().get("test", WHOLE_COMMAND).strip()
+            message = " ".join((match["message"] or "").split())[:_LINE_LENGTH]
+            messages[test] = messages.get(test) or message
+    # Go also lists the parent of a failed subtest, and accepting that would accept all subtests.
+    parents = {test.rpartition("/")[0] for test in messages}
+    return {test: text for test, text in messages.items() if text or test not in parents}

@@ -1,0 +1,117 @@
+"""The process that runs a test command, and then ends all processes that the command has started.
+
+It stops the command early when its own standard input closes. So the same path serves a time
+limit, Ctrl-C, and a sweep that was killed.
+"""
+
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import threading
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import psutil
+
+from kavka.runtime import children, platform
+
+_POLL_SECONDS: Final = 0.25
+_EXIT_SECONDS: Final = 5.0  # between SIGTERM and SIGKILL
+_CANNOT_RUN: Final = 127  # this status and the next are those of a shell
+SIGNAL_STATUS: Final = 128  # plus the signal's number
+
+
+def run(
+    command: Sequence[str], environment: Mapping[str, str], output: Path, seconds: float
+) -> int | None:
+    """Run a command under a supervisor. Return its exit status, or None if it took too long."""
+    with output.open("wb") as file:
+        supervisor = subprocess.Popen(
+            children.python_command(__name__, *command),
+            env=environment,
+            stdin=subprocess.PIPE,
+            stdout=file,
+            stderr=file,
+            start_new_session=True,
+        )
+    try:
+        return supervisor.wait(seconds)
+    except subprocess.TimeoutExpired:
+        return None
+    finally:
+        supervisor.communicate()  # closes its input, and waits
+
+
+class _Descendants:
+    """The processes below this one. They are remembered, since only Linux lets it adopt orphans."""
+
+    def __init__(self, command: "subprocess.Popen[bytes]") -> None:
+        self._command = command
+        self._known: set[psutil.Process] = set()
+
+    def refresh(self) -> None:
+        """Note new processes, and reap those that have ended."""
+        self._known.update(psutil.Process().children(recursive=True))
+        self._known = set(filter(self._is_running, self._known))
+
+    def _is_running(self, process: psutil.Process) -> bool:
+        if process.pid == self._command.pid:  # Popen must get its status
+            return self._command.poll() is None
+        with suppress(psutil.Error):
+            process.wait(0)
+        return bool(process.is_running())
+
+    def end(self) -> None:
+        """Terminate all, and kill those that remain or were started meanwhile."""
+        for stop in (psutil.Process.terminate, psutil.Process.kill, psutil.Process.kill):
+            self.refresh()
+            for each in self._known:
+                with suppress(psutil.Error):
+                    stop(each)
+            psutil.wait_procs(self._known, _EXIT_SECONDS)
+        if not platform.WINDOWS:  # on macOS, an orphan may never have been seen
+            with suppress(ProcessLookupError, PermissionError):  # none is left
+                os.killpg(self._command.pid, signal.SIGKILL)
+
+
+def _stop_event() -> threading.Event:
+    """Return an event that a stop signal or the end of standard input sets."""
+    stop = threading.Event()
+
+    def watch_input() -> None:
+        os.read(sys.stdin.fileno(), 1)
+        stop.set()
+
+    for number in platform.STOP_SIGNALS:
+        signal.signal(number, lambda *_: stop.set())
+    threading.Thread(target=watch_input, daemon=True).start()
+    return stop
+
+
+def _supervise(program: str, *arguments: str) -> int:
+    platform.adopt_orphans()
+    path = shutil.which(program) or program  # on Windows, npm and mvn are .cmd files
+    try:
+        command = subprocess.Popen(
+            [path, *arguments], stdin=subprocess.DEVNULL, start_new_session=True
+        )
+    except OSError as error:
+        print(f"Cannot run {program}: {error.strerror}", file=sys.stderr)
+        return _CANNOT_RUN
+    stop = _stop_event()
+    descendants = _Descendants(command)
+    while command.returncode is None and not stop.is_set():
+        descendants.refresh()
+        with suppress(subprocess.TimeoutExpired):
+            command.wait(_POLL_SECONDS)
+    status = -signal.SIGTERM if command.returncode is None else command.returncode
+    descendants.end()
+    return status if status >= 0 else SIGNAL_STATUS - status
+
+
+if __name__ == "__main__":
+    sys.exit(_supervise(*sys.argv[1:]))
