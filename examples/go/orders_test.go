@@ -1,4 +1,4 @@
-// A shop that writes orders, tested with franz-go.
+// A shop that writes and ships orders, tested with franz-go.
 package orders
 
 import (
@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -20,6 +21,9 @@ type kavka struct {
 
 func start(t *testing.T) kavka {
 	t.Helper()
+	if control := os.Getenv("KAVKA_CONTROL_URL"); control != "" { // kavka sweep has started a broker
+		return kavka{os.Getenv("KAVKA_BOOTSTRAP_SERVER"), control}
+	}
 	command := exec.Command("kavka", "serve", "--ephemeral")
 	command.Stderr = os.Stderr
 	out, err := command.StdoutPipe()
@@ -64,6 +68,34 @@ func placeOrder(servers, order string) error {
 	}
 	defer client.Close()
 	return client.ProduceSync(context.Background(), kgo.StringRecord(order)).FirstErr()
+}
+
+// shipOrders returns once it has shipped count orders. A set makes a redelivered order harmless.
+func shipOrders(ctx context.Context, servers string, count int) (map[string]bool, error) {
+	client, err := kgo.NewClient(
+		kgo.SeedBrokers(servers), kgo.ConsumerGroup("shipping"), kgo.ConsumeTopics("paid"))
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	shipped := map[string]bool{}
+	for len(shipped) < count && ctx.Err() == nil {
+		client.PollFetches(ctx).EachRecord(func(order *kgo.Record) {
+			shipped[string(order.Value)] = true
+		})
+	}
+	return shipped, ctx.Err()
+}
+
+func TestEveryPaidOrderIsShipped(t *testing.T) {
+	broker := start(t)
+	broker.call(t, "POST", "/seed", map[string]any{"paid": []string{"brush", "paint"}}, &struct{}{})
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	shipped, err := shipOrders(ctx, broker.BootstrapServers, 2)
+	if err != nil || !shipped["brush"] || !shipped["paint"] {
+		t.Fatal(shipped, err)
+	}
 }
 
 func TestAnOrderSurvivesALeaderChange(t *testing.T) {

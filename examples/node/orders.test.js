@@ -1,4 +1,4 @@
-// A shop that writes orders, tested with kafkajs.
+// A shop that writes and ships orders, tested with kafkajs.
 
 const assert = require("node:assert");
 const { spawn } = require("node:child_process");
@@ -10,6 +10,12 @@ let broker;
 let kavka;
 
 before(async () => {
+  const { KAVKA_BOOTSTRAP_SERVER, KAVKA_CONTROL_URL } = process.env;
+  if (KAVKA_CONTROL_URL) {
+    // kavka sweep has started a broker.
+    kavka = { bootstrap_servers: KAVKA_BOOTSTRAP_SERVER, control: KAVKA_CONTROL_URL };
+    return;
+  }
   broker = spawn("kavka", ["serve", "--ephemeral"], { stdio: ["ignore", "pipe", "inherit"] });
   for await (const line of createInterface(broker.stdout)) {
     kavka = JSON.parse(line);
@@ -17,7 +23,7 @@ before(async () => {
   }
 });
 
-after(() => broker.kill());
+after(() => broker?.kill());
 
 async function control(path, body) {
   const options = body && { method: "POST", body: JSON.stringify(body) };
@@ -26,17 +32,39 @@ async function control(path, body) {
   return response.json();
 }
 
+function client() {
+  return new Kafka({ brokers: [kavka.bootstrap_servers], logLevel: logLevel.NOTHING });
+}
+
 async function placeOrder(order) {
-  const kafka = new Kafka({
-    brokers: [kavka.bootstrap_servers],
-    logLevel: logLevel.NOTHING,
-    retry: { initialRetryTime: 20 },
-  });
-  const producer = kafka.producer();
+  // Without idempotent, a sweep finds that a lost acknowledgement stores the order twice.
+  const producer = client().producer({ idempotent: true });
   await producer.connect();
   await producer.send({ topic: "orders", messages: [{ value: order }] });
   await producer.disconnect();
 }
+
+// Resolves once it has shipped enough orders. A set makes a redelivered order harmless.
+async function shipOrders(count) {
+  const consumer = client().consumer({ groupId: "shipping", maxWaitTimeInMs: 200 });
+  const shipped = new Set();
+  await consumer.connect();
+  await consumer.subscribe({ topic: "paid", fromBeginning: true });
+  await new Promise((resolve, reject) => {
+    async function eachMessage({ message }) {
+      shipped.add(message.value.toString());
+      if (shipped.size === count) resolve();
+    }
+    consumer.run({ eachMessage }).catch(reject);
+  });
+  await consumer.disconnect();
+  return shipped;
+}
+
+test("every paid order is shipped", async () => {
+  await control("/seed", { paid: ["brush", "paint"] });
+  assert.deepStrictEqual(await shipOrders(2), new Set(["brush", "paint"]));
+});
 
 test("an order survives a leader change", async () => {
   await control("/topics", { name: "orders" });

@@ -7,16 +7,22 @@ import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse.BodyHandlers;
+import java.time.Duration;
+import java.util.HashSet;
 import java.util.Map;
+import java.util.Set;
 import java.util.regex.Pattern;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
 
-/** A shop that writes orders, tested with Kafka's own client. */
+/** A shop that writes and ships orders, tested with Kafka's own client. */
 class OrdersTest {
     private final HttpClient http = HttpClient.newHttpClient();
     private Process kavka;
@@ -25,6 +31,11 @@ class OrdersTest {
 
     @BeforeEach
     void start() throws Exception {
+        control = System.getenv("KAVKA_CONTROL_URL");
+        if (control != null) { // kavka sweep has started a broker
+            servers = System.getenv("KAVKA_BOOTSTRAP_SERVER");
+            return;
+        }
         kavka = new ProcessBuilder("kavka", "serve", "--ephemeral")
                 .redirectError(ProcessBuilder.Redirect.INHERIT)
                 .start();
@@ -35,7 +46,9 @@ class OrdersTest {
 
     @AfterEach
     void stop() {
-        kavka.destroy();
+        if (kavka != null) {
+            kavka.destroy();
+        }
     }
 
     @Test
@@ -45,6 +58,28 @@ class OrdersTest {
         placeOrder("two tins of paint");
         assertTrue(get("/faults/1").contains("\"fired\": 1"));
         assertEquals("two tins of paint", field(get("/records/orders"), "value"));
+    }
+
+    @Test
+    @Timeout(30)
+    void everyPaidOrderIsShipped() throws Exception {
+        post("/seed", "{\"paid\": [\"brush\", \"paint\"]}");
+        assertEquals(Set.of("brush", "paint"), shipOrders(2));
+    }
+
+    /** Returns once it has shipped enough orders. A set makes a redelivered order harmless. */
+    private Set<String> shipOrders(int count) {
+        Map<String, Object> settings = Map.of(
+                "bootstrap.servers", servers, "group.id", "shipping", "auto.offset.reset", "earliest");
+        var strings = new StringDeserializer();
+        var shipped = new HashSet<String>();
+        try (var consumer = new KafkaConsumer<>(settings, strings, strings)) {
+            consumer.subscribe(Set.of("paid"));
+            while (shipped.size() < count) {
+                consumer.poll(Duration.ofSeconds(1)).forEach(order -> shipped.add(order.value()));
+            }
+        }
+        return shipped;
     }
 
     private void placeOrder(String order) throws Exception {
