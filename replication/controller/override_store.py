@@ -163,9 +163,14 @@ class OverrideStore:
             self._topics.setdefault(name, overrides)  # the first overrides are no change
             self._apply("topics", name, overrides)
 
-        if names and self._monitor is not None:
-            await sync(self._store, znodes.TOPICS)  # the controller may use another server
+        if names:
+            await self._catch_up()
         await map_in_batches(load, names)
+
+    async def _catch_up(self) -> None:
+        """Wait until reads show the writes of the controller, which may use another server."""
+        if self._monitor is not None:
+            await sync(self._store, znodes.TOPICS)
 
     def forget_topic(self, topic: str, topic_id: bytes) -> None:
         """Drop the cached overrides of a deleted topic, unless they are already its successor's."""
@@ -181,6 +186,8 @@ class OverrideStore:
         self, entity_type: EntityType, name: str
     ) -> tuple[dict[str, str], int]:
         """Read an entity's overrides, and their version for :meth:`alter`. Raises StoreError."""
+        if entity_type == "topics":
+            await self._catch_up()  # a deleted topic's znode may have its successor's version
         overrides, stat = await self._read_node(entity_type, name)
         return overrides, stat.version if stat else _NO_NODE
 

@@ -145,3 +145,35 @@ def test_a_broker_that_gets_no_ids_changes_configs_despite_an_outdated_one(tmp_p
         assert await harness.override_store.read("topics", "t") == BRIEFLY
 
     run(harness, scenario)
+
+
+class LaggingServer:
+    """A ZooKeeper server that serves an outdated znode until it has handled a transaction."""
+
+    def __init__(self, store, outdated):
+        self.store = store
+        self.outdated = outdated
+
+    async def get(self, path):
+        return self.outdated.get(path) or await self.store.get(path)
+
+    async def multi(self, operations):
+        self.outdated.clear()
+        return await self.store.multi(operations)
+
+
+def test_a_change_does_not_start_from_the_deleted_topics_configs(tmp_path):
+    harness = Harness(tmp_path)
+
+    async def scenario():
+        await create(harness)
+        path = znodes.config_path("topics", "t")
+        _, same_version = await harness.store.get(path)
+        server = LaggingServer(harness.store, {path: (znodes.encode_config(BRIEFLY), same_version)})
+        overrides = OverrideStore(server, harness.clock, monitor=SimpleNamespace())
+        admin = ConfigAdmin(harness.config, NODE, harness.metadata, overrides)
+        changes = [ConfigChange("segment.ms", AlterConfigOp.SET, "60000")]
+        await admin.change(TOPIC, "t", changes, validate_only=False)
+        assert await harness.override_store.read("topics", "t") == {"segment.ms": "60000"}
+
+    run(harness, scenario)
