@@ -119,6 +119,10 @@ class Purgatory:
         """Return the number of parked operations."""
         return self._size
 
+    def operations(self) -> list[DelayedOperation]:
+        """Return the parked operations."""
+        return [each for bucket in self._buckets.values() for each in bucket]
+
     def park(self, operation: DelayedOperation, keys: Iterable[Hashable], timeout: float) -> float:
         """Keep ``operation`` in the purgatory until it completes, at most ``timeout`` seconds.
 

@@ -1,5 +1,6 @@
 """A group member without a client: it takes its share of the partitions, and reads nothing."""
 
+import json
 import math
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
 _HOST: Final = "/127.0.0.1"
 _HEARTBEAT_SECONDS: Final = 0.03
 _STICKY: Final = ("sticky", "cooperative-sticky")  # a new member sends them no user data
+_FAUST: Final = "faust"
 
 
 async def join(brokers: Sequence["Broker"], group: str) -> None:
@@ -47,11 +49,19 @@ def remove(coordinator: "Broker", group: str, client_id: str) -> None:
                 coordinator.groups.leave(group, [leaving], lambda *_: None)
 
 
+def is_member(coordinator: "Broker", group: str, client_id: str) -> bool:
+    """Return whether a guest is in a group that this broker coordinates."""
+    if coordinator.groups.registry.status(group) is not ErrorCode.NONE:
+        return False
+    return any(each.client_id == client_id for each in events.status_on(coordinator, group).members)
+
+
 class Guest:
     """A member that subscribes like the group's first one. It runs on the coordinator's loop.
 
     It leaves when the group has been stable for ``seconds``, when ``is_welcome`` returns False, and
-    when it is alone or would have to compute the assignment.
+    when it is alone or would have to compute the assignment. It joins a Faust application only with
+    ``imitates_faust``, since pinned seeds must keep their events.
     """
 
     def __init__(
@@ -61,12 +71,14 @@ class Guest:
         client_id: str,
         seconds: float = math.inf,
         is_welcome: Callable[[], bool] = lambda: True,
+        imitates_faust: bool = False,
     ) -> None:
         self.coordinator = coordinator
         self._group = group
         self._client_id = client_id
         self._seconds = seconds
         self._is_welcome = is_welcome
+        self._imitates_faust = imitates_faust
         self._member_id = ""
         self._stable_since = real_monotonic()
         self._next_request: Callable[[], None] | None = None  # None while it awaits a response
@@ -81,7 +93,7 @@ class Guest:
             )
             self._consumer_heartbeat(beat._replace(owned=frozenset()))
         elif isinstance(group, ClassicGroup) and group.members and group.is_consumer_group:
-            self._join_classic(_imitation(group, self._client_id))
+            self._join_classic(_imitation(group, self._client_id, self._imitates_faust))
         else:
             problem = f"{self._group!r} is not a consumer group with members"
             raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, problem)
@@ -142,7 +154,7 @@ class Guest:
         groups.join(self._group, params._replace(member_id=self._member_id), joined)
 
 
-def _imitation(group: ClassicGroup, client_id: str) -> JoinParams:
+def _imitation(group: ClassicGroup, client_id: str, imitates_faust: bool) -> JoinParams:
     """Return the JoinGroup of a new instance of a group's first member. Raises KafkaError."""
     first, protocols = next(iter(group.members)), []
     for name, metadata in first.protocols:
@@ -151,7 +163,11 @@ def _imitation(group: ClassicGroup, client_id: str) -> JoinParams:
         version = version_of(metadata) if name in _STICKY else 0
         prefix = version.to_bytes(2, "big")
         subscription = read_subscription(prefix + metadata[2:])
-        if subscription.user_data and name not in _STICKY:  # as in Kafka Streams and Faust
+        if name == _FAUST and imitates_faust and (data := _new_worker(subscription.user_data)):
+            subscription.user_data = data
+            protocols.append((name, metadata[:2] + codec.encode(subscription, version)))
+            continue
+        if subscription.user_data and name not in _STICKY:  # as in Kafka Streams
             raise KafkaError(
                 ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
                 f"the assignor {name!r} needs data that only the application has; "
@@ -162,3 +178,13 @@ def _imitation(group: ClassicGroup, client_id: str) -> JoinParams:
         protocols.append((name, prefix + codec.encode(subscription, version)))
     timeouts = first.session_timeout_ms, first.rebalance_timeout_ms
     return JoinParams("", None, client_id, _HOST, *timeouts, "consumer", tuple(protocols))
+
+
+def _new_worker(user_data: bytes) -> bytes | None:
+    """Return a Faust worker's user data without its partitions, or None for an unknown format."""
+    try:
+        worker = json.loads(user_data)
+        worker["assignment"] |= {"actives": {}, "standbys": {}}
+    except (KeyError, TypeError, ValueError):
+        return None
+    return json.dumps(worker).encode()

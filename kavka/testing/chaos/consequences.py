@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.records import batch
 from kavka.protocol.topics import TopicPartition
+from kavka.testing.chaos.batches import headers
 from kavka.testing.chaos.plan import KEEP_GROUP, Event
 from kavka.testing.messages.targets import ClientRequest, Target
 
@@ -220,7 +221,7 @@ class Consequences:
             reader.group = None
         elif offset == reader.committed:
             reader.group = None
-        for _, header in _headers(records):
+        for _, header in headers(records):
             end = header.base_offset + header.last_offset_delta + 1
             reader.sent_until = max(reader.sent_until, end)
 
@@ -294,13 +295,6 @@ def _put(table: dict[K, V], key: K, value: V) -> V:
     return table.setdefault(key, value) if len(table) < _ENTRIES_MAX else table.get(key, value)
 
 
-def _headers(data: Any) -> Iterator[tuple[int, batch.BatchHeader]]:
-    with suppress(KafkaError):  # the client reports a corrupt batch
-        for position, _, magic in batch.iter_batches(data):
-            if magic == 2:
-                yield position, batch.read_header(data, position)
-
-
 def _first_duplicate(
     log: "Log", writer: _Writer
 ) -> tuple[batch.BatchHeader, batch.BatchHeader] | None:
@@ -312,7 +306,7 @@ def _first_duplicate(
     with suppress(KafkaError, OSError):
         start = max(writer.start, log.log_start_offset)
         data = log.read(start, _SCANNED_BYTES, log.log_end_offset).view()
-        for position, header in _headers(data):
+        for position, header in headers(data):
             record = next(iter(batch.iter_records(data, position, header, _BATCH_BYTES_MAX)), None)
             if record is None or header.is_transactional:
                 continue

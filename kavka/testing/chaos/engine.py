@@ -16,15 +16,19 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
+from kavka.broker.fetch.delayed_fetch import DelayedFetch
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.records import batch
 from kavka.runtime.clock import real_monotonic
 from kavka.testing.brokers import events, guest, operations
 from kavka.testing.brokers.expelled import ExpelledMembers, has_consumer_protocol
+from kavka.testing.chaos.batches import count_records, first_records
 from kavka.testing.chaos.consequences import DUPLICATES, LOST, Consequence, Consequences, leader_log
 from kavka.testing.chaos.disruptions import Disruptions, Effect
+from kavka.testing.chaos.group import REJOIN_SECONDS, Group
+from kavka.testing.chaos.holdback import NOTICE_SECONDS, StartingPoints
 from kavka.testing.chaos.losses import READ_BY_CONSUMER, READ_BY_TEST, Losses
 from kavka.testing.chaos.plan import (
+    AT_HEARTBEAT,
     KEEP_GROUP,
     LATE_PARTITIONS_MAX,
     STALL_SECONDS,
@@ -51,17 +55,31 @@ if TYPE_CHECKING:
 _SUBJECTS_MAX: Final = 1_000  # of each kind, such as topics; later ones get no events
 _EVENTS_KEPT: Final = 1_000
 _SMALL_FETCHES: Final = 12  # per topic
-_REJOIN_SECONDS: Final = 4.0  # longer than the default heartbeat.interval.ms
-_NOTICE_SECONDS: Final = 0.3  # for a client to act on the response to its heartbeat
+_HELD_NOTICE_SECONDS: Final = 1.0  # for a client to rejoin before records that may end its test
 _RESUME_SECONDS: Final = 2.0  # for an application to process its first records after a rebalance
 _GUEST_SECONDS: Final = 1.5  # longer than a stall
 _RESTART_SECONDS: Final = 2.0
 _COMMIT_ATTEMPTS: Final = 3  # librdkafka repeats a commit twice before the application hears of it
 _STARTS_MAX: Final = 3  # with an early rebalance, for each group; a supervisor may go on forever
 _REPORT_SECONDS: Final = 3.0
-_BATCH_BYTES_MAX: Final = 16 << 20
 _FIRST_FETCH_WITH_BATCHES: Final = 4
 _EARLY: Final = '; records(at_least=) brought this event forward, and exclude=["expel"] avoids it'
+_ENDED_FIRST: Final = (
+    "The test ended before its consumer's next heartbeat. Let it read all records that it writes, "
+    "and keep heartbeat.interval.ms at 3000 or less"
+)
+_STARTS_AT_END: Final = (
+    "The consumer starts at the end of its topic, so it would skip records that wait for a "
+    "rebalance. Set auto.offset.reset=earliest, or write more input after the first result"
+)
+_EMPTY_PARTITION: Final = (
+    "The partition that was added to {} got no record. After the first result, write records with "
+    "many different keys, from a new producer or with seed(), and wait for their results"
+)
+_GAVE_UP: Final = (
+    "The test stopped waiting while a rebalance kept records from group {!r}. Wait for up to 15 s, "
+    "or lower heartbeat.interval.ms"
+)
 
 _REQUEST_FAULTS: Final = {
     Event.LOST_ACK: Plan(LOSE_RESPONSE, "Produce"),
@@ -76,40 +94,6 @@ _REQUEST_FAULTS: Final = {
 }
 _CLASSIC_ONLY: Final = (Event.ILLEGAL_GENERATION, Event.REBALANCE_AT_COMMIT)
 _BACKGROUND: Final = (Event.SMALL_FETCHES, Event.LATE_PARTITIONS, Event.OFFSET_GAPS)
-
-
-class _Group:
-    """A consumer group's topics, and the event that waits for its next heartbeat.
-
-    A consumer learns of a rebalance only from a heartbeat, and a short test would be over by then.
-    So the group gets no more records until it has noticed, or until ``paused_until``.
-    """
-
-    def __init__(self) -> None:
-        self.readers: set[tuple[str, str | None]] = set()  # (client id, topic)
-        self.has_records = False
-        self.had: set[Event] = set()
-        self.event: Event | None = None
-        self.is_expelled_early = False
-        self.guest: guest.Guest | None = None
-        self.cut_off: set[str] = set()  # the members not heard from since they lost the coordinator
-        self.paused_until = 0.0
-        self.busy_until = 0.0  # by then, the effects of its latest event should show
-
-    def schedule(self, event: Event) -> bool:
-        """Schedule an event, unless the group has had it or awaits one. Return whether it was."""
-        if self.event is not None or event in self.had:
-            return False
-        self.had.add(event)
-        self.event = event
-        self.paused_until = self.busy_until = real_monotonic() + _REJOIN_SECONDS
-        return True
-
-    def reads(self, client_id: str, topic: str | None) -> bool:
-        """Return whether a fetch is the group's. At first, it may restore state from any topic."""
-        if self.has_records:
-            return (client_id, topic) in self.readers
-        return any(client_id == each for each, _ in self.readers)
 
 
 class ChaosRun:
@@ -137,13 +121,40 @@ class ChaosRun:
         self._restarts: dict[int, tuple[float, set[str]]] = {}  # the end and the clients, by broker
         self._outdated: dict[str | None, set[str]] = {}  # clients that lack a topic's new partition
         self._counts: dict[object, Counter[Any]] = {}
-        self._groups: dict[str, _Group] = {}
+        self._groups: dict[str, Group] = {}
+        self._starting_points = StartingPoints()
+        self._obstacles = dict.fromkeys(self._plan.held_for, _ENDED_FIRST)  # if they do not fire
+        self._empty_partitions: set[Target] = set()  # of those that chaos has added
         self._withheld_until: dict[Target, float] = {}
         self._late_partitions = 0
         self._events: dict[str, Event] = {}
         self._early: set[str] = set()  # of those, the ones that were brought forward
         self._first_reported = 0
         self._lock = threading.RLock()
+
+    def adopt_groups(self) -> None:
+        """Follow the consumers that are already running, without waiting for their heartbeats."""
+        if self._plan.release >= 9:
+            for broker in self._brokers():
+                broker.loop.call_soon_threadsafe(self._adopt_groups_of, broker)
+
+    def _adopt_groups_of(self, broker: "Broker") -> None:
+        with self._lock:
+            for name in [each.group_id for each in broker.groups.registry]:
+                readers = {
+                    (member.client_id, topic)
+                    for member in events.status_on(broker, name).members
+                    for topic, _ in member.assignment
+                }
+                if readers and self._count("groups", name):
+                    group = self._groups.setdefault(name, Group())
+                    group.readers.update(readers)
+                    group.was_running = True
+        # A fetch that is already waiting would get the test's first records unobserved.
+        for operation in broker.purgatory.operations():
+            if isinstance(operation, DelayedFetch) and operation.parked:
+                broker.purgatory.leave(operation)
+                operation.expire()
 
     def state(self) -> ChaosState:
         """Return the seed, and the events that have fired."""
@@ -194,8 +205,46 @@ class ChaosRun:
             outcome = await self._losses.outcome(brokers, list(dict.fromkeys(names)))
         duplicates = await self.duplicates(brokers)
         with self._lock:
-            consequences = self._first_consequences(duplicates)
-            return outcome._replace(consequences=consequences, occasions=self._occasions())
+            return outcome._replace(
+                consequences=self._first_consequences(duplicates),
+                occasions=self._occasions(),
+                untried=self._untried(),
+                gave_up=self._gave_up(),
+            )
+
+    def _untried(self) -> dict[str, str]:
+        """Say what the test must do for each event that had an occasion but proved nothing."""
+        untried = {
+            str(event): text
+            for event, text in self._obstacles.items()
+            if self._groups and event not in self._events.values()
+        }
+        self._forget_written_partitions()
+        if topics := sorted(f"topic {each.topic!r}" for each in self._empty_partitions):
+            untried[str(Event.ADD_PARTITIONS)] = _EMPTY_PARTITION.format(" and ".join(topics))
+        return untried
+
+    def _gave_up(self) -> str:
+        for name, group in self._groups.items():
+            if group.holdback is not None and group.holdback.has_given_up():
+                return _GAVE_UP.format(name)
+        return ""
+
+    def _forget_written_partitions(self) -> None:
+        ends = self._end_offsets({each.topic for each in self._empty_partitions})
+        self._empty_partitions = {each for each in self._empty_partitions if not ends.get(each)}
+
+    def _end_offsets(self, topics: set[str | None]) -> dict[Target, int]:
+        ends = {}
+        for broker in self._brokers():
+            for topic in filter(None, topics):
+                if (state := broker.metadata.topics.get(topic)) is None:
+                    continue
+                for index in range(len(state.partitions)):
+                    target = Target(None, topic, index)
+                    if (log := leader_log(broker, target)) is not None:
+                        ends[target] = log.log_end_offset
+        return ends
 
     def _first_consequences(self, duplicates: list[Consequence]) -> dict[str, str]:
         """Describe the first consequence of each kind."""
@@ -260,6 +309,8 @@ class ChaosRun:
             await operations.add_partitions(self._brokers(), topic, 1)
             with self._lock:
                 self._outdated[topic] = set(self._clients)
+                if partitions := self._end_offsets({topic}):
+                    self._empty_partitions.add(max(partitions))
             self._note(Event.ADD_PARTITIONS, None, f"topic {topic!r}")
 
     # -- requests -------------------------------------------------------------------------------
@@ -269,6 +320,9 @@ class ChaosRun:
         with self._lock:
             self._history.on_request(request)
             self._consequences.on_request(request)
+            self._starting_points.on_request(request)
+            if request.api == "DeleteTopics":
+                self._forget_written_partitions()
             fault = self._restart(request) or self._disruptions.fault(request)
             event, plan, until = fault or self._single_fault(request) or (None, None, 0.0)
             self._follow_members(request, event)
@@ -357,27 +411,56 @@ class ChaosRun:
         for name, topic, _ in request.targets:
             if name is None or not self._count("groups", name):
                 continue
-            group = self._groups.setdefault(name, _Group())
+            group = self._groups.setdefault(name, Group())
             # Consumers with a manual assignment and admin clients fetch offsets too.
             if request.api != "OffsetFetch" and len(group.readers) < _SUBJECTS_MAX:
                 group.readers.add((request.client_id, topic))
             epoch, now = getattr(request.body, "member_epoch", 1), real_monotonic()
-            if request.api == "LeaveGroup" or epoch < 0:
+            is_leaving = request.api == "LeaveGroup" or epoch < 0
+            self._follow_membership(request, name, is_leaving)
+            if is_leaving:
                 group.has_records, group.busy_until = False, 0.0
                 guest.remove(request.broker, name, events.CHAOS_GUEST)  # a test may expect Empty
                 if self._plan.release >= 7:
                     self._await_restart(name, group)
             elif request.api in ("SyncGroup", "OffsetFetch"):
                 if group.event is None:
-                    group.paused_until = 0.0
+                    awaits_assignment = group.holdback is not None and request.api == "SyncGroup"
+                    end = now + NOTICE_SECONDS if awaits_assignment else now
+                    group.paused_until = min(group.paused_until, end)
                     if now < group.busy_until:
                         group.busy_until = now + _RESUME_SECONDS
             elif group.event is not None and epoch > 0:
-                event, group.event = group.event, None
-                group.paused_until = min(group.paused_until, now + _NOTICE_SECONDS)
-                self._disturb(event, request)
+                self._fire_at_heartbeat(group.event, request, name)
             elif group.guest is not None and group.guest.coordinator is not request.broker:
                 guest.remove(request.broker, name, events.CHAOS_GUEST)
+
+    def _fire_at_heartbeat(self, event: Event, request: ClientRequest, name: str) -> None:
+        group = self._groups[name]
+        if group.holdback is not None and group.holdback.is_too_soon(request):
+            return
+        group.event = None
+        group.paused_until = min(group.paused_until, real_monotonic() + NOTICE_SECONDS)
+        self._disturb(event, request)
+        if group.holdback is not None:
+            group.paused_until = real_monotonic() + _HELD_NOTICE_SECONDS
+            has_guest = guest.is_member(request.broker, name, events.CHAOS_GUEST)
+            group.holdback.on_event(has_guest, self._end_offsets(group.topics))
+
+    def _follow_membership(self, request: ClientRequest, name: str, is_leaving: bool) -> None:
+        group = self._groups[name]
+        if request.api != "OffsetFetch":
+            group.has_left = is_leaving
+        if is_leaving:
+            group.was_running = False
+        if group.holdback is None:
+            return
+        gets_assignment = request.api in ("SyncGroup", "ConsumerGroupHeartbeat")
+        may_end_sharing = gets_assignment and group.holdback.is_sharing
+        if is_leaving:
+            group.holdback.on_leave()
+        elif may_end_sharing and not guest.is_member(request.broker, name, events.CHAOS_GUEST):
+            group.holdback.on_partitions_returned()
 
     def _follow_members(self, request: ClientRequest, event: Event | None) -> None:
         """End the sessions of consumers that closed in an outage, soon after their successor joins.
@@ -401,7 +484,7 @@ class ChaosRun:
                 is_new = request.api == "JoinGroup" and not body.member_id
                 if is_new or getattr(body, "member_epoch", 1) == 0:
                     end = partial(self._end_sessions, broker, name, set(group.cut_off))
-                    broker.loop.call_later(_REJOIN_SECONDS, end)
+                    broker.loop.call_later(REJOIN_SECONDS, end)
 
     def _end_sessions(self, broker: "Broker", name: str, members: set[str]) -> None:
         with self._lock:
@@ -409,7 +492,7 @@ class ChaosRun:
                 self._groups[name].cut_off -= silent
                 events.remove_members(broker, self._expelled, name, silent)
 
-    def _await_restart(self, name: str, group: _Group) -> None:
+    def _await_restart(self, name: str, group: Group) -> None:
         """Plan another early rebalance, since only a later start has any state to restore."""
         group.event, group.paused_until = None, 0.0
         if Event.EARLY_REBALANCE in group.had and self._count("starts", name) >= _STARTS_MAX:
@@ -425,11 +508,17 @@ class ChaosRun:
             return
         if event is Event.ANOTHER_MEMBER:
             self._groups[name].guest = member = guest.Guest(
-                broker, name, events.CHAOS_GUEST, _GUEST_SECONDS, lambda: self.is_running
+                broker,
+                name,
+                events.CHAOS_GUEST,
+                _GUEST_SECONDS,
+                lambda: self.is_running,
+                imitates_faust=self._plan.release >= 9,
             )
             try:
                 member.join()
-            except KafkaError:
+            except KafkaError as error:
+                self._obstacles[event] = f"No other member could join: {error.message}"
                 return
         elif event in (Event.REBALANCE, Event.EARLY_REBALANCE):
             broker.groups.rebalance(name, events.REASON)
@@ -447,7 +536,8 @@ class ChaosRun:
             if not is_first or log is None or offset >= log.high_watermark:
                 continue
             for name, group in self._groups.items():
-                if not group.has_records and group.reads(request.client_id, target.topic):
+                is_starting = not (group.has_records or group.was_running)
+                if is_starting and group.reads(request.client_id, target.topic):
                     self._count(Event.EARLY_REBALANCE, name)
                     if Event.EARLY_REBALANCE in self._plan.turns:
                         group.schedule(Event.EARLY_REBALANCE)
@@ -468,22 +558,55 @@ class ChaosRun:
             if data.records
         }
         targets = sorted(fetched.keys() & request.fetch_offsets.keys())
+        failed = any(p.error_code for t in response.responses for p in t.partitions)
         with self._lock:
+            if not failed and self._must_end_empty(request, targets, waited):
+                _throttle(request, response)
+                return True
             due = [each for each in targets if not self._is_withheld(request, each)]
+            is_held = self._hold_back(request, due)
+            if is_held:
+                due = _keep_first_record(request, {each: fetched[each] for each in due})
             if targets and not due:
-                failed = any(p.error_code for t in response.responses for p in t.partitions)
-                if waited < _REJOIN_SECONDS and not failed:
+                if waited < REJOIN_SECONDS and not failed:
                     return None
                 due = targets
-            changed = due != targets
+            changed = is_held or due != targets
             for target in set(targets).difference(due):
                 fetched[target].records = b""
             for target in due:
                 changed |= self._shorten(request, target, fetched[target])
                 self._losses.on_delivery(target, request.fetch_offsets[target])
                 self._consequences.on_delivery(request, target, fetched[target].records)
-            self._after_delivery(request, {each.topic for each in due})
+            self._after_delivery(request, due)
         return changed
+
+    def _hold_back(self, request: ClientRequest, targets: list[Target]) -> bool:
+        """Pause the groups for which a delivery is an event's occasion. Return whether any is."""
+        readers = {(request.client_id, each.topic) for each in targets}
+        is_held = False
+        for event in self._plan.held_for:
+            deliveries = self._counts.get(event, Counter())
+            for name, group in self._groups.items():
+                is_reading = not group.has_left and group.readers & readers
+                is_undisturbed = group.event is None and group.holdback is None
+                is_occasion = deliveries[name] + 1 == self._plan.turns[event]
+                if not (is_reading and is_undisturbed and is_occasion):
+                    continue
+                if self._starting_points.would_skip(request.client_id, targets):
+                    self._obstacles[event] = _STARTS_AT_END
+                else:
+                    group.hold_back(event)
+                    is_held = True
+        return is_held
+
+    def _must_end_empty(self, request: ClientRequest, targets: list[Target], waited: float) -> bool:
+        readers = {(request.client_id, each.topic) for each in targets}
+        return any(
+            group.holdback.ends_fetch(waited, group.paused_until)
+            for group in self._groups.values()
+            if group.holdback is not None and group.readers & readers
+        )
 
     def _is_withheld(self, request: ClientRequest, target: Target) -> bool:
         now, until = real_monotonic(), self._withheld_until
@@ -497,8 +620,7 @@ class ChaosRun:
             self._note(Event.STALL, request, f"topic {target.topic!r}")
             return True
         return now < until.get(target, 0.0) or any(
-            now < group.paused_until and group.reads(request.client_id, target.topic)
-            for group in self._groups.values()
+            group.withholds(request, target) for group in self._groups.values()
         )
 
     def _shorten(self, request: ClientRequest, target: Target, data: Any) -> bool:
@@ -507,13 +629,14 @@ class ChaosRun:
         if not (count and 0 < occasion <= _SMALL_FETCHES):
             return False
         with suppress(KafkaError):  # the client reports a corrupt batch
-            if fewer := _first_records(data.records, request.fetch_offsets[target], count):
+            if fewer := first_records(data.records, request.fetch_offsets[target], count):
                 data.records = fewer
                 self._note(Event.SMALL_FETCHES, request, f"topic {target.topic!r}", count)
                 return True
         return False
 
-    def _after_delivery(self, request: ClientRequest, topics: set[str | None]) -> None:
+    def _after_delivery(self, request: ClientRequest, targets: list[Target]) -> None:
+        topics = {each.topic for each in targets}
         now = real_monotonic()
         for topic in topics:
             if self._due(Event.STALL, topic):
@@ -523,11 +646,21 @@ class ChaosRun:
                     asyncio.run_coroutine_threadsafe(self._add_partition(topic), controller.loop)
         readers = {(request.client_id, topic) for topic in topics}
         for name, group in self._groups.items():
-            if group.readers & readers:
+            is_gone = group.has_left and self._plan.release >= 9  # its client id may live on
+            if group.readers & readers and not is_gone:
                 group.has_records = True
-                for event in (Event.EXPEL, Event.REBALANCE, Event.ANOTHER_MEMBER):
-                    if group.event is None and self._due(event, name):
-                        group.schedule(event)
+                if group.holdback is not None:
+                    group.holdback.on_delivery(targets)
+                self._schedule_due_event(name, group)
+
+    def _schedule_due_event(self, name: str, group: Group) -> None:
+        if group.holdback is not None and group.holdback.is_sharing:
+            return
+        for event in AT_HEARTBEAT:
+            if group.event is None and self._due(event, name):
+                group.schedule(event)
+                if group.holdback is not None:
+                    group.holdback.release(self._end_offsets(group.topics))
 
     # -- counting -------------------------------------------------------------------------------
 
@@ -555,34 +688,27 @@ class ChaosRun:
                 text += f" (client {request.client_id!r})"
                 group = self._groups.get(getattr(request.body, "group_id", ""))
             if group is not None and event not in KEEP_GROUP:
-                group.busy_until = real_monotonic() + _REJOIN_SECONDS
+                group.busy_until = real_monotonic() + REJOIN_SECONDS
             if len(self._events) < _EVENTS_KEPT:
                 self._events[text] = event
                 if event is Event.EXPEL and group is not None and group.is_expelled_early:
                     self._early.add(text)
 
 
-def _first_records(data: memoryview, offset: int, count: int) -> bytes | None:
-    """Return one batch of at most ``count`` records from ``offset``, or None to send ``data``.
+def _throttle(request: ClientRequest, response: Any) -> None:
+    """Turn a Fetch response into the empty one that Kafka sends to a client above its quota."""
+    response.responses = []
+    response.throttle_time_ms = 1
+    if request.body.session_epoch <= 0:
+        response.session_id = 0  # it opens no session
 
-    Kafka returns whole batches, but where a producer ends a batch depends on timing.
-    """
-    _, size, magic = next(batch.iter_batches(data), (0, 0, 0))
-    if magic != 2:
-        return None
-    header = batch.read_header(data)
-    stored = batch.iter_records(data, 0, header, _BATCH_BYTES_MAX)
-    records = list(islice((each for each in stored if each.offset >= offset), count + 1))
-    if len(records) <= count:
-        return bytes(data[:size]) if size < len(data) else None
-    return batch.build_batch(
-        records[:count],
-        base_offset=header.base_offset,
-        timestamp_type=header.timestamp_type,
-        max_timestamp=header.max_timestamp,
-        producer_id=header.producer_id,
-        producer_epoch=header.producer_epoch,
-        base_sequence=header.base_sequence,
-        leader_epoch=header.leader_epoch,
-        transactional=header.is_transactional,
-    )
+
+def _keep_first_record(request: ClientRequest, fetched: dict[Target, Any]) -> list[Target]:
+    """Cut the first partition to one record and return it, unless no record would remain."""
+    offsets = request.fetch_offsets
+    if sum(count_records(data.records, offsets[each]) for each, data in fetched.items()) < 2:
+        return []
+    target, data = next(iter(fetched.items()))
+    with suppress(KafkaError):  # the client reports a corrupt batch
+        data.records = first_records(data.records, offsets[target], 1) or data.records
+    return [target]

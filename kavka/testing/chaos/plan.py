@@ -239,6 +239,10 @@ class ChaosPlan:
                 self._drop(event)
         self.turns = {each: self.turns[each] for each in Event if each in self.turns}
 
+        pinned = [each for each in self.turns if selection.named_events().get(each)]
+        self.held_for = [each for each in pinned if each in AT_HEARTBEAT and self.release >= 9]
+        """The events for which records are held back. With drawn events, waits would add up."""
+
     def single_run(self, event: Event) -> str:
         """Name the run that has only this event of the plan, such as ``expel@2``."""
         if event is Event.LATE_PARTITIONS:
