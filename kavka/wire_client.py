@@ -17,8 +17,10 @@ mechanisms of :mod:`kavka.protocol.sasl.client`.
 
 import asyncio
 import secrets
+import socket
 from collections import deque
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, cast
 
@@ -58,6 +60,7 @@ _BUFFER: Final = 1 << 16
 _KEPT_BUFFER_MAX: Final = 12 << 20  # a larger buffer is freed after its response is handled
 _LAST_CORRELATION_ID: Final = 2**31 - 1
 _TRANSFERS: Final = frozenset({0, 1, 78, APPEND_COPY})  # with Produce, Fetch and ShareFetch
+_RESET_ON_CLOSE: Final = Struct("ii").pack(1, 0)  # SO_LINGER with a time of zero
 
 
 class BrokerUnavailable(Exception):
@@ -102,6 +105,20 @@ def _is_transfer(request: Message) -> bool:
     if isinstance(request, EnvelopeRequest):  # the inner request starts with its API key
         return int.from_bytes(request.request_data[:2]) in _TRANSFERS
     return request.API_KEY in _TRANSFERS
+
+
+def _discard_unsent_on_close(transport: asyncio.Transport) -> None:
+    """Keep the kernel from retransmitting requests after their connection is closed.
+
+    When a broken link returns, such a request would arrive after newer ones on the next connection,
+    and bring back old metadata or end a later transaction.
+    """
+    if transport.is_closing():
+        return
+    sock = transport.get_extra_info("socket")
+    if sock is not None:
+        with suppress(OSError):  # the broker has already reset the connection
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
 
 
 class _Call:
@@ -448,6 +465,8 @@ class BrokerClient(asyncio.BufferedProtocol):
             self._timer.cancel()
             self._timer = None
         if self._transport is not None:
+            if self._calls:
+                _discard_unsent_on_close(self._transport)
             self._transport.abort()
         self._unsent.clear()
         calls, self._calls = self._calls, deque()

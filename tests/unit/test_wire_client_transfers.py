@@ -3,13 +3,14 @@
 import asyncio
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing, suppress
 
 import pytest
+import uvloop
 
 from kavka.protocol.headers import encode_request
 from kavka.protocol.messages.k01_fetch import FetchRequest
-from kavka.protocol.messages.k12_heartbeat import HeartbeatRequest
+from kavka.protocol.messages.k12_heartbeat import HeartbeatRequest, HeartbeatResponse
 from kavka.protocol.messages.k58_envelope import EnvelopeRequest
 from kavka.protocol.messages.k30014_append_copy import AppendCopyRequest
 from kavka.protocol.schema import Message
@@ -154,3 +155,25 @@ def test_requests_behind_a_large_one_keep_their_order() -> None:
             assert each in await link.reader.readexactly(size)
 
     play(scenario)
+
+
+@pytest.mark.parametrize("new_loop", [asyncio.SelectorEventLoop, uvloop.new_event_loop])
+def test_a_request_that_timed_out_is_not_delivered_when_the_link_returns(new_loop) -> None:
+    request = HeartbeatRequest(group_id="g" * 20_000, member_id="the end")
+
+    async def give_up(address: BrokerAddress) -> None:
+        client = await BrokerClient.connect(address, "me", request_timeout=0.01)
+        with pytest.raises(RequestTimedOut):
+            await client.send(request, HeartbeatResponse, 0)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        # A full window keeps the request in the sender's kernel, as a broken link does.
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1024)
+        with asyncio.Runner(loop_factory=new_loop) as runner:
+            runner.run(give_up(BrokerAddress(7, *listener.getsockname())))
+        received = b""
+        with listener.accept()[0] as connection, suppress(ConnectionResetError):
+            connection.settimeout(TIMEOUT)
+            while data := connection.recv(SIZE):
+                received += data
+    assert not received.endswith(b"the end")

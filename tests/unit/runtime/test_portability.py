@@ -22,7 +22,7 @@ PORTABLE = {
         IPPROTO_TCP IPV6_V6ONLY MSG_PEEK SHUT_RD SHUT_RDWR SHUT_WR SOCK_DGRAM SOCK_STREAM SOL_SOCKET
         SO_ERROR SO_KEEPALIVE SO_RCVBUF SO_SNDBUF TCP_NODELAY create_connection create_server
         gaierror getaddrinfo getfqdn gethostname has_dualstack_ipv6 inet_aton inet_ntop inet_pton
-        socket socketpair timeout EAI_AGAIN EAI_NONAME""",
+        socket socketpair timeout EAI_AGAIN EAI_NONAME SO_LINGER""",
     "signal": "SIGINT SIGTERM SIG_DFL SIG_IGN Signals getsignal signal",
     "select": "select",
     "mmap": "ACCESS_COPY ACCESS_READ ACCESS_WRITE PAGESIZE mmap",
