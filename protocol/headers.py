@@ -32,7 +32,7 @@ _SIZED_RESPONSE_V0: Final = Packer(">ii")
 _SIZED_RESPONSE_V1: Final = Packer(">iiB")
 
 # The highest ApiVersions version whose request header layout is known.
-_NEWEST_API_VERSIONS: Final = 4
+_NEWEST_API_VERSIONS: Final = 5
 _TAGS_MAX: Final = 100  # Kafka does not define any tagged header fields yet
 _NEVER: Final = NEWEST + 1
 

@@ -33,6 +33,14 @@ def test_api_versions_request_header_is_parsed() -> None:
     assert codec.decode(ApiVersionsRequest, frame, 3, body) == request
 
 
+def test_the_body_of_the_newest_api_versions_request_is_found() -> None:
+    version = ApiVersionsRequest.MAX_VERSION
+    request = ApiVersionsRequest(client_software_name="lib", client_software_version="1.0")
+    frame = encode_request(18, version, 7, "cli", request)
+    _, body = headers.parse_request_header(frame, 4)
+    assert codec.decode(ApiVersionsRequest, frame, version, body) == request
+
+
 def test_api_versions_response_always_uses_header_v0() -> None:
     unsupported = ApiVersionsResponse(
         error_code=35, api_keys=[ApiVersion(api_key=18, min_version=0, max_version=2)]
@@ -48,7 +56,7 @@ def test_api_versions_response_always_uses_header_v0() -> None:
     assert encode_response(7, offer, 3).hex() == frame
 
 
-@pytest.mark.parametrize("version", [5, 99])
+@pytest.mark.parametrize("version", [6, 99])
 def test_unknown_api_versions_version_is_parsed_up_to_the_client_id(version: int) -> None:
     frame = struct.pack(">hhih", 18, version, 7, 3) + b"cli" + b"\xff\xff\xff"
     header, _ = headers.parse_request_header(frame)
