@@ -151,10 +151,7 @@ class ChaosRun:
                     group.readers.update(readers)
                     group.was_running = True
         # A fetch that is already waiting would get the test's first records unobserved.
-        for operation in broker.purgatory.operations():
-            if isinstance(operation, DelayedFetch) and operation.parked:
-                broker.purgatory.leave(operation)
-                operation.expire()
+        _end_long_polls(broker)
 
     def state(self) -> ChaosState:
         """Return the seed, and the events that have fired."""
@@ -455,6 +452,10 @@ class ChaosRun:
             group.was_running = False
         if group.holdback is None:
             return
+        is_rebalancing = group.event is not None or group.holdback.is_sharing
+        if is_rebalancing and request.api == "Heartbeat":
+            # kafka-go rejoins only after its fetches of idle partitions, which take 9 seconds.
+            request.broker.loop.call_later(NOTICE_SECONDS, _end_long_polls, request.broker)
         gets_assignment = request.api in ("SyncGroup", "ConsumerGroupHeartbeat")
         may_end_sharing = gets_assignment and group.holdback.is_sharing
         if is_leaving:
@@ -693,6 +694,14 @@ class ChaosRun:
                 self._events[text] = event
                 if event is Event.EXPEL and group is not None and group.is_expelled_early:
                     self._early.add(text)
+
+
+def _end_long_polls(broker: "Broker") -> None:
+    """Answer the fetches that wait for new records. Must run on the broker's event loop."""
+    for operation in broker.purgatory.operations():
+        if isinstance(operation, DelayedFetch) and operation.parked:
+            broker.purgatory.leave(operation)
+            operation.expire()
 
 
 def _throttle(request: ClientRequest, response: Any) -> None:
