@@ -346,6 +346,7 @@ class Assembly:
                 on_isr_written=note_change,
             )
         logs.on_damage = replicas.log_damaged
+        logs.on_start_raised = replicas.log_start_raised
         logs.mover.on_moved = replicas.log_moved
         logs.directories.on_offline(lambda _: replicas.directory_failed())
         metadata.on_brokers_changed(partial(purgatory.notify, metadata))

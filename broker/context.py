@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from kavka.broker.coordination import internal_topics
 from kavka.broker.coordination.on_demand import OnDemandCoordinator
 from kavka.broker.fetch.followers import FollowerFetches
+from kavka.broker.fetch.repeats import RepeatedFetches
 from kavka.broker.fetch.sessions import FetchSessions
 from kavka.broker.requests.conversions import Conversions
 from kavka.broker.requests.deferred import run_in_background
@@ -101,6 +102,7 @@ class Broker:
         "purgatory",
         "quota_manager",
         "quotas",
+        "repeated_fetches",
         "replicas",
         "rng",
         "rollback",
@@ -178,6 +180,7 @@ class Broker:
         self.follower_fetches = FollowerFetches(replicas.purgatory)
         slots = config.get_int("max.incremental.fetch.session.cache.slots")
         self.fetch_sessions = FetchSessions(slots, clock, rng)
+        self.repeated_fetches = RepeatedFetches(self.fetch_sessions, clock)
         self.conversions = Conversions()
         self.apis: defaultdict[int, ApiCounter] = defaultdict(ApiCounter)  # by API key
         self.api_versions_bodies: dict[int, bytes] = {}  # by version; see k18_api_versions

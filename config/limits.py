@@ -175,6 +175,12 @@ Above this limit, fetches complete immediately instead of waiting.
 FETCH_SESSION_PARTITIONS_MAX: Final = 1_000_000
 """Maximum total partitions in all fetch sessions. At the limit, no new session is created."""
 
+REPEATED_FETCH_ITEMS_MAX: Final = 200_000
+"""Maximum total partitions and topics that are remembered for consumers without a fetch session.
+
+Each takes about 700 bytes. At the limit, further consumers' requests are decoded and read in full.
+"""
+
 SHARE_SESSION_PARTITIONS_MAX: Final = 20_000
 """Maximum partitions in one share session.
 

@@ -97,6 +97,7 @@ class MetadataCache:
         self.pinned_counts: dict[str, int] = {}  # by internal topic; see pinned_counts.py
         self.version = 0
         self.brokers_version = 0
+        self.dropped_topics = 0  # how often a topic has left the cache
         self._names: dict[bytes, str] = {}
         self._retired_ids: set[bytes] = set()  # see retire_ids
         self._deleted_ids: OrderedDict[bytes, None] = OrderedDict()  # see is_deleted
@@ -244,6 +245,7 @@ class MetadataCache:
         """Remove a topic from ``topics``, which will become the cache. Return its partitions."""
         topic = topics.pop(name)
         self._names.pop(topic.topic_id, None)
+        self.dropped_topics += 1
         for watcher in self._topic_watchers:
             watcher(name, topic.topic_id)
         return [TopicPartition(name, index) for index in topic.partitions]

@@ -114,6 +114,7 @@ class LogManager:
         self.maintenance = LogMaintenance(self, config, clock, self.directories.checkpoint_all)
         self.truncated = TruncatedRecords(config, fs, clock)
         self.scrubber = Scrubber(config, fs, clock)
+        self.on_start_raised: Callable[[Log], None] = lambda _: None
         self.on_damage: Callable[[Log], None] = lambda _: None
         self._damaged_logs: dict[Log, None] = {}  # some may have been repaired since
         self.mover = LogDirMover(self, config, fs, clock, rng)
@@ -253,6 +254,7 @@ class LogManager:
         added.on_flush_due = self.flusher.request
         added.on_rolled = self._rolled
         added.on_records_deleted = self._records_deleted
+        added.on_start_raised = self._start_raised
         added.on_truncated = self._truncated
         added.unsynced.wait_for_checkpoints = lambda: self.directories.wait_for_checkpoints(
             directory
@@ -553,6 +555,9 @@ class LogManager:
             home.record_offsets((RECOVERY_POINTS,), of)
             self.directories.checkpoint(home, (RECOVERY_POINTS,), done.set, done.set)
             await done.wait()
+
+    def _start_raised(self, changed: Log) -> None:
+        self.on_start_raised(changed)
 
     def _damaged(self, damaged: Log) -> None:
         with contextlib.suppress(KafkaError):  # the disk has failed, which was logged

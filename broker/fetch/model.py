@@ -1,7 +1,7 @@
 """The options of a Fetch request, the result of reading it, and the broker services it needs."""
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 
 from kavka.broker.fetch.sessions import FetchPartition
 from kavka.broker.requests.request import RequestServices
@@ -21,10 +21,13 @@ if TYPE_CHECKING:
     from kavka.replication.partitions.purgatory import Purgatory
     from kavka.replication.replicas.replica_manager import ReplicaManager
     from kavka.storage.log.fetch_slice import FetchSlice
+    from kavka.storage.log.log import Log
     from kavka.storage.log.txn_index import AbortedTxn
     from kavka.storage.manager import LogManager
 
 NO_PREFERRED_REPLICA: Final = -1
+
+IdleEncoder: TypeAlias = Callable[[int, "Log"], bytes]  # takes a partition's index and log
 
 
 class FetchServices(RequestServices, AuthorizerProvider, Protocol):
@@ -48,6 +51,7 @@ class FetchOptions:
 
     __slots__ = (
         "charge",
+        "encode_idle",
         "incremental",
         "is_repair",
         "isolation_level",
@@ -71,6 +75,7 @@ class FetchOptions:
         selector: "ReplicaSelector | None",
         charge: "Callable[[Sequence[Part]], bool] | None",
         is_repair: bool = False,
+        encode_idle: IdleEncoder | None = None,
     ) -> None:
         version = request.version
         self.request: Final = request
@@ -85,6 +90,8 @@ class FetchOptions:
         self.max_bytes: Final = max_bytes
         self.incremental: Final = incremental
         """Whether this is an incremental fetch, whose response omits unchanged partitions."""
+        self.encode_idle: Final = encode_idle
+        """In a repeated fetch, the encoder of the response for a partition without records."""
         self.selector: Final = selector
         """The selector of the preferred read replica (KIP-392).
 
@@ -159,7 +166,7 @@ class FetchResult:
 
     def __init__(self) -> None:
         self.reads: list[PartitionRead] = []
-        self.idle: list[Partition] = []  # unchanged session partitions, which were not read
+        self.idle: list[Partition] = []  # the partitions that needed no read
         self.size = 0  # bytes of records
         self.slices: list[FetchSlice] = []  # the records that have not been copied into memory
         self.encrypted_size = 0  # the part of ``size`` that must be decrypted

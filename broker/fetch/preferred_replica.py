@@ -20,6 +20,10 @@ class ReplicaSelector:
         """Create the selector. ``rack`` is the client's rack, which may be empty."""
         self._rack_members = {each.id for each in brokers if each.rack == rack} if rack else set()
 
+    def may_redirect(self, node_id: int) -> bool:
+        """Return whether the client's rack has brokers, and ``node_id`` is not one of them."""
+        return bool(self._rack_members) and node_id not in self._rack_members
+
     def select(self, partition: Partition, offset: int) -> int | None:
         """Return the broker id of the follower from which the client should fetch ``offset``.
 
@@ -28,7 +32,7 @@ class ReplicaSelector:
         or if this broker is not the leader.
         """
         in_rack = self._rack_members
-        if not in_rack or not partition.is_leader or partition.node_id in in_rack:
+        if not partition.is_leader or not self.may_redirect(partition.node_id):
             return None
         candidates = [
             remote

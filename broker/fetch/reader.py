@@ -15,14 +15,13 @@ from typing import TYPE_CHECKING, Final
 
 from kavka.broker.fetch.followers import has_stale_log_start, is_throttled
 from kavka.broker.fetch.model import FetchOptions, FetchResult, FetchServices, PartitionRead
-from kavka.broker.fetch.sessions import FetchPartition, TopicKey
+from kavka.broker.fetch.sessions import FetchContext, FetchPartition, TopicKey
 from kavka.broker.security.authorization import (
     CLUSTER_NAME,
     Operation,
     Resource,
     is_allowed,
     would_allow,
-    would_allow_connection,
 )
 from kavka.config.limits import DOWN_CONVERTED_BYTES_MAX, FETCH_BYTES_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -46,9 +45,7 @@ from kavka.storage.log.log import Log
 from kavka.storage.log.queries import aborted_transactions, has_recent_aborts
 
 if TYPE_CHECKING:
-    from kavka.broker.network.connection import Connection
     from kavka.broker.requests.request import Request
-    from kavka.broker.security.acl.authorizer import Authorizer
     from kavka.storage.log.txn_index import AbortedTxn
 
 NO_ABORTED: Sequence["AbortedTxn"] = ()
@@ -61,6 +58,32 @@ _READ_TOPIC: Final = (Operation.READ, Resource.TOPIC)
 _CLUSTER_ACTION: Final = (Operation.CLUSTER_ACTION, Resource.CLUSTER, CLUSTER_NAME)
 
 
+def due_entries(
+    broker: FetchServices, context: FetchContext, options: FetchOptions
+) -> list[FetchPartition]:
+    """Return the partitions that a fetch must read now, in order."""
+    if context.changes is None:
+        return context.partitions
+    context.changes.on_read(read_conditions(broker, options))
+    return context.due()
+
+
+def read_conditions(broker: FetchServices, options: FetchOptions) -> object:
+    """Return a value that changes with all that can end idleness, apart from a partition itself."""
+    access = None
+    if (authorizer := broker.authorizer) is not None:
+        client = options.request.connection
+        access = authorizer.version, client.principal, client.client_host, client.endpoint.name
+    may_redirect = options.selector is not None and _may_redirect(broker, options)
+    return access, may_redirect, options.replica_id, broker.metadata.dropped_topics
+
+
+def _may_redirect(broker: FetchServices, options: FetchOptions) -> bool:
+    """Return whether a consumer may be sent to a preferred replica, even of an idle partition."""
+    assert options.selector is not None
+    return options.replica_id < 0 and options.selector.may_redirect(broker.replicas.node_id)
+
+
 def read_partitions(
     broker: FetchServices,
     entries: Sequence[FetchPartition],
@@ -70,16 +93,19 @@ def read_partitions(
 ) -> FetchResult:
     """Read the partitions in order, within the limits of ``options``.
 
-    In a fetch session, partitions that are unchanged since the last fetch are skipped.
+    Idle partitions get no read. An incremental response omits them, and for a repeated fetch their
+    part of the response is stored in their entries.
 
     With ``update_follower``, the fetch offsets are recorded as the follower's replication progress.
     Set that flag when a request arrives, but not when a delayed request reads its partitions again.
     """
     result = FetchResult()
+    if not entries:
+        return result
     replica_id = options.replica_id
-    # With a replica selector, a consumer may be redirected to a preferred replica even if the
-    # partition is unchanged, so the partition cannot be skipped.
-    skip_idle = options.incremental and (replica_id >= 0 or options.selector is None)
+    skip_idle, encode_idle = options.incremental, options.encode_idle
+    if options.selector is not None and _may_redirect(broker, options):
+        skip_idle, encode_idle = False, None
     may_copy = (
         options.selector is None and options.magic == 2 and replica_id != DEBUGGING_REPLICA_ID
     )
@@ -110,6 +136,10 @@ def read_partitions(
                 else partition.is_at_rest(replica_id, offset, entry.log_start_offset, now)
             )
         ):
+            result.idle.append(partition)
+            continue
+        if encode_idle is not None and offset == log.high_watermark:
+            entry.idle_response = encode_idle(entry.index, log)
             result.idle.append(partition)
             continue
         read = None
@@ -308,11 +338,6 @@ def _authorize(
         permission = *_READ_TOPIC, topic
     if not is_allowed(broker, request, *permission):
         raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
-
-
-def may_still_read(authorizer: "Authorizer", connection: "Connection", topic: str) -> bool:
-    """Return whether the ACLs still allow a read that was allowed before."""
-    return would_allow_connection(authorizer, connection, *_READ_TOPIC, topic)
 
 
 def _resolve(broker: FetchServices, entry: FetchPartition) -> Partition:

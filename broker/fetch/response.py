@@ -5,7 +5,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
 from kavka.broker.fetch.conversion import convert_reads, decrypt_reads, is_slow_to_decrypt, warm_up
-from kavka.broker.fetch.encoding import encode_response, group_by_topic, set_throttle_time
+from kavka.broker.fetch.encoding import (
+    encode_repeated,
+    encode_response,
+    group_by_topic,
+    set_throttle_time,
+)
 from kavka.broker.fetch.followers import repair_pause
 from kavka.broker.fetch.model import FetchOptions, FetchResult, FetchServices, PartitionRead
 from kavka.broker.fetch.reader import read_partitions
@@ -131,8 +136,11 @@ def respond(
     endpoints: list[NodeEndpoint] = []
     if version >= _FIRST_WITH_LEADER_HINTS:
         endpoints = _add_leader_hints(broker.metadata, reads, options.request.listener)
-    topics = group_by_topic(reads)
-    parts = encode_response(version, ErrorCode.NONE, context.session_id, topics, endpoints)
+    if context.listing is not None and len(reads) < len(context.entries):
+        parts = encode_repeated(version, context.listing, reads, endpoints)
+    else:
+        parts = encode_response(version, 0, context.session_id, group_by_topic(reads), endpoints)
+    context.is_answered = True
     if options.charge is not None and not options.charge(parts):
         return _throttled(broker, context, version)
     _record_metrics(broker, options, reads)

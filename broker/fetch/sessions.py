@@ -20,7 +20,7 @@ from itertools import count
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from kavka.broker.fetch.changes import SessionChanges
+from kavka.broker.fetch.changes import FetchChanges
 from kavka.config.limits import FETCH_SESSION_PARTITIONS_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.schema import ZERO_UUID
@@ -48,11 +48,13 @@ class FetchPartition:
     __slots__ = (
         "current_leader_epoch",
         "fetch_offset",
+        "idle_response",
         "index",
         "last_fetched_epoch",
         "log_start_offset",
         "max_bytes",
         "order",
+        "request_bytes",
         "sent_high_watermark",
         "sent_log_start_offset",
         "topic",
@@ -73,6 +75,8 @@ class FetchPartition:
         self.last_fetched_epoch = -1
         self.sent_high_watermark = -1
         self.sent_log_start_offset = -1
+        # In a repeated fetch: its part of the last request, and of a response while it is idle.
+        self.request_bytes = self.idle_response = b""
 
 
 PartitionMap: TypeAlias = dict[tuple[TopicKey, int], FetchPartition]
@@ -106,7 +110,7 @@ class FetchSession:
         self.by_id = by_id  # topics are identified by id (Fetch v13+)
         self.privileged = privileged  # belongs to a follower, so it is evicted last
         self.epoch = 1  # of the next request
-        self.changes: SessionChanges[FetchPartition] | None = None
+        self.changes: FetchChanges[FetchPartition] | None = None
         self.created = now
         self.last_used = now
 
@@ -130,10 +134,30 @@ class FetchSession:
         partition.order = next(_orders)
 
 
-class FetchContext:
-    """The partitions and the session of one Fetch request."""
+class Listing:
+    """The order of a repeated fetch's partitions in its latest request, and so in the response."""
 
-    __slots__ = ("changes", "entries", "incremental", "is_stable", "session")
+    __slots__ = ("entries", "topics")
+
+    def __init__(self, entries: list[FetchPartition], topics: list[tuple[bytes, int]]) -> None:
+        self.entries = entries
+        self.topics = topics
+        """Each topic's encoded name and partition count, and its end in :attr:`entries`."""
+
+
+class FetchContext:
+    """The partitions and the session of one Fetch request, or of each repeat of it in turn."""
+
+    __slots__ = (
+        "changes",
+        "entries",
+        "incremental",
+        "is_answered",
+        "is_stable",
+        "is_unchanged",
+        "listing",
+        "session",
+    )
 
     def __init__(
         self, entries: PartitionMap, session: FetchSession | None, incremental: bool
@@ -142,24 +166,36 @@ class FetchContext:
         self.session = session
         self.incremental = incremental  # the response omits unchanged partitions
         self.is_stable = False  # the request has neither added nor removed a partition
-        self.changes: SessionChanges[FetchPartition] | None = None
+        self.is_unchanged = False  # nor has it changed one, or their order
+        self.is_answered = False
+        self.listing: Listing | None = None
+        self.changes: FetchChanges[FetchPartition] | None = None
 
     @property
     def partitions(self) -> list[FetchPartition]:
         """All partitions, in reading order."""
+        if self.listing is not None:
+            return self.listing.entries
         if self.session is None or len(self.entries) == 1:
             return list(self.entries.values())
         return self.session.in_order()
 
     def due(self) -> list[FetchPartition]:
         """Return :attr:`partitions`, without those that are known to be idle."""
-        if (changes := self.changes) is not None:
-            if changes.group.changed:
-                changes.collect()
-            if changes.is_open:
-                return sorted(changes.due, key=_BY_ORDER)
+        changes = self.changes
+        if changes is None:
+            return self.partitions
+        if changes.group.changed:
+            changes.collect()
+        if not changes.is_open:
             self.changes = None
-        return self.partitions
+            return self.partitions
+        due = changes.due
+        if len(due) <= 1:
+            return list(due)
+        if self.listing is None:
+            return sorted(due, key=_BY_ORDER)
+        return list(filter(due.__contains__, self.listing.entries))
 
     @property
     def session_id(self) -> int:
@@ -202,7 +238,8 @@ class FetchSessions:
         session_id, epoch = request.session_id, request.session_epoch
         by_id = version >= 13
         if epoch in (INITIAL_EPOCH, FINAL_EPOCH):
-            self._drop(session_id)
+            if session_id != NO_SESSION:
+                self._drop(session_id)
             entries: PartitionMap = {}
             _merge(entries, request, by_id, follower)
             session = None
@@ -238,6 +275,7 @@ class FetchSessions:
         session.last_used = self._clock.monotonic()
         context = FetchContext(session.partitions, session, True)
         context.is_stable = len(session.partitions) == before and not request.forgotten_topics_data
+        context.is_unchanged = context.is_stable and not named
         if (changes := session.changes) is not None and changes.is_open:
             if context.is_stable and request.max_wait_ms > 0:
                 changes.on_request(named, session.last_used)
@@ -253,6 +291,12 @@ class FetchSessions:
         session.advance()
         session.last_used = self._clock.monotonic()
         return True
+
+    def would_reject(self, size: int) -> bool:
+        """Return whether a consumer of ``size`` partitions is certain to get no session now."""
+        return self._is_full(size) and self._is_search_paused(
+            (False, size), self._clock.monotonic()
+        )
 
     def discard(self, context: FetchContext) -> None:
         """Close a session that a request has just created, before the client learns its id."""
@@ -304,7 +348,7 @@ class FetchSessions:
         because a client without a session asks for a session in every fetch.
         """
         rank = (privileged, size)
-        if now < self._search_again_at and rank <= self._rejected_rank:
+        if self._is_search_paused(rank, now):
             return False
         evictable = self._find_evictable(rank, now)
         if evictable is None:
@@ -312,6 +356,9 @@ class FetchSessions:
             return False
         self._drop(evictable.id)
         return True
+
+    def _is_search_paused(self, rank: tuple[bool, int], now: float) -> bool:
+        return now < self._search_again_at and rank <= self._rejected_rank
 
     def _find_evictable(self, rank: tuple[bool, int], now: float) -> FetchSession | None:
         """Choose a session to evict for a new session of priority ``rank``, or return None.

@@ -30,9 +30,10 @@ from typing import TYPE_CHECKING, Final
 from kavka.broker.fetch import preferred_replica
 from kavka.broker.fetch.delayed_fetch import DelayedFetch, must_wait
 from kavka.broker.fetch.encoding import encode_response
-from kavka.broker.fetch.model import FetchOptions
-from kavka.broker.fetch.reader import is_from_broker, read_partitions
+from kavka.broker.fetch.model import FetchOptions, IdleEncoder
+from kavka.broker.fetch.reader import due_entries, is_from_broker, read_partitions
 from kavka.broker.fetch.response import must_defer, respond, respond_later
+from kavka.broker.fetch.sessions import FetchContext
 from kavka.broker.network import lanes
 from kavka.broker.requests.request import Pending, Raw
 from kavka.config.limits import (
@@ -55,26 +56,38 @@ _BACKLOG_BYTES: Final = 1 << 16  # per partition, from which a consumer counts a
 
 
 def handle_raw(broker: "Broker", request: "Request") -> Raw | bytes | Pending:
-    request.connection.fast_path = None  # this request supersedes any cached empty poll
-    return handle(broker, request, codec.decode(FetchRequest, request.body, request.version))
-
-
-def handle(broker: "Broker", request: "Request", body: FetchRequest) -> Raw | bytes | Pending:
+    connection, repeats = request.connection, broker.repeated_fetches
+    connection.fast_path = None  # this request supersedes any empty poll
+    if connection in repeats.by_connection and (repeated := repeats.match(request)):
+        body = repeated.body
+        options = _options(broker, request, body, CONSUMER_REPLICA_ID, False, repeated.encode_idle)
+        return _fetch(broker, body, repeated.context, options)
     version = request.version
+    body = codec.decode(FetchRequest, request.body, version)
     replica_id = body.replica_id
     if version >= 15:
         state = body.replica_state
         replica_id = CONSUMER_REPLICA_ID if state is None else state.replica_id
     is_follower = replica_id >= 0
     if is_follower:
-        broker.follower_fetches.complete_previous(request.connection)
+        broker.follower_fetches.complete_previous(connection)
     try:
         context = broker.fetch_sessions.open(body, version, follower=is_follower)
     except KafkaError as error:
         broker.apis[KEY].errors += 1
         return Raw(encode_response(version, error.code, 0, ()))
     options = _options(broker, request, body, replica_id, context.incremental)
-    result = read_partitions(broker, context.due(), options, update_follower=is_follower)
+    return _fetch(broker, body, context, options)
+
+
+def _fetch(
+    broker: "Broker", body: FetchRequest, context: FetchContext, options: FetchOptions
+) -> Raw | bytes | Pending:
+    """Read the partitions, and respond or wait for records."""
+    request = options.request
+    is_follower = options.replica_id >= 0
+    entries = due_entries(broker, context, options)
+    result = read_partitions(broker, entries, options, update_follower=is_follower)
     if context.changes is not None:
         context.changes.due = {read.entry for read in result.reads}
     if is_follower:
@@ -87,7 +100,10 @@ def handle(broker: "Broker", request: "Request", body: FetchRequest) -> Raw | by
         and must_wait(result, options)
         and broker.purgatory.watched + len(context.entries) <= DELAYED_FETCH_PARTITIONS_MAX
     ):
-        return DelayedFetch(broker, context, options, result, body.max_wait_ms).park()
+        # The context has the partitions, so these would only take memory.
+        body.topics.clear()
+        body.forgotten_topics_data.clear()
+        return DelayedFetch(broker, body, context, options, result).park()
     if must_defer(result, options):
         # Converted or decrypted records are held in memory, so a connection gets one such
         # response at a time. Nor may it queue up fetches that wait for memory.
@@ -104,6 +120,7 @@ def _options(
     body: FetchRequest,
     replica_id: int,
     incremental: bool,
+    encode_idle: IdleEncoder | None = None,
 ) -> FetchOptions:
     """Return the request's options, with its byte limits capped by the broker and by quotas."""
     version, min_bytes = request.version, body.min_bytes
@@ -136,4 +153,5 @@ def _options(
         selector,
         charge,
         is_repair,
+        encode_idle,
     )

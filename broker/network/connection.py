@@ -78,6 +78,7 @@ class Connection(Pausable):
     """One accepted socket. Owned by the event loop."""
 
     __slots__ = (
+        "_close_listeners",
         "_flush_scheduled",
         "_handshake",
         "_input_ended",
@@ -90,7 +91,6 @@ class Connection(Pausable):
         "_tls",
         "_writer",
         "_writing",
-        "close_listener",
         "fast_path",
         "max_frame",
         "min_frame",
@@ -117,7 +117,7 @@ class Connection(Pausable):
         self.traffic.accepted += 1
         self.number = context.register(self)
         self.since = context.monotonic()
-        self.close_listener: Callable[[Connection], None] | None = None  # ends share sessions
+        self._close_listeners: tuple[Callable[[Connection], None], ...] = ()
         self.fast_path: FastPath | None = None
         self.trusted_records = 0  # used by the validation of produced batches
         self.max_frame = context.limits.max_frame
@@ -563,8 +563,13 @@ class Connection(Pausable):
         on_close, self._on_close = self._on_close, None
         if on_close is not None:
             on_close(self)
-        if self.close_listener is not None:
-            self.close_listener(self)
+        for listener in self._close_listeners:
+            listener(self)
+
+    def add_close_listener(self, listener: "Callable[[Connection], None]") -> None:
+        """Call ``listener`` when the connection closes: once, however often it is added."""
+        if listener not in self._close_listeners:
+            self._close_listeners += (listener,)
 
     def note_rejection(self, text: str) -> None:
         """Pass the reason why this client is turned away to the observer, if there is one."""

@@ -571,6 +571,11 @@ class ReplicaManager:
             self.purgatory.notify(partition)
         return resigned
 
+    def log_start_raised(self, changed: Log) -> None:
+        """Notify the fetches of a partition whose oldest records are gone, as after retention."""
+        if (partition := self.find(*changed.topic_partition)) is not None:
+            self.purgatory.notify(partition)
+
     def log_damaged(self, damaged: Log) -> None:
         """Repair a replica in which damage was found, or else let its coordinator skip that."""
         if (partition := self.find(*damaged.topic_partition)) is not None:

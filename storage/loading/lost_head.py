@@ -123,7 +123,7 @@ def give_up_head(log: Log, offset: int) -> list[SegmentDeletion]:
     log.advance_high_watermark(offset)  # its checkpoint may be lost
     with log.health.during("delete a segment of"):
         deletions = _drop_before(log, offset)
-    _infer_start(log, offset)
+    log.raise_start(offset)
     return deletions
 
 
@@ -134,16 +134,11 @@ def _drop_before(log: Log, offset: int) -> list[SegmentDeletion]:
         if log.swap is not None or following > min(offset, log.high_watermark):
             break
         deletions.append(log.files.remove_first(MISSING_FILE))
-        _infer_start(log, following)
+        log.raise_start(following)
     if deletions:
         _accept(log)
         save_damage(log.fs, log.directory, log.segments)
     return deletions
-
-
-def _infer_start(log: Log, offset: int) -> None:
-    log.log_start_offset = max(log.log_start_offset, offset)
-    log.producers.on_log_start(log.log_start_offset)
 
 
 def _report(log: Log) -> None:

@@ -108,6 +108,7 @@ class Log:
         "on_flush_due",
         "on_records_deleted",
         "on_rolled",
+        "on_start_raised",
         "on_truncated",
         "producers",
         "recovery_point",
@@ -176,6 +177,7 @@ class Log:
         self.on_records_deleted: Callable[[Log], None] | None = None
         self.on_rolled: Callable[[Log], None] | None = None
         """A callback that runs after each roll, to schedule the flush of the previous segment."""
+        self.on_start_raised: Callable[[Log], None] | None = None
         self.on_truncated: Callable[[Log, list[SegmentDeletion]], None] | None = None
         """A callback that runs after each truncation.
 
@@ -613,9 +615,15 @@ class Log:
     def start_at(self, offset: int) -> None:
         """Mark the records below ``offset`` as deleted on purpose."""
         self.deleted_before = offset
-        self.log_start_offset = max(offset, self.log_start_offset)
+        self.raise_start(offset)
         self.leader_epochs.truncate_from_start(offset)
+
+    def raise_start(self, offset: int) -> None:
+        """Raise the log start offset to at least ``offset``, and notify the owner."""
+        self.log_start_offset = max(offset, self.log_start_offset)
         self.producers.on_log_start(self.log_start_offset)
+        if self.on_start_raised is not None:
+            self.on_start_raised(self)
 
     def end_at(self, offset: int) -> None:
         """Set the log end offset after a truncation, and lower the other offsets to match."""

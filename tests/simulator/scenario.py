@@ -13,7 +13,7 @@ from contextlib import contextmanager, nullcontext
 from typing import NamedTuple
 from unittest import mock
 
-from kavka.broker.fetch import delayed_fetch
+from kavka.broker.fetch import changes
 from kavka.protocol.topics import (
     GROUP_METADATA_TOPIC,
     SHARE_GROUP_STATE_TOPIC,
@@ -403,7 +403,7 @@ def simulate(seed: int, plan: Plan | None = None) -> SimulationResult:
     disks = _cold_disks(simulation.world) if simulation.plan.slow else nullcontext()
     cleaning = cleaning_in_steps() if simulation.plan.trimmed else nullcontext()
     # The simulated fetch sessions would be too small to have their changes tracked.
-    tracking = mock.patch.object(delayed_fetch, "TRACKED_PARTITIONS_MIN", 1 if seed % 2 else 1_000)
+    tracking = mock.patch.object(changes, "TRACKED_PARTITIONS_MIN", 1 if seed % 2 else 1_000)
     with (
         watching_leaders(simulation.invariants),
         simulation.damager.watching(),

@@ -35,6 +35,7 @@ class Authorizer:
         "acls",
         "by_listener",
         "open_by_default",
+        "version",
     )
 
     def __init__(
@@ -46,6 +47,7 @@ class Authorizer:
         by_listener: Mapping[str, frozenset[str]] | None = None,
     ) -> None:
         self.acls = acls
+        self.version = 0  # increases whenever a decision may change
         self.open_by_default = open_by_default
         self._super_users = super_users
         self.by_listener = dict(by_listener or {})
@@ -90,9 +92,11 @@ class Authorizer:
     def restrict_listeners(self, by_listener: Mapping[str, frozenset[str]]) -> None:
         """Replace the allowed principals of all listeners."""
         self.by_listener = dict(by_listener)
+        self.version += 1
 
     def forget_decisions(self) -> None:
         """Clear the decision cache after an ACL change."""
+        self.version += 1
         self._decisions.clear()
         self._some_decisions.clear()
 

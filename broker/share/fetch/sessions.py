@@ -116,7 +116,7 @@ class ShareSessions:
             group_id, member_id, connection
         )
         self._by_connection.setdefault(connection, {})[session] = None
-        connection.close_listener = self._disconnected
+        connection.add_close_listener(self._disconnected)
         return session
 
     def resume(self, group_id: str, member_id: str, epoch: int) -> ShareSession:

@@ -2,7 +2,8 @@
 
 import pytest
 
-from kavka.broker.fetch.delayed_fetch import DelayedFetch
+from kavka.broker.fetch.empty_poll import EmptyPoll
+from kavka.broker.fetch.repeats import RepeatedFetch
 from kavka.broker.produce.fast_path import ProduceFastPath
 
 
@@ -21,14 +22,15 @@ def runs(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 
 
 @pytest.fixture
-def repeats(monkeypatch: pytest.MonkeyPatch) -> list[DelayedFetch]:
-    """The delayed fetches that were parked again by the fast path, once per repeat."""
-    seen: list[DelayedFetch] = []
-    repeat = DelayedFetch._repeat
+def repeats(monkeypatch: pytest.MonkeyPatch) -> list[type]:
+    """The class that recognized each Fetch that was not decoded."""
+    seen: list[type] = []
+    for kind in (RepeatedFetch, EmptyPoll):
 
-    def counted(self: DelayedFetch, correlation_id: int, size: int) -> None:
-        seen.append(self)
-        repeat(self, correlation_id, size)
+        def counted(self, *arguments, accept=kind.accept) -> bool:
+            if accepted := accept(self, *arguments):
+                seen.append(type(self))
+            return accepted
 
-    monkeypatch.setattr(DelayedFetch, "_repeat", counted)
+        monkeypatch.setattr(kind, "accept", counted)
     return seen

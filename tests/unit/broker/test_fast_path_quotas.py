@@ -8,6 +8,7 @@ import pytest
 
 from kavka.broker.controlled_time import ControlledClock
 from kavka.broker.embed import EmbeddedBroker
+from kavka.broker.fetch.empty_poll import EmptyPoll
 from kavka.broker.network.connection import Connection
 from kavka.broker.produce.fast_path import ProduceFastPath
 from kavka.broker.world import World
@@ -137,46 +138,46 @@ def test_the_wait_of_a_repeated_poll_is_not_request_time(broker, repeats) -> Non
     limit(broker, "somebody", "request_percentage", 30)
     limit(broker, "somebody", "producer_byte_rate", 1)
     with connect(broker) as client:
-        for _ in range(3):
+        for _ in range(4):
             client.send(fetch_request("t", 0, max_wait_ms=20_000), 11)
             wait_for("the fetch to wait", lambda: broker.parts.purgatory.watched)
             broker.parts.clock.advance(0)  # lets the handler return
             broker.parts.clock.advance(20)
             assert client.receive(FetchResponse, 11).throttle_time_ms == 0
-    assert len(repeats) == 2
+    assert repeats.count(EmptyPoll) == 1
 
 
 def test_a_poll_repeats_until_its_permission_is_revoked(broker, repeats) -> None:
     with connect(broker) as client:
-        first, *others = (poll(client) for _ in range(3))
-        assert others == [first] * 2
-        assert len(repeats) == 2
+        first, *others = (poll(client) for _ in range(4))
+        assert others == [first] * 3
+        assert repeats.count(EmptyPoll) == 1
         run_admin(
             broker, lambda cluster: create_acls(cluster, [Acl("TOPIC", "t", "User:x", "READ")])
         )
         (refused,) = poll(client).responses[0].partitions
         assert refused.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
-        assert len(repeats) == 2
+        assert repeats.count(EmptyPoll) == 1
 
 
 def test_a_poll_repeats_until_its_client_gets_a_quota(broker, repeats) -> None:
     with connect(broker, "greedy") as client:
-        for _ in range(3):
+        for _ in range(4):
             assert poll(client).throttle_time_ms == 0
         limit(broker, "greedy", "consumer_byte_rate", 10)
         assert poll(client).throttle_time_ms > 0
-        assert len(repeats) == 2
+        assert repeats.count(EmptyPoll) == 1
 
 
 def test_a_poll_takes_the_normal_path_once_quotas_are_enabled(repeats) -> None:
     with EmbeddedBroker() as broker, connect(broker) as client:
         client.create_topics("t")
-        for _ in range(2):
+        for _ in range(4):
             poll(client)
         limit(broker, "another", "consumer_byte_rate", 10)
         for count in (1, 2):
             poll(client)
-            assert len(repeats) == count
+            assert repeats.count(EmptyPoll) == count
 
 
 def test_an_expired_fetch_returns_no_records_after_its_permission_is_revoked(broker) -> None:

@@ -180,7 +180,7 @@ def test_all_partitions_are_read_from_time_to_time(session, reads, monkeypatch) 
     other.fetch(1)
     reads.clear()
     other.fetch(1)
-    assert reads == [WIDTH]
+    assert sum(reads) == WIDTH
 
 
 def test_a_closed_session_leaves_nothing_in_the_purgatory(broker, session) -> None:

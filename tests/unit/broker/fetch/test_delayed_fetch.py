@@ -6,7 +6,7 @@ from typing import Final
 import pytest
 
 from kavka.broker.embed import EmbeddedBroker
-from kavka.broker.fetch.delayed_fetch import DelayedFetch
+from kavka.broker.fetch.empty_poll import EmptyPoll
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k01_fetch import (
     FetchPartition,
@@ -90,7 +90,7 @@ def poll(topic: str, offset: int = 1, session: int = 0, epoch: int = -1) -> Fetc
 
 @pytest.mark.parametrize("version", SESSIONLESS)
 def test_a_repeated_poll_gets_the_same_response(
-    broker: EmbeddedBroker, topic: str, repeats: list[DelayedFetch], version: int
+    broker: EmbeddedBroker, topic: str, repeats: list[type], version: int
 ) -> None:
     with connect(broker) as client:
         first, *others = (client.call(poll(topic), FetchResponse, version) for _ in range(5))
@@ -102,7 +102,7 @@ def test_a_repeated_poll_gets_the_same_response(
 
 @pytest.mark.parametrize("version", SESSIONLESS)
 def test_an_append_completes_a_repeated_poll(
-    broker: EmbeddedBroker, topic: str, repeats: list[DelayedFetch], version: int
+    broker: EmbeddedBroker, topic: str, repeats: list[type], version: int
 ) -> None:
     with connect(broker) as client, connect(broker) as producer:
         for _ in range(2):
@@ -119,35 +119,37 @@ def test_an_append_completes_a_repeated_poll(
 
 @pytest.mark.parametrize("version", SESSIONLESS)
 def test_an_append_between_polls_is_returned(
-    broker: EmbeddedBroker, topic: str, repeats: list[DelayedFetch], version: int
+    broker: EmbeddedBroker, topic: str, repeats: list[type], version: int
 ) -> None:
     with connect(broker) as client:
-        client.call(poll(topic), FetchResponse, version)
+        for _ in range(4):
+            client.call(poll(topic), FetchResponse, version)
         client.produce(topic, batch())
         response = client.call(poll(topic), FetchResponse, version)
         assert response.responses[0].partitions[0].records
         assert response.responses[0].partitions[0].high_watermark == 2
-    assert not repeats
+    assert repeats.count(EmptyPoll) == 1
 
 
 def test_a_different_request_takes_the_normal_path(
-    broker: EmbeddedBroker, topic: str, repeats: list[DelayedFetch]
+    broker: EmbeddedBroker, topic: str, repeats: list[type]
 ) -> None:
     with connect(broker) as client:
-        for _ in range(2):
+        for _ in range(4):
             client.call(poll(topic), FetchResponse, 11)
         response = client.call(poll(topic, offset=0), FetchResponse, 11)
         assert response.responses[0].partitions[0].records
         response = client.call(poll(topic, offset=7), FetchResponse, 11)
         assert response.responses[0].partitions[0].error_code == ErrorCode.OFFSET_OUT_OF_RANGE
-    assert len(repeats) == 1
+    assert repeats.count(EmptyPoll) == 1
 
 
 def test_a_new_log_start_offset_is_reported(
-    broker: EmbeddedBroker, topic: str, repeats: list[DelayedFetch]
+    broker: EmbeddedBroker, topic: str, repeats: list[type]
 ) -> None:
     with connect(broker) as client:
-        client.call(poll(topic), FetchResponse, 11)
+        for _ in range(4):
+            client.call(poll(topic), FetchResponse, 11)
         request = DeleteRecordsRequest(
             topics=[
                 DeleteRecordsTopic(
@@ -160,14 +162,14 @@ def test_a_new_log_start_offset_is_reported(
         client.call(request, DeleteRecordsResponse, 1)
         response = client.call(poll(topic), FetchResponse, 11)
         assert response.responses[0].partitions[0].log_start_offset == 1
-    assert not repeats
+    assert repeats.count(EmptyPoll) == 1
 
 
 def test_a_deleted_topic_is_reported(
-    broker: EmbeddedBroker, topic: str, repeats: list[DelayedFetch]
+    broker: EmbeddedBroker, topic: str, repeats: list[type]
 ) -> None:
     with connect(broker) as client:
-        for _ in range(2):
+        for _ in range(4):
             client.call(poll(topic), FetchResponse, 11)
         delete = DeleteTopicsRequest(topic_names=[topic], timeout_ms=10_000)
         assert not client.call(delete, DeleteTopicsResponse, 1).responses[0].error_code
@@ -176,12 +178,12 @@ def test_a_deleted_topic_is_reported(
             ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
             ErrorCode.NOT_LEADER_OR_FOLLOWER,
         }
-    assert len(repeats) == 1
+    assert repeats.count(EmptyPoll) == 1
 
 
 @pytest.mark.parametrize("version", WITH_SESSIONS)
 def test_repeated_polls_advance_the_session_epoch(
-    broker: EmbeddedBroker, topic: str, repeats: list[DelayedFetch], version: int
+    broker: EmbeddedBroker, topic: str, repeats: list[type], version: int
 ) -> None:
     with connect(broker) as client:
         first = client.call(poll(topic, epoch=0), FetchResponse, version)
@@ -199,7 +201,7 @@ def test_repeated_polls_advance_the_session_epoch(
 
 
 def test_a_skipped_session_epoch_is_rejected(
-    broker: EmbeddedBroker, topic: str, repeats: list[DelayedFetch]
+    broker: EmbeddedBroker, topic: str, repeats: list[type]
 ) -> None:
     with connect(broker) as client:
         session = client.call(poll(topic, epoch=0), FetchResponse, 11).session_id
@@ -211,7 +213,7 @@ def test_a_skipped_session_epoch_is_rejected(
 
 
 def test_other_apis_do_not_disable_the_fast_path(
-    broker: EmbeddedBroker, topic: str, repeats: list[DelayedFetch]
+    broker: EmbeddedBroker, topic: str, repeats: list[type]
 ) -> None:
     ends = ListOffsetsRequest(
         topics=[
@@ -231,7 +233,7 @@ def test_other_apis_do_not_disable_the_fast_path(
 
 @pytest.mark.parametrize("version", SESSIONLESS)
 def test_a_notification_without_a_change_leaves_the_response_unchanged(
-    broker: EmbeddedBroker, topic: str, repeats: list[DelayedFetch], version: int
+    broker: EmbeddedBroker, topic: str, repeats: list[type], version: int
 ) -> None:
     parts = broker.parts
     with connect(broker) as client:
