@@ -8,6 +8,7 @@ from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Final
 
+from kavka.broker import observer
 from kavka.config import load
 from kavka.config.option import ConfigError
 from kavka.runtime.loggers import get_logger
@@ -106,6 +107,7 @@ class EmbeddedBroker:
                 raise TimeoutError(f"the broker was not ready after {START_SECONDS:.0f} s")
             if self._failure is not None:
                 raise self._failure
+            observer.current.ready(self)
         except BaseException:
             self.stop()
             raise
@@ -117,6 +119,7 @@ class EmbeddedBroker:
         Raises:
             FatalError: If the broker has stopped by itself, because an essential task failed.
         """
+        observer.current.ending(self)
         thread, self._thread = self._thread, None
         if thread is not None:
             loop, stop = self._loop, self._stop
@@ -149,7 +152,7 @@ class EmbeddedBroker:
         # Imported here so that importing this module stays cheap.
         from kavka.broker.world import World
 
-        world = self._world or World()
+        world = observer.current.world_for(self, self._world or World())
         try:
             with asyncio.Runner(loop_factory=world.new_event_loop) as runner:
                 runner.run(self._serve(config, world))

@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Final
 from kavka.broker.broker_overrides import BrokerOverrides
 from kavka.broker.context import Broker
 from kavka.broker.inheritance.service import InheritedSettings
+from kavka.broker.observer import noting_traffic
 from kavka.config.volumes import STORE_FILE, main_directory, store_directories
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC
 from kavka.replication.controller.override_store import OverrideStore
@@ -180,7 +181,9 @@ class Startup:
         broker.dispatcher.release_clients()
 
     def _listen(self, broker: Broker) -> None:
-        broker.network.listen(broker.dispatcher, partial(self._world.between, broker))
+        port = broker.listeners.advertised[0].port
+        wrap = noting_traffic(partial(self._world.between, broker), port)
+        broker.network.listen(broker.dispatcher, wrap)
 
 
 async def _start_new_leader_epochs(broker: Broker) -> None:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from kavka.runtime import unpatched
-from kavka.testing.plugin.hooks import start_chaos
+from kavka.testing.plugin.hooks import is_sweep, start_chaos
 
 if TYPE_CHECKING:
     from kavka.broker.embed import EmbeddedBroker
@@ -67,7 +67,7 @@ def kavka_cluster(
 
 
 @pytest.fixture(scope="session")
-def kavka_broker() -> "Iterator[EmbeddedBroker]":
+def kavka_broker(pytestconfig: pytest.Config) -> "Iterator[EmbeddedBroker]":
     """An :class:`~kavka.broker.embed.EmbeddedBroker` for the whole session. It is never reset."""
     from kavka.testing.fixtures.patches import require_threads
 
@@ -82,7 +82,9 @@ def kavka_broker() -> "Iterator[EmbeddedBroker]":
 
     platform.raise_open_file_limit()
     clock = environment.FixtureClock()  # keeps producers working in tests that freeze time
-    world = World(clock, between=Interceptor(clock).wrap, new_event_loop=clock.new_event_loop)
+    world = World(clock, new_event_loop=clock.new_event_loop)
+    if not is_sweep(pytestconfig.option):  # which adds its own interceptor
+        world = world._replace(between=Interceptor(clock).wrap)
     data_dir = None
     with ExitStack() as cleanup:
         if not platform.HAS_POSIX_FILES:  # Windows supports only in-memory brokers
@@ -95,9 +97,13 @@ def kavka_broker() -> "Iterator[EmbeddedBroker]":
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_load_initial_conftests() -> None:
-    """Put Kavka's import hook ahead of pytest's, if Kavka was imported before pytest started."""
-    unpatched.install()
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    """Prepare for a ``conftest.py`` that starts a broker as it is imported."""
+    unpatched.install()  # ahead of pytest's import hook, if Kavka was imported before pytest
+    if is_sweep(early_config.known_args_namespace):
+        from kavka.testing.plugin import sweep_brokers
+
+        sweep_brokers.watch(early_config)
 
 
 def pytest_collection_finish() -> None:

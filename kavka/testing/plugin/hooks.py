@@ -10,7 +10,7 @@ import re
 import shlex
 import sys
 import threading
-from argparse import SUPPRESS
+from argparse import SUPPRESS, Namespace
 from collections import Counter
 from collections.abc import Generator, Sequence
 from contextlib import suppress
@@ -29,7 +29,7 @@ _FIXTURES: Final = frozenset({"kavka", "kavka_session", "kavka_cluster", "kavka_
 _RUN: Final = "_kavka_chaos_run"
 _MARKED: Final = "_kavka_chaos_marked"
 _SEED: Final = "_kavka_chaos_seed"
-_SWEPT: Final = "_kavka_chaos_swept"
+_HOLDS_BROKER: Final = "_kavka_holds_broker"
 _THREAD_ERRORS: Final = "_kavka_thread_errors"
 _QUIET_TESTS_SHOWN: Final = 10  # without -v
 _SELECTORS: Final = {
@@ -106,15 +106,16 @@ def pytest_configure(config: pytest.Config) -> None:
         _selection(config, _ChaosOptions())
     if _is_run_of_sweep(config):
         config.pluginmanager.import_plugin("kavka.testing.plugin.sweep_run")
-    elif _is_sweep(config):
+    elif is_sweep(config.option):
         config.pluginmanager.import_plugin("kavka.testing.plugin.sweep")
     elif config.getoption("kavka_chaos_timeout", None) is not None:
         raise pytest.UsageError("Kavka: --kavka-chaos-timeout requires --kavka-chaos-sweep")
 
 
-def _is_sweep(config: pytest.Config) -> bool:
-    has_depth = config.getoption("kavka_chaos_depth", None) is not None
-    return has_depth or bool(config.getoption("kavka_chaos_sweep", False))
+def is_sweep(options: Namespace) -> bool:
+    """Return whether the options are those of a sweep, or of one of its runs."""
+    has_depth = getattr(options, "kavka_chaos_depth", None) is not None
+    return has_depth or bool(getattr(options, "kavka_chaos_sweep", False))
 
 
 def _is_run_of_sweep(config: pytest.Config) -> bool:
@@ -147,7 +148,7 @@ def _chaos_options(config: pytest.Config, marker: Any = None) -> _ChaosOptions:
     """Combine a test's marker and the command line, which overrides its seed and runs."""
     seed, runs = (config.getoption(f"kavka_chaos_{name}", None) for name in ("seed", "runs"))
     if marker is None:
-        flag = bool(config.getoption("kavka_chaos", False)) or _is_sweep(config)
+        flag = bool(config.getoption("kavka_chaos", False)) or is_sweep(config.option)
         flag |= not _selectors(config).keys().isdisjoint(("events", "clients"))
         options = _ChaosOptions(flag or seed is not None or runs is not None)
     else:
@@ -158,7 +159,7 @@ def _chaos_options(config: pytest.Config, marker: Any = None) -> _ChaosOptions:
         options = options._replace(runs=runs)
     if not isinstance(options.enabled, bool) or options.runs < 1:
         raise pytest.UsageError("Kavka's chaos takes seed=N, runs=N of at least 1, or False")
-    return options._replace(runs=1) if _is_sweep(config) else options
+    return options._replace(runs=1) if is_sweep(config.option) else options
 
 
 def selection_of(item: pytest.Item) -> "Selection":
@@ -192,26 +193,42 @@ def _chaos_seeds(item: pytest.Item) -> "dict[BrokerFixture, int]":
 
 def start_chaos(item: pytest.Item, broker: "BrokerFixture") -> None:
     """Start chaos on a broker, if the test's marker or the command line asks for it."""
-    marker = item.get_closest_marker("kavka_chaos")
-    options = _chaos_options(item.config, marker)
+    options = _chaos_options(item.config, item.get_closest_marker("kavka_chaos"))
     seeds = _chaos_seeds(item)
     if not options.enabled or broker in seeds:
         return
-    selection = selection_of(item)._asdict()
-    must_fail_by_chaos = marker and item.get_closest_marker("xfail")
-    if _is_sweep(item.config) and not _is_run_of_sweep(item.config) and not must_fail_by_chaos:
-        setattr(item, _SWEPT, True)
+    selection_of(item)  # an invalid marker fails its test, also in a sweep
+    if leaves_chaos_to_sweep(item):
+        setattr(item, _HOLDS_BROKER, True)
         return
     if not seeds:
         _watch_threads(item)
-    seed = next(iter(seeds.values()), _choose_seed(item, options))
-    seeds[broker] = broker.control.start_chaos(seed, **selection)
+    follow_plan(item, broker, next(iter(seeds.values()), _choose_seed(item, options)))
+
+
+def follow_plan(item: pytest.Item, broker: "BrokerFixture", seed: int | None) -> None:
+    """Make a broker follow a seed's plan from its beginning, until the test's teardown."""
+    _chaos_seeds(item)[broker] = broker.control.start_chaos(seed, **selection_of(item)._asdict())
     broker.control.mark_chaos()
 
 
-def is_swept(item: pytest.Item) -> bool:
-    """Return whether a test has used a broker, and has left its chaos to the sweep."""
-    return hasattr(item, _SWEPT)
+def has_started_chaos(item: pytest.Item, broker: "BrokerFixture") -> bool:
+    """Return whether the plugin has started chaos on a broker for a running test."""
+    return broker in _chaos_seeds(item)
+
+
+def leaves_chaos_to_sweep(item: pytest.Item) -> bool:
+    """Return whether this session is a sweep, from which a test is not exempt."""
+    if not is_sweep(item.config.option) or _is_run_of_sweep(item.config):
+        return False
+    marker = item.get_closest_marker("kavka_chaos")
+    must_fail_by_chaos = marker and item.get_closest_marker("xfail")
+    return _chaos_options(item.config, marker).enabled and not must_fail_by_chaos
+
+
+def holds_broker(item: pytest.Item) -> bool:
+    """Return whether a fixture has returned a broker to a test that is left to the sweep."""
+    return hasattr(item, _HOLDS_BROKER)
 
 
 def _watch_threads(item: pytest.Item) -> None:
@@ -243,14 +260,18 @@ def thread_errors(item: pytest.Item) -> list[BaseException]:
 
 def _choose_seed(item: pytest.Item, options: _ChaosOptions) -> int | None:
     """Return the seed of a test's run, or None if any will do."""
-    from kavka.testing.chaos.plan import RANDOM_SEEDS, ROUND
+    from kavka.testing.chaos.plan import ROUND, SWEEP_SEED
 
+    if _is_run_of_sweep(item.config):
+        return SWEEP_SEED
     run: int | None = item.callspec.params.get(_RUN) if hasattr(item, "callspec") else None
     if options.seed is not None:
         return options.seed + (run or 0)
     if (seed := _earlier_seed(item)) is not None:
         return seed
-    return None if run is None else Random().choice(RANDOM_SEEDS[run % ROUND :: ROUND])
+    if run is None:
+        return None
+    return Random().choice(selection_of(item).random_seeds()[run % ROUND :: ROUND])
 
 
 def _earlier_seed(item: pytest.Item) -> int | None:
@@ -265,7 +286,7 @@ def _earlier_seed(item: pytest.Item) -> int | None:
 
 def _keep_seed(item: pytest.Item, seed: int | None) -> None:
     setattr(item, _SEED, seed)
-    if hasattr(item.config, "cache"):
+    if hasattr(item.config, "cache") and not _is_run_of_sweep(item.config):
         with suppress(Exception):  # the test's patches of the file system are still active
             item.config.cache.set(_cache_key(item), seed)
 
@@ -327,7 +348,7 @@ def _next_steps(item: pytest.Item, seed: int, fired: Sequence[str]) -> str:
 def pytest_runtest_call(item: pytest.Item) -> None:
     """Start chaos on the brokers that do not come from ``kavka`` or ``kavka_cluster``."""
     marker = item.get_closest_marker("kavka_chaos")
-    if marker and _chaos_options(item.config, marker).enabled and not _is_sweep(item.config):
+    if marker and _chaos_options(item.config, marker).enabled and not is_sweep(item.config.option):
         setattr(item, _MARKED, True)  # the summary names it even if it has no broker
     for broker in brokers_of(item):
         start_chaos(item, broker)
@@ -431,7 +452,7 @@ def pytest_runtest_teardown(item: pytest.Item) -> None:
 
 def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:
     """Count the events of chaos, name the tests in which none fired, and group the failures."""
-    if _is_sweep(config):
+    if is_sweep(config.option):
         return
     counts: dict[str, int] = {}
     omissions: set[str] = set()

@@ -1,12 +1,13 @@
 """The pytest plugin of a sweep, which runs each test once for each event of chaos.
 
-A test first runs as usual, which shows whether it uses a broker. Its other runs have processes of
-their own. It remains one test to pytest, and fails if it has a new finding.
+All tests first run as usual, which shows which of them use a broker. Their other runs follow when
+the session's fixtures have ended and freed their ports and databases, each in a process of its own.
+A test remains one test to pytest, and fails if it has a new finding.
 """
 
-import faulthandler
 import sys
 from collections.abc import Generator, Iterator, Mapping
+from contextlib import contextmanager
 from itertools import islice
 from typing import Any, Final
 
@@ -14,9 +15,18 @@ import pytest
 from _pytest.runner import runtestprotocol
 
 from kavka.runtime.clock import real_monotonic
-from kavka.testing.plugin import hooks
+from kavka.testing.chaos.plan import SWEEP_SEED, needs_sweep_seed
+from kavka.testing.plugin import hooks, sweep_brokers
 from kavka.testing.plugin.sweep_process import Job, Launcher, Result
-from kavka.testing.sweep.findings import Acceptance
+from kavka.testing.sweep.findings import (
+    CRASH,
+    HANG,
+    NEW,
+    WRONG_RESULT,
+    Acceptance,
+    Finding,
+    Verdict,
+)
 from kavka.testing.sweep.report import OptionNames, conclusion, failure_text
 from kavka.testing.sweep.runs import TIMEOUT_MAX, Attempt, Summary, Sweep
 
@@ -28,6 +38,13 @@ _FAILS: Final = "fails undisturbed"
 _FAILS_ALONE: Final = "fails undisturbed when it runs alone"
 _SKIPPED: Final = "is skipped or expected to fail"
 _NO_OCCASION: Final = "has no occasion for a selected event"
+_NO_BROKER: Final = "has no broker when it runs alone"
+_OWN_CHAOS: Final = "starts or stops chaos itself"
+_OUT_OF_REACH: Final = "uses a broker that the sweep cannot disturb"
+_REMEDY: Final = (
+    "Start the broker with Kavka(), Kavka(process=True) or KavkaCluster() in the process that runs "
+    "the test, or exempt the test with @pytest.mark.kavka_chaos(False)."
+)
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -56,30 +73,42 @@ class _Sweep:
 
     def __init__(self, config: pytest.Config, accepted: list[Acceptance]) -> None:
         self._config = config
-        self._launcher = Launcher(config)
+        self._brokers = sweep_brokers.watch(config)
+        self._launcher = Launcher(config, self._brokers.environment)
+        self._waiting: list[tuple[pytest.Item, list[pytest.TestReport]]] = []
         depth = config.option.kavka_chaos_depth or 1
         self._rules = Sweep(depth, config.option.kavka_chaos_timeout, accepted)
 
     def pytest_runtest_protocol(self, item: pytest.Item, nextitem: pytest.Item | None) -> bool:
-        """Run a test as usual, and hold its reports back until it has been swept."""
+        """Run a test as usual. If it is to be swept, hold its reports back."""
         item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
+        self._brokers.forget_traffic()
         reports = runtestprotocol(item, log=False, nextitem=nextitem)
-        if hooks.is_swept(item) and not item.config.option.setuponly:
-            summary = Summary(item.nodeid, item.stash.get(_OBSTACLE, ""))
-            if not summary.obstacle:
-                _, call, _ = reports
-                _cancel_timeouts(item)
-                start = real_monotonic()
-                if failure := self._sweep(item, summary):
-                    call.outcome = "failed"
-                    call.longrepr = failure
-                    call.sections = []  # the output of the run that passed would mislead
-                call.duration += real_monotonic() - start
-            vars(reports[0])["kavka_sweep"] = vars(summary)
-        for report in reports:
-            item.ihook.pytest_runtest_logreport(report=report)
-        item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
+        has_clients = bool(self._brokers.used_ports()) and hooks.leaves_chaos_to_sweep(item)
+        if item.config.option.setuponly or not (has_clients or hooks.holds_broker(item)):
+            _publish(item, reports)
+        elif _OBSTACLE in item.stash:
+            _publish(item, reports, Summary(item.nodeid, item.stash[_OBSTACLE]))
+        else:
+            self._waiting.append((item, reports))
         return True
+
+    # As the outermost wrapper, it is outside the time limits that other plugins set for one test.
+    @pytest.hookimpl(specname="pytest_runtest_protocol", hookwrapper=True, tryfirst=True)
+    def pytest_sweep_after_last_test(
+        self, item: pytest.Item, nextitem: pytest.Item | None
+    ) -> Generator[None, Any, None]:
+        """Sweep the waiting tests once the last test has ended the session's fixtures."""
+        was_interrupted = (yield).excinfo is not None
+        if was_interrupted or nextitem is not None or not self._waiting:
+            return
+        session = item.session
+        try:
+            with self._brokers.offline():
+                while self._waiting and not (session.shouldfail or session.shouldstop):
+                    self._sweep_and_publish(*self._waiting.pop(0))
+        except KeyboardInterrupt:  # this kind of wrapper must not raise
+            session.shouldstop = "KeyboardInterrupt"
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, Any, None]:
@@ -90,32 +119,47 @@ class _Sweep:
         elif report.skipped or hasattr(report, "wasxfail"):
             item.stash.setdefault(_OBSTACLE, _SKIPPED)
 
-    @pytest.hookimpl(trylast=True)
-    def pytest_runtest_teardown(self, item: pytest.Item) -> None:
-        """End the fixtures of all scopes, because the runs need their ports and databases."""
-        if hooks.is_swept(item) and _OBSTACLE not in item.stash:
-            item.session._setupstate.teardown_exact(None)
+    def _sweep_and_publish(self, item: pytest.Item, reports: list[pytest.TestReport]) -> None:
+        summary = Summary(item.nodeid)
+        _, call, _ = reports
+        start = real_monotonic()
+        if failure := self._sweep(item, summary):
+            call.outcome = "failed"
+            call.longrepr = failure
+            call.sections = []  # the output of the run that passed would mislead
+        call.duration += real_monotonic() - start
+        with _as_current_test(item):
+            _publish(item, reports, summary)
 
     def _sweep(self, item: pytest.Item, summary: Summary) -> str:
         """Sweep a test and fill in its summary. Return the text of its failure, or ""."""
         worker = getattr(self._config, "workerinput", None)
         job = Job(hooks.address(item), None, self._rules.undisturbed_limit(), worker)
         undisturbed = self._launcher.run(job)
+        if undisturbed.lacks_broker and not hooks.holds_broker(item):
+            summary.obstacle = _NO_BROKER  # the clients were those of other tests' fixtures
+            return ""
         if undisturbed.verdict is not None:
             summary.obstacle = _FAILS_ALONE
             return f"The test {_FAILS_ALONE}\n\n{undisturbed.report}"
+        if undisturbed.missed_ports:
+            summary.obstacle = _OUT_OF_REACH
+            ports = ", ".join(undisturbed.missed_ports)
+            return f"The test {_OUT_OF_REACH} (port {ports}).\n{_REMEDY}"
 
         runs = self._choose_runs(item, undisturbed.occasions, summary)
         if not runs:
-            summary.obstacle = _NO_OCCASION
+            summary.obstacle = _OWN_CHAOS if undisturbed.has_own_chaos else _NO_OCCASION
         job = job._replace(
             seconds=self._rules.limit(undisturbed.seconds),
             threads_must_survive=not undisturbed.has_thread_errors,
             usual_errors=undisturbed.logged_errors,
+            usual_exits=undisturbed.exits,
         )
 
         def attempt(run: str) -> Attempt:
             result = self._launcher.run(job._replace(run=run))
+            result = result._replace(verdict=self._verdict(item, run, result))
             command = self._command(item, run, result)
             failures = {item.nodeid: result.verdict} if result.verdict else {}
             return Attempt(failures, result.has_fired, command, result.report)
@@ -127,6 +171,18 @@ class _Sweep:
         if self._config.option.maxfail == 1:
             findings = islice(findings, 1)
         return failure_text(dict(findings))
+
+    def _verdict(self, item: pytest.Item, run: str, result: Result) -> Verdict | None:
+        """Return a run's verdict, or the crash of a subprocess if that explains the failure."""
+        verdict = result.verdict
+        if verdict is None or verdict.kind not in (HANG, WRONG_RESULT) or not result.exits:
+            return verdict
+        finding = Finding(item.nodeid, run, "", NEW, *verdict)
+        if any(each.matches(finding) for each in self._rules.accepted):
+            return verdict
+        crash = result.exits[0]
+        # An exit status does not show whether two crashes have the same cause.
+        return Verdict(CRASH, f"{crash}, and then: {verdict.symptom}", signature="")
 
     def _choose_runs(
         self, item: pytest.Item, occasions: Mapping[str, int], summary: Summary
@@ -143,6 +199,8 @@ class _Sweep:
             options.append("--kavka-chaos-sweep")
             if self._rules.timeout:
                 options.append(f"--kavka-chaos-timeout={self._rules.timeout:g}")
+        elif needs_sweep_seed(run):
+            options.append(f"--kavka-chaos-seed={SWEEP_SEED}")
         elif item.get_closest_marker("kavka_chaos"):  # its runs would change the test's id
             options.append("--kavka-chaos-runs=1")
         return hooks.command(item, *options, events=[run])
@@ -158,11 +216,24 @@ class _Sweep:
         terminal.write(f"{line}\n", flush=True)
 
 
-def _cancel_timeouts(item: pytest.Item) -> None:
-    """Cancel the time limits of pytest and pytest-timeout, which are meant for a single run."""
-    faulthandler.cancel_dump_traceback_later()
-    if cancel := getattr(item.config.hook, "pytest_timeout_cancel_timer", None):
-        cancel(item=item)
+def _publish(
+    item: pytest.Item, reports: list[pytest.TestReport], summary: Summary | None = None
+) -> None:
+    if summary is not None:
+        vars(reports[0])["kavka_sweep"] = vars(summary)
+    for report in reports:
+        item.ihook.pytest_runtest_logreport(report=report)
+    item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
+
+
+@contextmanager
+def _as_current_test(item: pytest.Item) -> Iterator[None]:
+    """Let a worker of pytest-xdist, which reports only its current test, report an earlier one."""
+    with pytest.MonkeyPatch.context() as patch:
+        for plugin in item.config.pluginmanager.get_plugins():
+            if type(plugin).__name__ == "WorkerInteractor":
+                patch.setattr(plugin, "item_index", item.session.items.index(item))
+        yield
 
 
 class _Reporter:
@@ -171,11 +242,19 @@ class _Reporter:
     def __init__(self, accepted: list[Acceptance]) -> None:
         self._accepted = accepted
         self._summaries: list[Summary] = []
+        self._has_missed_broker = False
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         """Keep a test's summary."""
         if hasattr(report, "kavka_sweep"):
             self._summaries.append(Summary(**report.kavka_sweep))
+
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        """Fail if the workers of pytest-xdist have used a broker of its main process."""
+        has_workers = session.config.pluginmanager.has_plugin("dsession")
+        if has_workers and sweep_brokers.watch(session.config).used_ports():
+            self._has_missed_broker = True
+            session.exitstatus = session.exitstatus or pytest.ExitCode.TESTS_FAILED
 
     def pytest_terminal_summary(self, terminalreporter: Any, config: pytest.Config) -> None:
         """Print the table, what the sweep has left out, and the totals."""
@@ -187,10 +266,13 @@ class _Reporter:
             terminalreporter.write_line(line)
 
     def _omissions(self, is_verbose: bool) -> Iterator[str]:
-        if not self._summaries:
-            yield "Not swept: no test got a Kavka or KavkaCluster from a fixture"
+        if self._has_missed_broker:
+            yield "Not swept: a broker of pytest-xdist's main process, which fails the sweep"
+            yield "  Start it in a fixture, or sweep without -n."
+        elif not self._summaries:
+            yield "Not swept: no test used a Kavka broker that this session started"
         unswept = [each for each in self._summaries if each.obstacle]
-        unswept.sort(key=lambda each: each.obstacle not in (_FAILS, _FAILS_ALONE))
+        unswept.sort(key=lambda each: each.obstacle not in (_FAILS, _FAILS_ALONE, _OUT_OF_REACH))
         shown = unswept if is_verbose else unswept[:_TESTS_SHOWN]
         for summary in shown:
             yield f"Not swept: {summary.test} {summary.obstacle}"

@@ -44,6 +44,7 @@ class Job(NamedTuple):
     worker: Mapping[str, Any] | None  # the identity of the pytest-xdist worker that asks for it
     threads_must_survive: bool = False  # even if the test passes
     usual_errors: Sequence[str] = ()  # those that the undisturbed run has logged
+    usual_exits: Sequence[str] = ()  # of the subprocesses that have failed in that run too
 
 
 class Result(NamedTuple):
@@ -57,14 +58,18 @@ class Result(NamedTuple):
     seconds: float = 0.0
     has_thread_errors: bool = False
     logged_errors: Sequence[str] = ()
+    exits: Sequence[str] = ()  # describe the subprocesses that have failed, except the usual ones
+    lacks_broker: bool = False  # although its fixtures were set up
+    has_own_chaos: bool = False  # the test has started or stopped chaos itself
+    missed_ports: Sequence[str] = ()  # of the brokers that had clients, and could not be disturbed
 
 
 class Launcher:
     """A starter of pytest processes with this session's options and original environment."""
 
-    def __init__(self, config: pytest.Config) -> None:
+    def __init__(self, config: pytest.Config, environment: Mapping[str, str]) -> None:
         self._directory = config.invocation_params.dir
-        self._environment = dict(os.environ)
+        self._environment = environment
         self._arguments = list(map(str, config.invocation_params.args))
         if getattr(config.option, "cov_source", None):  # pytest-cov would erase this session's data
             self._arguments.insert(0, "--no-cov")

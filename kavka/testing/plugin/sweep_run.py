@@ -19,7 +19,9 @@ import pytest
 from kavka.runtime.clock import real_monotonic
 from kavka.testing.chaos.plan import Event
 from kavka.testing.faults.fault_rules import ChaosOutcome
-from kavka.testing.plugin import hooks, verdicts
+from kavka.testing.plugin import hooks, sweep_brokers, verdicts
+from kavka.testing.plugin.sweep_chaos import RunChaos
+from kavka.testing.plugin.sweep_children import Children
 from kavka.testing.plugin.sweep_process import EXIT_SECONDS, JOB_FILE, RESULT_FILE, Job, Result
 
 _STDERR: Final = 2
@@ -55,17 +57,21 @@ def pytest_configure(config: pytest.Config) -> None:
         config.option.kavka_chaos_exclude = list(map(str, Event))
     else:
         config.option.kavka_chaos_events = [job.run]
-    config.pluginmanager.register(_Run(job, folder / RESULT_FILE))
+    chaos = RunChaos(sweep_brokers.watch(config))
+    config.pluginmanager.register(chaos)
+    config.pluginmanager.register(_Run(job, folder / RESULT_FILE, chaos))
 
 
 class _Run:
     """An observer of the test that writes its result, at its end or at the time limit."""
 
-    def __init__(self, job: Job, result: Path) -> None:
+    def __init__(self, job: Job, result: Path, chaos: RunChaos) -> None:
         self._job = job
         self._file = result.open("w")  # now, because the test may patch the file system
         self._lock = threading.Lock()  # of the file
-        self._outcomes: list[ChaosOutcome] = []
+        self._chaos = chaos
+        self._children = Children()
+        self._exits: list[str] = []
         self._errors: list[BaseException] = []
         self._thread_errors: list[BaseException] = []
         self._log = verdicts.ErrorLog(job.usual_errors)
@@ -131,8 +137,9 @@ class _Run:
         _exit_soon()
 
     def _observe(self, item: pytest.Item) -> None:
-        outcomes = map(hooks.outcome_of, hooks.brokers_of(item))
-        self._outcomes = [each for each in outcomes if any(each)] or self._outcomes
+        self._chaos.observe(item)
+        usual = self._job.usual_exits
+        self._exits = [each for each in self._children.failures() if each not in usual]
         self._thread_errors = hooks.thread_errors(item) or self._thread_errors
 
     def _give_up(self, item: pytest.Item) -> None:
@@ -152,21 +159,26 @@ class _Run:
         errors = list(self._errors)
         if errors or self._job.threads_must_survive:
             errors += self._thread_errors
-        outcome = max(self._outcomes, key=_significance, default=ChaosOutcome())
+        outcomes = self._chaos.outcomes()
+        outcome = max(outcomes, key=_significance, default=ChaosOutcome())
         occasions: Counter[str] = Counter()
-        for each in self._outcomes:
+        for each in outcomes:
             occasions |= Counter(each.occasions)
         tracebacks = ["".join(traceback.format_exception(each)) for each in self._thread_errors]
         surplus_places = [place for place, is_so in self._is_surplus.copy().items() if is_so]
         result = Result(
             verdicts.judge(outcome, errors, surplus_places, self._log.lines),
-            "\n".join(tracebacks + self._report),
-            needs_sweep,
-            has_fired=bool(outcome.events) or not self._outcomes,  # a stopped broker cannot tell
+            "\n".join(tracebacks + self._report + self._chaos.ended_reports),
+            needs_sweep or self._chaos.exceeds_options,
+            has_fired=bool(outcome.events) or not outcomes,  # a stopped broker cannot tell
             occasions=occasions,
             seconds=seconds,
             has_thread_errors=bool(self._thread_errors),
             logged_errors=self._log.lines,
+            exits=self._exits,
+            lacks_broker=self._chaos.lacks_broker(),
+            has_own_chaos=self._chaos.has_own_chaos,
+            missed_ports=self._chaos.missed_ports(),
         )
         with self._lock:
             if not self._file.closed:

@@ -23,6 +23,7 @@ CONVERSIONS = ("uuid.UUID", "time.strftime", "time.localtime", "time.gmtime")
 EXCEPTIONS = {
     "broker/embed.py": "starts a broker, as `kavka serve` does",
     "broker/controlled_time.py": "is the event loop of a broker in a test's process",
+    "broker/observer.py": "reports to the process of a sweep, and only during one",
     "broker/world.py": "defines the real environment",
     "broker/logging/watchdog.py": "measures the process in real time",
     "broker/cluster/stall_marker.py": "signals to systemd, and only with a real ZooKeeper",

@@ -1,0 +1,105 @@
+"""The chaos of one run of a sweep, on every broker of its process.
+
+``hooks.py`` starts chaos on the brokers that fixtures return, as it does for a seed or a marker.
+This module adds all others, and starts the plan again after a reset.
+"""
+
+from functools import partial
+
+import pytest
+
+from kavka.testing.chaos.plan import SWEEP_SEED
+from kavka.testing.faults.fault_rules import ChaosOutcome
+from kavka.testing.fixtures.base import BrokerFixture
+from kavka.testing.plugin import hooks
+from kavka.testing.plugin.sweep_brokers import BrokerWatch, ports_of
+
+
+class RunChaos:
+    """The hooks that keep a test's brokers under chaos, and what those brokers have seen."""
+
+    def __init__(self, brokers: BrokerWatch) -> None:
+        self.exceeds_options = False
+        """Whether the run has had chaos that the same options would not start outside a sweep."""
+        self.has_own_chaos = False
+        self.ended_reports: list[str] = []
+        """The reports of disturbed brokers, from before the test stopped or reset them."""
+        self._brokers = brokers
+        self._is_in_call = False
+        self._was_called = False
+        self._latest: dict[BrokerFixture, ChaosOutcome] = {}
+        self._ended: list[ChaosOutcome] = []
+        self._unreachable_ports: set[str] = set()
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_setup(self, item: pytest.Item) -> None:
+        """Follow the brokers that start, stop or are reset from now on."""
+        self._brokers.forget_traffic()
+        self._brokers.on_ready = partial(self._on_ready, item)
+        self._brokers.on_ending = partial(self._on_ending, item)
+
+    def pytest_runtest_call(self, item: pytest.Item) -> None:
+        """Start chaos on the running brokers that no fixture has returned."""
+        self._is_in_call = True
+        self._was_called = True
+        for broker in self._brokers.running():
+            if not hooks.has_started_chaos(item, broker):
+                self._on_ready(item, broker)
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_teardown(self) -> None:
+        """Start no more chaos, since the fixtures are about to close their clients."""
+        self._is_in_call = False
+
+    def observe(self, item: pytest.Item) -> None:
+        """Note what the running brokers have seen so far."""
+        for broker in hooks.brokers_of(item):
+            if hooks.has_started_chaos(item, broker):
+                self._observe(broker)
+
+    def outcomes(self) -> list[ChaosOutcome]:
+        """Return an outcome for each broker, and for each period between its resets."""
+        return [*self._ended, *self._latest.values()]
+
+    def lacks_broker(self) -> bool:
+        """Return whether the test has run without any broker. A failed setup does not show that."""
+        has_broker = self._brokers.announced_ports or self._brokers.used_ports()
+        return self._was_called and not has_broker
+
+    def missed_ports(self) -> list[str]:
+        """Return the ports of the brokers that have had clients, but that chaos cannot reach."""
+        reachable = self._brokers.announced_ports - self._unreachable_ports
+        return sorted(self._brokers.used_ports() - reachable)
+
+    def _on_ready(self, item: pytest.Item, broker: BrokerFixture) -> None:
+        if broker._why_out_of_reach() is not None:
+            self._unreachable_ports |= ports_of(broker)
+        elif hooks.has_started_chaos(item, broker):
+            hooks.follow_plan(item, broker, SWEEP_SEED)
+            self.exceeds_options = True
+        elif broker.control.chaos().seed is not None:
+            self.has_own_chaos = True
+        elif self._is_in_call:
+            hooks.start_chaos(item, broker)
+            self.exceeds_options = True
+
+    def _on_ending(self, item: pytest.Item, broker: BrokerFixture) -> None:
+        if not hooks.has_started_chaos(item, broker):
+            return
+        self._observe(broker)
+        if (outcome := self._latest.pop(broker, None)) is None:
+            return
+        self._ended.append(outcome)
+        if outcome.events:
+            report = hooks.describe_run(item, broker)
+            self.ended_reports.append(f"--- Kavka, before its stop or reset ---\n{report}")
+
+    def _observe(self, broker: BrokerFixture) -> None:
+        try:
+            seed = broker.control.chaos().seed
+        except Exception:  # the broker is out of reach, so its last outcome stands
+            return
+        if seed != SWEEP_SEED:
+            self.has_own_chaos = True
+        elif any(outcome := hooks.outcome_of(broker)):
+            self._latest[broker] = outcome
