@@ -87,7 +87,7 @@ class _Sweep:
         has_clients = bool(self._brokers.used_ports()) and hooks.leaves_chaos_to_sweep(item)
         if item.config.option.setuponly or not (has_clients or hooks.holds_broker(item)):
             _publish(item, reports)
-        elif _OBSTACLE in item.stash:
+        elif _OBSTACLE in item.stash and not self._may_pass_alone(item):
             _publish(item, reports, Summary(item.nodeid, item.stash[_OBSTACLE]))
         else:
             self._waiting.append((item, reports))
@@ -119,15 +119,23 @@ class _Sweep:
         elif report.skipped or hasattr(report, "wasxfail"):
             item.stash.setdefault(_OBSTACLE, _SKIPPED)
 
+    def _may_pass_alone(self, item: pytest.Item) -> bool:
+        """Return whether a test may have failed on what an earlier one left, and -x can wait."""
+        has_failed = item.stash[_OBSTACLE] == _FAILS
+        return has_failed and bool(self._waiting) and not self._config.option.maxfail
+
     def _sweep_and_publish(self, item: pytest.Item, reports: list[pytest.TestReport]) -> None:
         summary = Summary(item.nodeid)
-        _, call, _ = reports
+        report = reports[-2]  # of the call, or of a failed setup
         start = real_monotonic()
-        if failure := self._sweep(item, summary):
-            call.outcome = "failed"
-            call.longrepr = failure
-            call.sections = []  # the output of the run that passed would mislead
-        call.duration += real_monotonic() - start
+        failure = self._sweep(item, summary)
+        report.duration += real_monotonic() - start
+        if failure and not report.passed:
+            report.sections.append(("Kavka chaos sweep", failure))
+        elif failure:
+            report.outcome = "failed"
+            report.longrepr = failure
+            report.sections = []  # the output of the run that passed would mislead
         with _as_current_test(item):
             _publish(item, reports, summary)
 
@@ -136,6 +144,9 @@ class _Sweep:
         worker = getattr(self._config, "workerinput", None)
         job = Job(hooks.address(item), None, self._rules.undisturbed_limit(), worker)
         undisturbed = self._launcher.run(job)
+        if undisturbed.verdict is not None and _OBSTACLE in item.stash:
+            summary.obstacle = _FAILS
+            return ""
         if undisturbed.lacks_broker and not hooks.holds_broker(item):
             summary.obstacle = _NO_BROKER  # the clients were those of other tests' fixtures
             return ""
@@ -162,7 +173,9 @@ class _Sweep:
             result = result._replace(verdict=self._verdict(item, run, result))
             command = self._command(item, run, result)
             failures = {item.nodeid: result.verdict} if result.verdict else {}
-            return Attempt(failures, result.has_fired, command, result.report)
+            return Attempt(
+                failures, result.has_fired, command, result.report, result.untried, result.gave_up
+            )
 
         def show(progress: str) -> None:
             self._show(f"{item.name} {progress}")

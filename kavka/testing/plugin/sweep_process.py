@@ -58,6 +58,8 @@ class Result(NamedTuple):
     seconds: float = 0.0
     has_thread_errors: bool = False
     logged_errors: Sequence[str] = ()
+    untried: Mapping[str, str] = {}  # this field and the next are those of its ChaosOutcome
+    gave_up: str = ""
     exits: Sequence[str] = ()  # describe the subprocesses that have failed, except the usual ones
     lacks_broker: bool = False  # although its fixtures were set up
     has_own_chaos: bool = False  # the test has started or stopped chaos itself

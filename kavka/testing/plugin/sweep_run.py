@@ -175,6 +175,8 @@ class _Run:
             seconds=seconds,
             has_thread_errors=bool(self._thread_errors),
             logged_errors=self._log.lines,
+            untried=outcome.untried,
+            gave_up=outcome.gave_up,
             exits=self._exits,
             lacks_broker=self._chaos.lacks_broker(),
             has_own_chaos=self._chaos.has_own_chaos,
@@ -192,7 +194,8 @@ def _place_of(frame: FrameType) -> str:
 
 def _significance(outcome: ChaosOutcome) -> tuple[bool, ...]:
     """Rank the outcomes of a test that has several brokers."""
-    return tuple(map(bool, (outcome.ignored, outcome.lost, outcome.consequences, outcome.events)))
+    signs = outcome.ignored, outcome.lost, outcome.consequences, outcome.events, outcome.occasions
+    return tuple(map(bool, signs))
 
 
 def _exit_soon() -> None:
