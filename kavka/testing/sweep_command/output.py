@@ -21,9 +21,9 @@ _FAILURES: Final = (
     r"^(?=.* > )(?P<test>\w.*) FAILED\n(?P<message>.*)",
     # Jest
     r"^  ● (?!Console$)(?P<test>.+)(?P<message>(\n+    [^\s>].*){0,3})",
-    # node --test, with its reporters spec and tap
-    r"^ *✖ (?P<test>.+) \([\d.]+ms\)(?P<message>(\n+ +[^\s✖✔▶].*){0,4})",
-    r"^ *not ok \d+ - (?!.* # TODO)(?P<test>.+)"
+    # node --test, with its reporters spec and tap. A suite that only has failed tests is skipped.
+    r"^ *✖ (?P<test>.+) \([\d.]+ms\)(?P<message>(\n *\n? +(?!at )[^\s✖✔▶].*){1,9})",
+    r"^ *not ok \d+ - (?!.* # TODO)(?P<test>.+)$(?!(\n .*){1,5}'subtestsFailed')"
     r"((\n .*){1,8}?\n +error: (\|-)?(?P<message>.*(\n +[^:\n]*:?$){0,9}))?",
 )
 
