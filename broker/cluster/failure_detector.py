@@ -7,7 +7,8 @@ of life through ZooKeeper. If none comes, there or on the connection, it *evicts
 deleting its registration; see ``replication/membership/eviction.py``.
 
 A refusal is strong evidence, and gets a short grace period. A silent broker may only be slow. It is
-challenged after half of ``fast.failover.timeout.ms``, and has the other half to respond.
+challenged after half of ``fast.failover.timeout.ms``, and has the other half to respond. So has a
+broker that refuses connections but answered its last challenge, because a firewall explains that.
 """
 
 import asyncio
@@ -180,10 +181,11 @@ class FailureDetector:
                 challenges = 0
                 self._responding.discard(member)
                 await heartbeat.suspected.wait()
-            if heartbeat.is_refused:
-                symptom, grace = "refuses connections", self._grace_seconds
-            else:
-                symptom, grace = "is silent", max(self._grace_seconds, self._silence_seconds)
+            symptom = "refuses connections" if heartbeat.is_refused else "is silent"
+            has_likely_exited = heartbeat.is_refused and member not in self._responding
+            grace = self._grace_seconds
+            if not has_likely_exited:
+                grace = max(grace, self._silence_seconds)
             verdict = await self._challenge(member, grace, heartbeat.suspected.is_set)
             if verdict is Verdict.EVICTED:
                 log.warning(

@@ -184,6 +184,18 @@ def test_a_firewall_alone_moves_nothing_and_hides_no_later_crash(cluster: Cluste
     cluster.wait(lambda: epoch_of(cluster, 1) is None, 6)
 
 
+def test_a_broker_that_is_known_to_live_behind_a_firewall_may_pause(cluster: Cluster) -> None:
+    reject(cluster, 1)
+    pass_time(cluster, 2 * GRACE)
+    loop = cluster.nodes[1].process.loop
+    for _ in range(3):
+        loop.pause()
+        pass_time(cluster, 3 * GRACE)
+        loop.resume()
+        pass_time(cluster, GRACE)
+    assert cluster.checker.evictions == 0
+
+
 def test_a_wrongly_evicted_controller_rejoins_and_is_exempt_for_a_while(
     cluster: Cluster, monkeypatch
 ) -> None:
