@@ -256,7 +256,7 @@ _ROWS: Final[tuple[_Row, ...]] = (
      "Reject records whose timestamp is further in the past than this (KIP-937)."),
     ("log.message.timestamp.after.max.ms", LONG, 3600000, AT_LEAST_0, MEDIUM, CLUSTER,
      "Reject records whose timestamp is further in the future than this (KIP-937). Unlimited by "
-     "default if compatibility is set to an older release."),
+     "default if compatibility is set to an older Kafka release."),
     ("log.message.downconversion.enable", BOOLEAN, True, None, LOW, CLUSTER,
      "Down-convert records for consumers that need an older message format."),
     ("num.recovery.threads.per.data.dir", INT, 2, AT_LEAST_1, HIGH, CLUSTER,

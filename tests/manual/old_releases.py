@@ -1,0 +1,65 @@
+"""A lint that keeps passages about earlier releases of Kavka in ``docs/upgrade.md``.
+
+It finds release numbers, and phrases such as "older brokers". Other pages may have them only in a
+link to that page. ``python -m tests.lint`` runs it.
+"""
+
+import re
+import sys
+from collections.abc import Iterator
+
+from tests.manual.blocks import PAGES, ROOT
+
+UPGRADES = "docs/upgrade.md"
+
+# The headings of the sections that need to mention releases, by page.
+EXEMPT = {
+    # The tests and the release procedure check compatibility with earlier releases.
+    "docs/contributing.md": "Release",
+    "docs/reference/test-suite.md": "Directories",
+    # Today's release interprets a seed according to the release that drew it.
+    "docs/reference/chaos.md": "Seeds of earlier releases",
+}
+
+_LINK_TO_UPGRADES = r"\[[^\]]*\]\([./\w]*upgrade\.md[^)]*\)"
+_LINK_TARGET = r"\]\([^)]*\)"
+_CODE = r"(?s:```.*?```)|`[^`]*`"
+_MENTION = re.compile(
+    r"""
+    # 0.7.0, but no part of an IP address. Kafka's 0.10 and 0.11 have two digits.
+      (?<![\w.]) 0\.[1-9]\.\d+ (?!\.?\d)
+    # 0.7 could be a quantity, so it counts only beside words that make it a release.
+    | \b(Kavka|release|version|before|since|until) \s+ 0\.[1-9]\b (?!\.\d|\s(m?s|seconds)\b)
+    | (?<![\w.]) 0\.[1-9] \s+ (and|or) \s+ (older|earlier|newer|later)\b
+    | \b(older|earlier|previous) \s+ (Kavka|releases?|brokers?|controllers?)\b
+    | \b(old|older|earlier|previous) \s+ versions? \s+ of \s+ Kavka\b
+    """,
+    re.IGNORECASE | re.VERBOSE,
+)
+
+
+def mentions(text: str, exempt_heading: str = "") -> Iterator[tuple[int, str]]:
+    """Yield the line number and the words of each mention of an earlier release."""
+    ignored = [_LINK_TO_UPGRADES, _LINK_TARGET, _CODE]
+    if exempt_heading:
+        ignored.append(rf"(?ms:^## {re.escape(exempt_heading)}$.*?(?=^## |\Z))")
+    # The line ends stay, so that the line numbers do too.
+    prose = re.sub("|".join(ignored), lambda found: re.sub(".", "-", found[0]), text)
+    for found in _MENTION.finditer(prose):
+        yield prose.count("\n", 0, found.start()) + 1, " ".join(found[0].split())
+
+
+def main() -> int:
+    status = 0
+    for page in PAGES:
+        name = page.relative_to(ROOT).as_posix()
+        if name == UPGRADES:
+            continue
+        for line, words in mentions(page.read_text(encoding="utf-8"), EXEMPT.get(name, "")):
+            print(f"{name}:{line}: {words!r}: passages about earlier releases belong in {UPGRADES}")
+            status = 1
+    return status
+
+
+if __name__ == "__main__":
+    sys.exit(main())
