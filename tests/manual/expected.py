@@ -274,7 +274,7 @@ EXPECTED = {
     ),
     "docs/tools.md#console-commands": Expected(
         f"{SECURED}{WITH_TOKEN}",
-        by_hand={"kavka capacity show": "grep '^export ' docs/tools.md > .exported"},
+        by_hand={"kavka capacity show": "grep '^export KAVKA_CONSOLE' docs/tools.md > .exported"},
         shows={"kavka capacity show": "produce_reject"},
     ),
     "docs/containers.md": Expected(

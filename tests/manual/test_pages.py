@@ -107,6 +107,12 @@ def test_expectations_refer_to_existing_blocks() -> None:
         assert named <= COMMANDS[section], section
 
 
+def test_the_index_lists_every_page() -> None:
+    index = (ROOT / "README.md").read_text().partition("## Documentation")[2]
+    listed = {ROOT / path for path in re.findall(r"\]\((.+?)\)", index)}
+    assert set((ROOT / "docs").rglob("*.md")) - listed == set()
+
+
 def test_reference_is_current() -> None:
     pages = reference.pages()
     outdated = [path.name for path in pages if path.read_text(encoding="utf-8") != pages[path]]
