@@ -526,7 +526,7 @@ _THROTTLE_ROWS: Final[tuple[_Row, ...]] = (
      "Limit on the bytes per second that throttled replicas fetch."),
     ("replica.alter.log.dirs.io.max.bytes.per.second", LONG, LONG_MAX, AT_LEAST_0, MEDIUM,
      CLUSTER,
-     "Limit on the bytes per second moved between log directories."),
+     "Limit on the bytes per second that a broker moves between its log directories, in total."),
 )
 
 _OWN_ROWS: Final[tuple[_Row, ...]] = (

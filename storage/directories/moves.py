@@ -29,6 +29,7 @@ from kavka.storage.directories.departures import replace_log
 from kavka.storage.directories.handover import hand_over
 from kavka.storage.directories.log_directories import DirectoryLogManager
 from kavka.storage.directories.log_directory import LogDirectory
+from kavka.storage.directories.move_throttle import MoveThrottle
 from kavka.storage.encryption.batches import OVERHEAD
 from kavka.storage.fs import FileSystem, storage_error
 from kavka.storage.loading.lost_head import inherit_head
@@ -44,8 +45,6 @@ CHUNK: Final = 1 << 20  # bytes copied at a time
 CHUNK_SEGMENTS: Final = 16  # segments copied at a time, each of which holds a file open
 FINAL_COPY_BYTES: Final = 1 << 18  # lag in bytes at which the rest is copied in one step
 MAX_FLUSHES: Final = 3  # maximum flushes before that step; a fast producer appends more during each
-_RATE: Final = "replica.alter.log.dirs.io.max.bytes.per.second"
-_RATE_CHECK_SECONDS: Final = 0.5  # within which a changed rate applies
 
 
 class _Chunk(NamedTuple):
@@ -100,7 +99,7 @@ class LogDirMover:
         rng: random.Random,
     ) -> None:
         self._logs = logs
-        self._config = config
+        self._throttle = MoveThrottle(config, clock)
         self._fs = fs
         self._clock = clock
         self._random = rng
@@ -242,8 +241,10 @@ class LogDirMover:
     # -- copying ------------------------------------------------------------------------------
 
     async def _run(self, move: LogDirMove) -> None:
+        final_bytes = 0
         try:
             await self._copy(move)
+            final_bytes = sum(each.part.size for each in _next_chunks(move))
             move.future.bounds.inherit(move.current.bounds)
             self._swap(move)
         except (KafkaError, OSError) as error:
@@ -254,6 +255,8 @@ class LogDirMover:
                 del self._moves[move.topic_partition]
                 self._drop(move)
             return
+        finally:
+            self._throttle.release(move, final_bytes)
         del self._moves[move.topic_partition]
         log.info(
             "Log directory move completed partition=%s to=%s",
@@ -268,7 +271,10 @@ class LogDirMover:
         synced = -1  # value of ``copied`` at the last flush
         syncs = 0
         tails: set[str] = set()
+        is_rebuild = move.task is None
         while True:
+            if not is_rebuild:  # a repair must not wait for hours behind moves
+                await self._throttle.acquire(move)
             await self._logs.truncated.mirror(move.current, future.directory, tails)
             self._require_online(move)
             if move.cut_to is not None:
@@ -292,19 +298,7 @@ class LogDirMover:
             if not move.was_cut:  # or the data just read may have been truncated
                 size = _append(move, chunks, data)
                 copied += size
-                await self._pause(size, self._clock.monotonic() - began)
-
-    async def _pause(self, size: int, spent: float) -> None:
-        """Wait until ``size`` bytes, whose copy took ``spent`` seconds, are within the rate."""
-        owed = size - spent * self._rate
-        while owed > _RATE_CHECK_SECONDS * self._rate:
-            owed -= _RATE_CHECK_SECONDS * self._rate
-            await asyncio.sleep(_RATE_CHECK_SECONDS)
-        await asyncio.sleep(max(owed, 0) / self._rate)
-
-    @property
-    def _rate(self) -> int:
-        return max(self._config.get_int(_RATE), 1)
+                await self._throttle.pause(size, began)
 
     def _require_online(self, move: LogDirMove) -> None:
         for one in (move.current, move.future):

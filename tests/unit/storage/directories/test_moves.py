@@ -398,3 +398,34 @@ def test_an_encrypted_segment_is_moved_in_several_chunks(tmp_path: Path) -> None
         assert list(read_values(world.now())) == list(range(100))
 
     run(tmp_path, test, log_encryption_key_location=encryption.ONE)
+
+
+@pytest.mark.parametrize("batches", [1, 4], ids=["copied in the final step", "copied in chunks"])
+def test_moves_share_the_rate(tmp_path: Path, batches: int) -> None:
+    async def test(world: World) -> None:
+        world.config.set_dynamic_broker({"replica.alter.log.dirs.io.max.bytes.per.second": "1"})
+        manager = world.manager
+        logs = [
+            manager.get_or_create(
+                TopicPartition("t", n), resolve({}, world.config), bytes(range(16))
+            )
+            for n in range(4)
+        ]
+        for log in logs:
+            fill(log, batches, 100_000)
+        repaired = logs.pop()
+        truncate(repaired, 1)
+        for log in logs:
+            other = next(path for path in world.paths if not log.directory.startswith(path))
+            manager.mover.move(log.topic_partition, other)
+        first, second, third = manager.mover
+        await until(lambda: not first.lag)
+        async with asyncio.timeout(10):  # a repair does not queue
+            await manager.mover.rebuild(repaired, lambda _: asyncio.sleep(0), lambda _: None)
+        assert second.lag == third.lag == batches
+
+        manager.mover.cancel(second.topic_partition)
+        manager.mover.cancel(first.topic_partition)
+        await until(lambda: not third.lag)
+
+    run(tmp_path, test)
