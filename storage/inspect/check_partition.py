@@ -25,10 +25,9 @@ from kavka.storage.names import (
     SWAP_SUFFIX,
     segment_file,
 )
-from kavka.storage.producers.snapshots import CorruptSnapshot, decode_snapshot
+from kavka.storage.producers.snapshots import CorruptSnapshot, decode_snapshot, is_unwritten
 
 _CONTROL_BATCH_MAX: Final = 1 << 16  # bytes; far larger than any marker
-_SECTOR: Final = 512
 _NEVER: Final = 2**63
 
 
@@ -134,10 +133,10 @@ class PartitionCheck:
                     self._batch(reader, each, file, indexes)
                     continue
                 self._range(segment, each, file)
-                if each.verdict is Verdict.TORN_TAIL:
+                if each.case.verdict is Verdict.TORN_TAIL:
                     segment.release()
                     return False
-                if each.verdict.is_loss or each.found.size:
+                if each.case.verdict.is_loss or each.found.size:
                     indexes = None
         if indexes is not None:
             indexes.end(self._expected)
@@ -145,7 +144,8 @@ class PartitionCheck:
 
     def _range(self, segment: Segment, judged: Judged, file: str) -> None:
         """Report a range without an intact batch, or the end of a segment."""
-        (position, size, first, last, reason, _), verdict = judged
+        (position, size, first, last, reason, _), case = judged
+        verdict = case.verdict
         report, lost = self._report, range(first, last + 1)
         ends_log = segment.next_base is None and position + size == segment.size
         what = f"unreadable from position {position}, {size} bytes: {reason}"
@@ -168,11 +168,13 @@ class PartitionCheck:
             if position + size < segment.size or any(each.size for each in later):
                 report.problem(file, first, what, lost)
                 what = "intact batches follow"
-            report.note(file, first, f"{what}; the next startup truncates the log here", lost)
+            what += f"; the next startup truncates the log here, because {case.reason}"
+            report.note(file, first, what, lost)
         elif size or not ends_log:  # a short log is reported for the checkpoint that reveals it
             if not size:
                 file = self._file(segment_file(last + 1, LOG_SUFFIX))
             report.loss(file, first, what, lost)
+            report.note(file, first, f"this counts as damage, because {case.reason}")
             self._expected = max(self._expected, last + 1)
 
     def _batch(
@@ -326,10 +328,8 @@ class PartitionCheck:
             try:
                 entries = decode_snapshot(data)
             except CorruptSnapshot as error:
-                # Snapshots are never synced, so a power loss can take any, and none is needed.
-                is_unwritten = bytes(min(len(data), _SECTOR)) in data
                 is_crashed = not self._log.evidence.is_clean
-                at = _NEVER if is_unwritten or is_crashed else at
+                at = _NEVER if is_unwritten(data) or is_crashed else at
                 self._problem_unless_unflushed(name, at, str(error))
                 continue
             if self._damaged or at >= self._unflushed_from:

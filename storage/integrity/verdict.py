@@ -86,24 +86,24 @@ class Case(Enum):
     UNFINISHED_APPEND = Verdict.TORN_TAIL, "a crash interrupted the last write"
 
     # Between two segments whose offsets are consecutive
-    BYTES_AFTER_SEGMENT = Verdict.DAMAGED, "no write can have been under way there"
+    BYTES_AFTER_SEGMENT = Verdict.DAMAGED, "no write was under way after the segment's end"
     COMPLETE_SEGMENT = Verdict.INTACT, "the next segment continues this one"
 
     # Other unreadable bytes
-    KNOWN_DAMAGE = Verdict.DAMAGED, "they were unreadable before the last shutdown or crash"
-    UNFLUSHED_BYTES = Verdict.TORN_TAIL, "the crash may have kept them from the disk"
-    UNEXPLAINED_BYTES = Verdict.DAMAGED, "no crash explains them"
+    KNOWN_DAMAGE = Verdict.DAMAGED, "the damage was known before the last shutdown or crash"
+    UNFLUSHED_BYTES = Verdict.TORN_TAIL, "the crash may have kept the bytes from the disk"
+    UNEXPLAINED_BYTES = Verdict.DAMAGED, "no crash explains the unreadable bytes"
 
     # Other absent offsets
-    KNOWN_LOSS = Verdict.MISSING, "they were missing before the last shutdown or crash"
-    EXCUSED_GAP = Verdict.VALID_GAP, "the broker noted that it skipped them"
-    UNFLUSHED_RECORDS = Verdict.TORN_TAIL, "they had records, which the crash may have taken"
-    VANISHED_RECORDS = Verdict.MISSING, "they had records, and no crash explains their absence"
-    CLEANED_GAP = Verdict.VALID_GAP, "the cleaner's checkpoint has passed them"
-    CLEANABLE_GAP = Verdict.VALID_GAP, "the log is compacted, and the cleaner may have reached them"
+    KNOWN_LOSS = Verdict.MISSING, "the loss is recorded in the log's damaged-offsets file"
+    EXCUSED_GAP = Verdict.VALID_GAP, "the broker noted that it skipped the offsets"
+    UNFLUSHED_RECORDS = Verdict.TORN_TAIL, "the gap had records, which the crash may have taken"
+    VANISHED_RECORDS = Verdict.MISSING, "the gap had records, and no crash explains their absence"
+    CLEANED_GAP = Verdict.VALID_GAP, "the cleaner's checkpoint has passed the gap"
+    CLEANABLE_GAP = Verdict.VALID_GAP, "the log is compacted, which may explain the gap"
     GAP_AMONG_OTHERS = Verdict.VALID_GAP, "only the batches show it, but the log was compacted"
-    UNFLUSHED_GAP = Verdict.TORN_TAIL, "compaction does not explain them, but the crash does"
-    UNEXPLAINED_GAP = Verdict.MISSING, "neither compaction nor a crash explains them"
+    UNFLUSHED_GAP = Verdict.TORN_TAIL, "compaction does not explain the gap, but the crash does"
+    UNEXPLAINED_GAP = Verdict.MISSING, "neither compaction nor a crash explains the gap"
 
     def __init__(self, verdict: Verdict, reason: str) -> None:
         self.verdict = verdict

@@ -259,7 +259,8 @@ class _Load:
         files, segments = self._files, self.segments
         segments.watch(log.found_damage)
         for segment, found in damage_in(segments, log.log_end_offset):
-            report_damage(log.topic_partition, segment.path, found, log.log_end_offset)
+            explained = found._replace(reason=self._witnesses.explain(segment, found))
+            report_damage(log.topic_partition, segment.path, explained, log.log_end_offset)
         if log.is_damaged or DAMAGE_FILE in files.names:
             save_damage(files.fs, files.directory, segments, sync=True)
         if log.is_damaged:

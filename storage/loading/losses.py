@@ -27,7 +27,7 @@ def cut_tear(log: Log, witnesses: Witnesses, *, is_only_copy: bool) -> int:
     for segment, found in [*damage_in(log.segments, log.log_end_offset)]:
         # The log cannot continue after damage at its end, because its offsets are unknown.
         is_last = segment is log.segments.last and found.position + found.size == segment.size
-        outcome = witnesses.judge(log.segments, segment, found, was_longer=True)
+        outcome = witnesses.judge(log.segments, segment, found, was_longer=True).verdict
         if is_last or outcome is Verdict.TORN_TAIL:
             size = _set_aside(log, found.base_offset, committed_to)
             if size is None:
@@ -40,7 +40,7 @@ def cut_tear(log: Log, witnesses: Witnesses, *, is_only_copy: bool) -> int:
             logger.warning(
                 "Log recovery truncated a corrupt segment: %s partition=%s file=%s position=%d "
                 "offset=%d bytes=%d later_segments_set_aside=%d",
-                found.reason,
+                witnesses.explain(segment, found),
                 log.topic_partition,
                 segment.path,
                 found.position,

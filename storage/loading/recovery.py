@@ -203,7 +203,7 @@ class LogRecovery:
             rest = last
         if rest.base_offset < following:
             self.gaps_end = following
-        outcome = self.witnesses.judge(segments, segment, rest, was_longer=was_longer)
+        outcome = self.witnesses.judge(segments, segment, rest, was_longer=was_longer).verdict
         is_loss = outcome.is_loss and rest.base_offset < following
         if rest.size and not is_loss:  # preallocated space, or what is left of a failed write
             segment.damage, segment.size = segment.damage[:-1], rest.position

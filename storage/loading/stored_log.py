@@ -9,7 +9,7 @@ from kavka.storage.encryption.keys import Keyring
 from kavka.storage.fs import FileSystem
 from kavka.storage.integrity.batch_scan import BatchPosition
 from kavka.storage.integrity.survey import Damage
-from kavka.storage.integrity.verdict import Evidence, Verdict
+from kavka.storage.integrity.verdict import Case, Evidence
 from kavka.storage.loading.lost_head import unexplained_head
 from kavka.storage.loading.witnesses import Witnesses
 from kavka.storage.log.savepoint import Savepoints
@@ -20,10 +20,10 @@ from kavka.storage.open_files import OpenFiles
 
 
 class Judged(NamedTuple):
-    """A range without an intact batch, and the verdict on it."""
+    """A range without an intact batch, and the case that decides what it means."""
 
     found: Damage
-    verdict: Verdict
+    case: Case
 
 
 def open_segment(fs: FileSystem, directory: str, base_offset: int, keys: Keyring) -> Segment:

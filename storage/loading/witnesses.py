@@ -8,7 +8,7 @@ from typing import Final
 from kavka.protocol.errors import KafkaError
 from kavka.storage.fs import FileSystem
 from kavka.storage.integrity.survey import Damage
-from kavka.storage.integrity.verdict import Evidence, Place, Suspect, Verdict, find_case
+from kavka.storage.integrity.verdict import Case, Evidence, Place, Suspect, find_case
 from kavka.storage.loading.open_transactions import OpenTransactions
 from kavka.storage.log.compaction_bounds import BOUNDS_FILE
 from kavka.storage.log.damage import DAMAGE_FILE, read_damage
@@ -73,6 +73,7 @@ class Witnesses:
         }
         """The base offsets of the indexes whose ``.log`` file has vanished."""
         self._transactions = OpenTransactions()
+        self._losses: dict[tuple[int, int], Case] = {}  # by segment and position
         self.first_segment = noted_offset(FIRST_SEGMENT, names)
         self.uncleaned_from = noted_offset(UNCLEANED_FROM, names)
 
@@ -105,8 +106,8 @@ class Witnesses:
 
     def judge(
         self, segments: Segments, segment: Segment, found: Damage, *, was_longer: bool = False
-    ) -> Verdict:
-        """Return the verdict on a range that the survey found, or on the end of a segment."""
+    ) -> Case:
+        """Return the case of a range that the survey found, or of the end of a segment."""
         place = self._place(segment, found)
         if found.size and self._is_trailing_zeros(segment, found):
             # Compaction leaves no zeros, so they stand for any offsets that are absent.
@@ -116,7 +117,16 @@ class Witnesses:
         is_gap = not found.size and found.base_offset <= found.last_offset
         if is_gap and place is Place.SEGMENT_END:
             suspect = self._with_gap_evidence(suspect, segments, segment, was_longer)
-        return find_case(suspect, self.evidence).verdict
+        case = find_case(suspect, self.evidence)
+        if case.verdict.is_loss:
+            # The first judgement has the best evidence, because recovery rebuilds the indexes.
+            self._losses.setdefault((segment.base_offset, found.position), case)
+        return case
+
+    def explain(self, segment: Segment, found: Damage) -> str:
+        """Return what is wrong with a range and, if it was judged to be a loss, why."""
+        case = self._losses.get((segment.base_offset, found.position))
+        return found.reason if case is None else f"{found.reason}; {case.reason}"
 
     def _place(self, segment: Segment, found: Damage) -> Place:
         is_last_segment = segment.next_base is None

@@ -22,6 +22,7 @@ from kavka.storage.producers.entry import ROW, BatchMetadata, ProducerEntry
 log = get_logger("kavka.storage.producers.producers")
 
 _PARTS_PER_WRITE: Final = 64  # few enough for their copy to stay in the CPU's cache
+_SECTOR: Final = 512
 _VERSION: Final = 1
 _HEADER: Final = Struct(">hI")
 _COUNT: Final = Struct(">i")
@@ -67,6 +68,14 @@ def snapshot_entries(data: bytes) -> Iterator[ProducerEntry]:
     if count < 0 or len(body) != _COUNT.size + count * ROW.size:
         raise CorruptSnapshot(f"{len(data)} bytes cannot hold {count} entries")
     return map(_entry, ROW.iter_unpack(body[_COUNT.size :]))
+
+
+def is_unwritten(data: bytes) -> bool:
+    """Return whether an invalid snapshot is empty or has zeros in place of a sector.
+
+    Snapshots are never synced, so a power loss can leave any of them like that.
+    """
+    return bytes(min(len(data), _SECTOR)) in data
 
 
 def _entry(row: tuple[int, ...]) -> ProducerEntry:
@@ -134,20 +143,23 @@ class SnapshotFiles:
     def load_newest(self, offsets: list[int]) -> tuple[int, list[ProducerEntry]] | None:
         """Return the offset and producers of the newest valid snapshot, or None.
 
-        ``offsets`` are the candidates, ascending. Corrupt snapshots are deleted with a warning.
-        Raises OSError.
+        ``offsets`` are the candidates, ascending. Invalid snapshots are deleted. Raises OSError.
         """
         for offset in reversed(offsets):
             path = self.path(offset)
+            data = self._fs.read_bytes(path)
             try:
-                return offset, decode_snapshot(self._fs.read_bytes(path))
+                return offset, decode_snapshot(data)
             except CorruptSnapshot as error:
-                log.warning(
-                    "Deleted a corrupt producer snapshot, falling back to an older one or to the "
-                    "log: %s file=%s",
-                    error,
-                    path,
-                )
+                if is_unwritten(data):
+                    log.debug("Deleted a producer snapshot that was never synced file=%s", path)
+                else:
+                    log.warning(
+                        "Deleted a corrupt producer snapshot, falling back to an older one or to "
+                        "the log: %s file=%s",
+                        error,
+                        path,
+                    )
                 self.delete(offset)
         return None
 

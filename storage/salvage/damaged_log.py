@@ -74,7 +74,7 @@ class DamagedLog(StoredLog):
             for each in self.survey(segment):
                 if isinstance(each, BatchPosition):
                     stretches.setdefault(len(losses), [each, each])[1] = each
-                elif each.verdict.is_loss:
+                elif each.case.verdict.is_loss:
                     found = each.found
                     losses.append(
                         self._loss(segment, found) if found.size else Loss(segment, found)

@@ -130,7 +130,8 @@ def _describe(job: "Salvage", log: "DamagedLog", *, is_compacted: bool) -> None:
     click.echo(f"{job.partition} loses:")
     for loss in job.losses:
         place = f"{loss.damage.size} bytes of {os.path.basename(loss.segment.path)}"
-        click.echo(f"  {_span(loss.offsets)} ({place}): {loss.damage.reason}")
+        reason = log.witnesses.explain(loss.segment, loss.damage)
+        click.echo(f"  {_span(loss.offsets)} ({place}): {reason}")
         before, after = (format_time(at) if at >= 0 else "-" for at in log.timestamps_around(loss))
         click.echo(f"    timestamp before: {before}, after: {after}")
     if risk := _RISKS.get(job.partition.topic):

@@ -131,7 +131,7 @@ def test_a_torn_batch_is_truncated_and_logged_once(
         loaded = partition_dir.load(clean=False)
     assert [record.getMessage() for record in caplog.records] == [
         f"Log recovery truncated a corrupt segment: a batch of {loaded.log.size // 5} bytes "
-        "is incomplete "
+        "is incomplete; a crash interrupted the last write "
         f"partition=orders-0 file={path} position={whole} offset=5 bytes=70 "
         "later_segments_set_aside=0"
     ]

@@ -103,12 +103,14 @@ def test_the_newest_valid_snapshot_is_loaded_and_corrupt_ones_deleted(
     assert files.load_newest(files.offsets()) is None
     files.write(42, VECTOR)
     files.write(50, VECTOR[:20])
-    files.write(60, b"")
+    files.write(60, b"")  # as after a power loss
+    files.write(61, bytes(len(VECTOR)))
     (tmp_path / f"{70:020}.log").write_bytes(b"")
     with caplog.at_level(logging.WARNING, "kavka.storage.producers.producers"):
         assert files.load_newest(files.offsets()) == (42, decode_snapshot(VECTOR))
     assert files.offsets() == [42]
-    assert f"{50:020}.snapshot" in caplog.text and f"{60:020}.snapshot" in caplog.text
+    (warning,) = caplog.messages
+    assert f"{50:020}.snapshot" in warning
 
 
 def test_rewriting_a_snapshot_replaces_it_entirely(tmp_path: Path) -> None:
