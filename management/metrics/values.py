@@ -273,20 +273,11 @@ def _rates(result: Values, node: str, earlier: BrokerReading, reading: BrokerRea
             reading.machine.cpu_us - earlier.machine.cpu_us,
             reading.machine.cpu_total_us - earlier.machine.cpu_total_us,
         ),
-        "broker_event_loop_usage": _event_loop_usage(earlier, reading),
+        "broker_event_loop_usage": reading.event_loop_usage(earlier),
         "broker_disk_read_await": _disk_latency(earlier, reading, "reads", "read_us"),
         "broker_disk_write_await": _disk_latency(earlier, reading, "writes", "write_us"),
     }
     add_known(result, (node,), metrics)
-
-
-def _event_loop_usage(earlier: BrokerReading, reading: BrokerReading) -> float | None:
-    """Return the event loop's CPU time in percent of one core, if the OS reports it."""
-    if earlier.machine.loop_us < 0:
-        return None
-    elapsed = reading.clock_us - earlier.clock_us
-    busy = reading.machine.loop_us - earlier.machine.loop_us
-    return _ratio(min(busy, elapsed), elapsed)  # the two clocks are not read at the same moment
 
 
 def _any_listener(listener: ListenerStatistics) -> bool:

@@ -60,6 +60,14 @@ class BrokerReading(NamedTuple):
         """The size of the records that truncations have set aside, or 0 if it is unknown."""
         return 0 if self.report is None else self.report.truncated_bytes
 
+    def event_loop_usage(self, earlier: "BrokerReading") -> float | None:
+        """Return the event loop's CPU time in percent of one core, if the OS reports it."""
+        elapsed = self.clock_us - earlier.clock_us
+        busy = self.machine.loop_us - earlier.machine.loop_us
+        if earlier.machine.loop_us < 0 or busy < 0 or elapsed <= 0:
+            return None
+        return 100 * min(busy, elapsed) / elapsed  # the clocks are not read at the same moment
+
 
 class Reading(NamedTuple):
     """The counters of all brokers and the offsets of all groups, read at about the same time."""

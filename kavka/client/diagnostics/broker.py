@@ -41,6 +41,7 @@ QUESTIONS: Final = (
 )
 (_MACHINE, _DISKS, _REQUESTS, _TOPICS, _CLIENTS, _REFUSED) = QUESTIONS
 _BUSY_PERCENT: Final = 85
+_WORKING_PERCENT: Final = 20  # of one core; a broker that uses less is nearly idle
 _MEMORY_PERCENT: Final = 90
 _SLOW_MS: Final = 50  # average latency of a disk read or write
 _MB: Final = 1_000_000
@@ -116,6 +117,9 @@ def _check_machine(before: "BrokerReading", now: "BrokerReading") -> CheckResult
                 cores=f"{machine.cores:g}",
             )
         )
+    own = now.event_loop_usage(before)
+    if own is not None:
+        details.append(tr("the broker uses %(percent)s%% of one core", percent=f"{own:.0f}"))
     if machine.load >= 0:
         details.append(tr("load average %(load)s", load=f"{machine.load:.1f}"))
     full = False
@@ -132,17 +136,24 @@ def _check_machine(before: "BrokerReading", now: "BrokerReading") -> CheckResult
     if not details:
         return CheckResult(_MACHINE, None, tr("The operating system does not report these metrics"))
     busy = percent is not None and percent >= _BUSY_PERCENT
+    is_working = own is not None and own >= _WORKING_PERCENT
+    good: bool | None = True
     advice = None
-    if busy:
+    if busy and is_working:
+        good = False
         advice = tr(
             "Check with `top` whether the broker is the cause. If so, reassign partitions to "
             "other brokers"
         )
     elif full:
+        good = False
         advice = tr(
             "Check for other processes on the host. The broker needs free memory for the page cache"
         )
-    return CheckResult(_MACHINE, not (busy or full), join(details), advice)
+    elif busy:
+        good = None  # the counters do not show whether the broker had to wait for a core
+        advice = tr("The host is busy. If clients are slow, check with `top` what uses its CPU")
+    return CheckResult(_MACHINE, good, join(details), advice)
 
 
 def _check_disks(before: "BrokerReading", now: "BrokerReading") -> CheckResult:

@@ -13,10 +13,12 @@ from kavka.client.admin.groups import (
     PartitionLag,
     TopicAssignment,
 )
+from kavka.client.admin.statistics import read_broker
 from kavka.client.admin.topics import Partition, Topic
 from kavka.client.diagnostics import damage
 from kavka.client.diagnostics import group as subject
 from kavka.client.diagnostics.broker import QUESTIONS, diagnose_broker
+from kavka.client.diagnostics.broker import explain as explain_load
 from kavka.client.diagnostics.group import diagnose_group, explain
 from kavka.client.diagnostics.group_observation import GroupObservation
 from kavka.protocol.errors import KafkaError
@@ -201,3 +203,25 @@ def test_a_broker_diagnosis_covers_every_question(broker: BrokerProcess) -> None
     assert [each.question for each in results] == list(QUESTIONS)
     assert "DescribeStatistics" in results[2].text
     assert kavka(broker, "doctor", "--broker", "9").returncode == 1
+
+
+@pytest.mark.parametrize(
+    ("host", "own", "memory", "good"),
+    [
+        (99, 1, 9, None),
+        (99, -1, 9, None),
+        (99, 60, 9, False),
+        (40, 60, 9, True),
+        (99, 1, 95, False),
+    ],
+)
+def test_a_busy_host_fails_only_a_working_broker(
+    broker: BrokerProcess, host: int, own: int, memory: int, good: bool | None
+) -> None:
+    reading = run_admin(broker, lambda cluster: read_broker(cluster, 1))
+    machine = type(reading.machine)
+    start = machine(cpu_total_us=0, cpu_us=0, loop_us=min(own, 0))
+    end = machine(cpu_total_us=100, cpu_us=host, loop_us=own, memory_total=100, memory_used=memory)
+    before = reading._replace(clock_us=0, machine=start)
+    now = reading._replace(clock_us=100, machine=end)
+    assert next(explain_load(before, now, [])).good is good
