@@ -376,8 +376,8 @@ async def _find(cluster: "ClusterClient", query: "Query", as_json: bool) -> int:
                 click.echo(_line(record, decoded))
         first = first or page
         errors |= page.errors
-        searched += page.searched
-        searched_bytes += page.searched_bytes
+        searched += page.passed
+        searched_bytes += page.passed_bytes
         unreadable += page.unreadable
         count += len(page.records)
         percent = 100 * page.offsets_done // max(page.offsets_total, 1)

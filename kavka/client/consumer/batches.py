@@ -49,8 +49,24 @@ class Batch(msgspec.Struct, gc=False):
     start: int
     stop: int  # exclusive
     base: int  # the batch's own first offset; for a legacy message, the same as ``start``
+    end: int  # the offset after the batch's own last one
     producer: int = NO_PRODUCER_ID  # set only if the batch is transactional
     outcome: Outcome | None = None
+
+    @property
+    def wanted_bytes(self) -> int:
+        """The wanted offsets' share of the size. The shares of a batch add up to its size."""
+        if self.magic < 2:  # only its last offset is known
+            return self.size if self.stop == self.end else 0
+        span = max(self.end - self.base, 1)
+        before = self.size * (self.start - self.base) // span
+        return self.size * (self.stop - self.base) // span - before
+
+    def within(self, offsets: range) -> "Batch | None":
+        """Return the part of the wanted offsets that lies in ``offsets``, if any."""
+        start = max(self.start, offsets.start)
+        stop = min(self.stop, offsets.stop)
+        return msgspec.structs.replace(self, start=start, stop=stop) if start < stop else None
 
     def records(
         self, prefilter: Prefilter | None = None, limit: int = DECOMPRESSED_BATCH_BYTES_MAX
@@ -137,7 +153,7 @@ def split_batches(
         else:
             header = read_header(data, pos)
             base, end = header.base_offset, header.next_offset
-        batch = Batch(data, pos, size, magic, max(base, after), min(end, stop), base)
+        batch = Batch(data, pos, size, magic, max(base, after), min(end, stop), base, end)
         after = max(after, end)
         while upcoming and upcoming[-1][0] < end:
             aborted.add(upcoming.pop()[1])
@@ -172,6 +188,7 @@ class Chunk(NamedTuple):
     records: list[FoundRecord]
     scanned: int  # records, including those that the prefilter ruled out
     size: int  # bytes, as stored
+    batches: list[Batch]
 
 
 async def read_batches(
@@ -187,6 +204,7 @@ async def read_batches(
     corrupt. A later corrupt batch is left for the next call, so the records before it are returned.
     """
     records: list[FoundRecord] = []
+    taken: list[Batch] = []
     scanned = size = kept = 0
     began = perf_counter()  # the loop's clock may be too coarse for a step
     while batches and scanned < _STEP_RECORDS and max(size, kept) < _INLINE_BYTES:
@@ -198,11 +216,21 @@ async def read_batches(
             break
         records += reversed(found) if descending else found
         scanned += count
-        size += batches.popleft().size
+        size += batches[0].size
+        taken.append(batches.popleft())
         if found:
             kept += found[0].memory_size * len(found)  # an estimate is enough to end the step
     await give_way(perf_counter() - began)
-    return Chunk(records, scanned, size)
+    return Chunk(records, scanned, size, taken)
+
+
+async def count_records(tp: TopicPartition, batch: Batch) -> int:
+    """Return the number of wanted records in a batch. Raises KafkaError if it is corrupt."""
+    if batch.magic >= 2:
+        has_gaps = read_header(batch.data, batch.pos).records_count != batch.end - batch.base
+        if not has_gaps:
+            return batch.stop - batch.start
+    return (await read_batches(tp, deque([batch]))).scanned
 
 
 async def _decode(

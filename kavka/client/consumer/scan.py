@@ -33,6 +33,7 @@ class Scan(ABC):
         self.position = low  # offset of the next fetch
         self.batches: deque[Batch] = deque()
         self.found: deque[FoundRecord] = deque()
+        self.found_in: list[Batch] = []  # the batches that were decoded to fill ``found``
         self.unreadable: list[int] = []  # offsets of the records that could not be judged
 
     @property
@@ -65,8 +66,13 @@ class Scan(ABC):
 
     @property
     @abstractmethod
+    def ahead(self) -> range:
+        """The offsets from :attr:`next` to the end of the scan."""
+
+    @property
     def remaining(self) -> int:
-        """The number of offsets from :attr:`next` to the end of the scan."""
+        """The number of offsets in :attr:`ahead`."""
+        return len(self.ahead)
 
     @abstractmethod
     def add(self, fetched: Fetched, fetch_bytes: int) -> None:
@@ -90,8 +96,8 @@ class ForwardScan(Scan):
         return self.batches[0].start if self.batches else self.low
 
     @property
-    def remaining(self) -> int:
-        return max(0, self.high - self.next)
+    def ahead(self) -> range:
+        return range(self.next, self.high)
 
     def add(self, fetched: Fetched, fetch_bytes: int) -> None:
         self.batches += fetched.batches
@@ -120,8 +126,8 @@ class BackwardScan(Scan):
         return self.batches[0].stop if self.batches else self.high
 
     @property
-    def remaining(self) -> int:
-        return max(0, self.next - self.low)
+    def ahead(self) -> range:
+        return range(self.low, self.next)
 
     def add(self, fetched: Fetched, fetch_bytes: int) -> None:
         self._pending += fetched.batches

@@ -21,7 +21,7 @@ import msgspec
 from kavka.client.admin.offsets import EARLIEST, LATEST, list_offsets
 from kavka.client.admin.topics import describe_topics
 from kavka.client.connection import ClusterClient
-from kavka.client.consumer.batches import Fetched, read_batches
+from kavka.client.consumer.batches import Fetched, count_records, read_batches
 from kavka.client.consumer.deserializers import RecordDecoder, decoder_for
 from kavka.client.consumer.explanations import (
     EmptyReason,
@@ -98,7 +98,7 @@ class Page(msgspec.Struct, frozen=True):
 
     records: list[FoundRecord]
     cursor: str | None  # None on the last page
-    searched: int  # records scanned
+    searched: int  # records scanned, including those that the next page scans again
     searched_bytes: int
     errors: dict[int, str]  # by partition
     offsets_done: int = 0  # by this page and those before it
@@ -108,6 +108,8 @@ class Page(msgspec.Struct, frozen=True):
     explanation: str | None = None
     span: TimeSpan | None = None
     unreadable: int = 0  # records up to the cursor that might match if they could be decoded
+    passed: int = 0  # records scanned up to the cursor, so that the pages of a search add up
+    passed_bytes: int = 0
 
 
 async def find_records(cluster: ClusterClient, query: Query, budget: Budget | None = None) -> Page:
@@ -116,6 +118,7 @@ async def find_records(cluster: ClusterClient, query: Query, budget: Budget | No
     bounds, missing = await _bounds(cluster, query)
     search = _Search(cluster, query, bounds, budget or Budget())
     records = await search.run()
+    passed, passed_bytes = await search.passed()
     page = Page(
         records=records,
         cursor=search.cursor,
@@ -126,6 +129,8 @@ async def find_records(cluster: ClusterClient, query: Query, budget: Budget | No
         offsets_total=search.offsets_total,
         only_late=search.only_late,
         unreadable=search.unreadable,
+        passed=passed,
+        passed_bytes=passed_bytes,
     )
     is_complete = page.cursor is None or (page.only_late and not search.in_time_range)
     if not records and is_complete and query.cursor is None and not page.errors:
@@ -327,6 +332,7 @@ class _Search:
         self._decoded = 0
         self._matched = 0
         self._fetched_bytes = 0
+        self._wanted_bytes = 0
         self.searched = 0
         self.searched_bytes = 0
         self.in_time_range = 0
@@ -367,6 +373,18 @@ class _Search:
     def only_late(self) -> bool:
         """Whether all that remains is to scan for records with out-of-order timestamps."""
         return all(scan.done for scan in self._first) and self.cursor is not None
+
+    async def passed(self) -> tuple[int, int]:
+        """Return the records and bytes scanned, without those that the next page scans again."""
+        records = self.searched
+        size = self._wanted_bytes
+        for scan in self._first + self._second:
+            for batch in scan.found_in:
+                if repeated := batch.within(scan.ahead):
+                    size -= repeated.wanted_bytes
+                    with suppress(KafkaError):  # the next page reports a corrupt batch
+                        records -= await count_records(scan.tp, repeated)
+        return records, size
 
     async def run(self) -> list[FoundRecord]:
         try:
@@ -445,7 +463,7 @@ class _Search:
             self.matcher.has_seen_fields and (self.in_time_range or not is_timed)
         )
         try:
-            records, scanned, size = await read_batches(
+            records, scanned, size, batches = await read_batches(
                 scan.tp,
                 scan.batches,
                 None if is_learning else self._prefilter,
@@ -457,6 +475,7 @@ class _Search:
             return
         self.searched += scanned
         self.searched_bytes += size
+        self._wanted_bytes += sum(each.wanted_bytes for each in batches)
         self._decoded += len(records)
         if is_timed:
             records = [
@@ -466,6 +485,7 @@ class _Search:
         matches = await self.matcher.select(records, scan.unreadable)
         self._matched += len(matches)
         scan.found += matches
+        scan.found_in = batches if matches else []
 
     def _fail(self, scan: Scan, error: KafkaError) -> None:
         if error.code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:

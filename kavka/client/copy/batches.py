@@ -116,7 +116,7 @@ def with_markers(fetched: Fetched, start: int) -> list[Batch]:
                 header = read_header(data, pos)
                 base, stop = header.base_offset, header.next_offset
                 if start < stop <= fetched.next_offset:
-                    batches.append(Batch(data, pos, size, magic, base, stop, base))
+                    batches.append(Batch(data, pos, size, magic, base, stop, base, stop))
         batches.sort(key=lambda each: each.pos)
     return batches
 

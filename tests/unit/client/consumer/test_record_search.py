@@ -1,5 +1,6 @@
 """Searches and consumers on logs with unordered timestamps and with transactions."""
 
+import asyncio
 import json
 import random
 from collections.abc import Callable
@@ -12,11 +13,13 @@ import pytest
 from kavka.client.admin import offsets
 from kavka.client.admin.groups import committed_offsets
 from kavka.client.connection import ClusterClient
-from kavka.client.consumer import search
+from kavka.client.consumer import batches, search
 from kavka.client.consumer.filter_parser import parse
 from kavka.client.consumer.search import Budget, Page, Query, find_records
 from kavka.client.partitioner import murmur2
 from kavka.client.producer import Producer, ProducerRecord
+from kavka.protocol.records.batch import build_batch
+from kavka.protocol.records.record import Record
 from kavka.protocol.topics import TopicPartition
 from tests.support.admin import run_admin
 from tests.support.broker_process import BrokerProcess
@@ -249,3 +252,25 @@ def test_commands_use_deserializers(broker: BrokerProcess, topic: str) -> None:
     stopped = kavka(broker, *consume, *java)
     assert (stopped.stdout, stopped.returncode) == ("42\n", 1)
     assert kavka(broker, *consume, *java, "--skip-message-on-error").stdout == "42\n7\n"
+
+
+def test_full_pages_count_each_record_once(broker: BrokerProcess, topic: str) -> None:
+    write(broker, topic, [], [], [])
+    log = [ProducerRecord(b"miss" if n % 3 else b"hit", timestamp=START + n) for n in range(200)]
+
+    async def check(cluster: ClusterClient) -> None:
+        await append(cluster, topic, [log] * 3)
+        size = (await find_records(cluster, Query(topic=topic, limit=1000))).searched_bytes
+        for newest_first in (False, True):
+            query = Query(topic=topic, contains=b"hit", newest_first=newest_first, limit=40)
+            pages = await follow(cluster, query, Budget())
+            assert sum(page.passed for page in pages) == 600
+            assert sum(page.passed_bytes for page in pages) == size
+
+    run_admin(broker, check)
+
+
+def test_the_offsets_that_compaction_removed_are_not_counted() -> None:
+    data = build_batch([Record(offset, START, b"k", b"v") for offset in (0, 4, 9)], base_offset=0)
+    rest = batches.Batch(data, 0, len(data), 2, start=3, stop=10, base=0, end=10)
+    assert asyncio.run(batches.count_records(TopicPartition("t", 0), rest)) == 2

@@ -22,7 +22,9 @@ def test_gaps_take_few_fetches(offsets: list[int]) -> None:
         first, stop = bisect_left(offsets, scan.position), bisect_left(offsets, scan.high)
         read = offsets[first : min(stop, first + 2_000)]
         after = scan.high if first + len(read) == stop else read[-1] + 1
-        batches = deque(Batch(b"", 0, 100, 2, start=at, stop=at + 1, base=at) for at in read)
+        batches = deque(
+            Batch(b"", 0, 100, 2, start=at, stop=at + 1, base=at, end=at + 1) for at in read
+        )
         scan.add(Fetched(b"", batches, {}, after, end, end), fetch_bytes=200_000)
         found += [each.start for each in scan.batches]
         scan.batches.clear()
