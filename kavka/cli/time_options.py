@@ -10,7 +10,7 @@ import click
 from kavka.cli.output import format_time, sanitize
 from kavka.runtime import times
 
-TIME_FORMS: Final = "2020-09-13T12:26:40 (UTC), epoch milliseconds, or an age such as 1h"
+TIME_FORMS: Final = "2020-09-13T12:26:40 (UTC), epoch milliseconds, now, or an age such as 1h30m"
 
 _COMPACT_DATE: Final = r"((?:19|20)\d{6})((?:\d\d){0,3})"  # YYYYMMDD[hh[mm[ss]]]
 _UNITS_PER_SECOND: Final = {"seconds": 1, "microseconds": 10**6, "nanoseconds": 10**9}
@@ -52,6 +52,15 @@ def explain_time(
         )
     elif not only_if_doubtful:
         click.echo(meaning, err=True)
+
+
+def reject_doubtful_digits(option: str, text: str) -> None:
+    """Raise UsageError for digits that do not look like milliseconds."""
+    if other := _other_reading(text):
+        kind, other_ms = other
+        raise click.UsageError(
+            f"{option} {text} looks like {kind}. For that, write {format_time(other_ms)}"
+        )
 
 
 def _other_reading(text: str) -> tuple[str, int] | None:

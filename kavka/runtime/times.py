@@ -17,6 +17,17 @@ _UNIT_MS: Final = {
 }
 DURATION_UNITS: Final = "s, min, h, d, w, mo (31 days) or y (366 days)"
 
+# Other tools read "m" as months, so it stands for minutes only beside hours or seconds.
+_SHORT_MINUTES: Final = r"(?<=h)([0-9]+)m(?![a-z])|([0-9]{1,10})m(?=[0-9]+s)"
+_DURATION: Final = "".join(f"(?:(?P<{unit}>[0-9]{{1,10}}){unit})?" for unit in reversed(_UNIT_MS))
+
+# Python takes any character for the "T", and so reads 2026-01-31-08-15 as 08:00 in the zone -15.
+_DOUBTFUL_ZONE: Final = r"""(?x)
+    \d{4} (?: -\d\d-\d\d | \d{4} | -W\d\d (?:-\d(?!\d))? | W\d\d\d? )  # the date
+    [^T ] \d\d  # a bare hour
+    \D? [-+Z]
+"""
+
 _ISO_DURATION: Final = r"""(?ix)
     (?P<sign>[-+])? P (?=.)
     (?: (?P<d>\d+) D )?
@@ -29,7 +40,9 @@ _ISO_DURATION: Final = r"""(?ix)
 
 
 def parse_time(text: str, now_ms: int) -> int:
-    """Parse epoch milliseconds, an ISO 8601 time, or an age such as ``1h``. Raises ValueError."""
+    """Parse epoch milliseconds, an ISO 8601 time, ``now``, or an age. Raises ValueError."""
+    if text == "now":
+        return now_ms
     if text.isdecimal():
         return int(text)
     try:
@@ -41,18 +54,28 @@ def parse_time(text: str, now_ms: int) -> int:
 
 def parse_iso_time(text: str) -> int:
     """Parse an ISO 8601 time, which is in UTC unless it has a zone. Raises ValueError."""
+    says_utc = text.endswith("UTC")
+    if says_utc:
+        text = text.removesuffix("UTC").removesuffix(" ")
+    if re.match(_DOUBTFUL_ZONE, text):
+        raise ValueError(f"The zone in {text!r} may be meant as minutes")
     parsed = datetime.fromisoformat(text)
+    if says_utc and parsed.utcoffset():
+        raise ValueError(f"{text!r} is not in UTC")
     if parsed.tzinfo is None:
         parsed = parsed.replace(tzinfo=UTC)
     return round(parsed.timestamp() * 1000)
 
 
 def parse_duration(text: str) -> int:
-    """Parse a positive number and a unit, such as ``30d``. Raises ValueError."""
-    match = re.fullmatch(r"([1-9][0-9]{0,9})([a-z]+)", text)
-    if match is None or match[2] not in _UNIT_MS:
+    """Parse a positive duration such as ``30d`` or ``1h30m``. Raises ValueError."""
+    match = re.fullmatch(_DURATION, re.sub(_SHORT_MINUTES, r"\1\2min", text))
+    if match is None:
         raise ValueError(f"Invalid duration {text!r}")
-    return int(match[1]) * _UNIT_MS[match[2]]
+    total = sum(int(match[unit] or 0) * length for unit, length in _UNIT_MS.items())
+    if not total:
+        raise ValueError(f"The duration {text!r} is not positive")
+    return total
 
 
 def parse_iso_duration(text: str) -> int:

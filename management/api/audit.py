@@ -17,6 +17,7 @@ from kavka.client.admin.audit import (
 from kavka.client.admin.brokers import describe_cluster
 from kavka.management.http.permissions import require_role
 from kavka.management.http.routes import Call, get
+from kavka.management.http.time_parameters import TIME_IN_MS
 from kavka.management.tasks.formats import as_cell
 
 _DOWNLOAD_MAX = 100_000
@@ -33,8 +34,8 @@ class AuditSearch(
     ``from`` and ``to`` are Unix timestamps in ms. ``user`` and ``contains`` match substrings.
     """
 
-    since: int = 0
-    until: int | None = None
+    since: Annotated[int, TIME_IN_MS] = 0
+    until: Annotated[int, TIME_IN_MS] | None = None
     user: str = ""
     result: Literal["", "done", "failed", "denied"] = ""
     contains: str = ""

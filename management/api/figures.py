@@ -14,13 +14,14 @@ import msgspec
 
 from kavka.management.http.permissions import visibility
 from kavka.management.http.routes import Call, get
+from kavka.management.http.time_parameters import TIME_IN_SECONDS
 from kavka.management.metrics.names import DIMENSIONS, METRICS, SAMPLED_METRICS, Metric
 from kavka.management.metrics.values import Key
 from kavka.management.problems import Problem
 
 _HOUR: Final = 3_600
 
-Seconds = Annotated[int, msgspec.Meta(ge=0, le=1 << 40)]
+Seconds = Annotated[int, msgspec.Meta(ge=0, le=1 << 40), TIME_IN_SECONDS]
 
 
 class MetricCatalog(msgspec.Struct):

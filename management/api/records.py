@@ -38,6 +38,7 @@ from kavka.client.consumer.tail import TailReader, take_records
 from kavka.client.producer import ProducerRecord, produce_one
 from kavka.management.http.routes import Call, get, post
 from kavka.management.http.streams import GuardedStream
+from kavka.management.http.time_parameters import TIME_IN_MS
 from kavka.management.problems import Problem
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.records.record import INT64_MAX
@@ -200,8 +201,8 @@ class SearchQuery(TailQuery, kw_only=True, rename={"since": "from", "until": "to
     """
 
     offset: Annotated[int, msgspec.Meta(ge=0, le=INT64_MAX)] | None = None
-    since: int | None = None
-    until: int | None = None
+    since: Annotated[int, TIME_IN_MS] | None = None
+    until: Annotated[int, TIME_IN_MS] | None = None
     newest_first: bool = False
     limit: Annotated[int, msgspec.Meta(ge=1, le=1_000)] = 100
     cursor: str | None = None

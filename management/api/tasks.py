@@ -1,7 +1,9 @@
 """``/tasks`` and ``/exports``: background tasks, which survive console and broker restarts."""
 
 import asyncio
+from contextlib import suppress
 from datetime import UTC, datetime
+from time import time_ns
 from typing import Any, Final
 
 import msgspec
@@ -35,6 +37,7 @@ from kavka.protocol.messages.k01_fetch import (
 )
 from kavka.protocol.messages.k30011_read_export import ReadExportRequest, ReadExportResponse
 from kavka.runtime.texts import restored, tr
+from kavka.runtime.times import parse_time
 from kavka.wire_client import BrokerUnavailable
 
 INSTANCE: Final = "instance"
@@ -70,6 +73,8 @@ class TaskInfo(msgspec.Struct):
 
 class TaskQuery(ListQuery):
     """Task list filter: an inclusive range of creation times, as ``YYYYMMDDHHmmss`` in UTC.
+
+    An ISO 8601 time, ``now``, or an age such as ``1h30m`` works too.
 
     ``instances=true`` includes the operations on this host's instances, for users who may manage
     them. These tasks have the kind ``instance``, and can be neither cancelled nor deleted.
@@ -151,10 +156,14 @@ def _instance_task(record: OperationRecord, broker: int) -> TaskInfo:
 
 
 def _ms(text: str, field: str) -> int:
+    """Return the start of the second that ``text`` names. Raises Problem."""
+    if len(text) == _TIME_LENGTH:
+        with suppress(ValueError):
+            return int(datetime.strptime(text, _TIME).replace(tzinfo=UTC).timestamp()) * _MS
     try:
-        if len(text) != _TIME_LENGTH:
+        if text.isdecimal():  # an incomplete date here, and not milliseconds
             raise ValueError
-        return int(datetime.strptime(text, _TIME).replace(tzinfo=UTC).timestamp()) * _MS
+        return parse_time(text, time_ns() // 1_000_000) // _MS * _MS
     except ValueError:
         message = tr(
             "%(field)s must be a time such as 20260131235959, not %(value)s",

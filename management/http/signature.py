@@ -30,6 +30,7 @@ from urllib.parse import quote, unquote
 import msgspec
 
 from kavka.config.text_files import TextError, first_line
+from kavka.management.http.time_parameters import as_timestamp
 from kavka.management.problems import Problem
 from kavka.runtime.texts import tr
 
@@ -307,6 +308,8 @@ def _convert(text: str, kind: Any, name: str) -> Any:
     try:
         return msgspec.convert(value, kind, strict=False)
     except msgspec.ValidationError as error:
+        if (timestamp := as_timestamp(text, kind, name)) is not None:
+            return _convert(str(timestamp), kind, name)
         message = str(error).partition(" - at `$")[0]
         raise Problem(400, "INVALID_REQUEST", f"{name}: {message}", name) from None
 

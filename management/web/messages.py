@@ -24,6 +24,7 @@ from kavka.management.api.records import (
 from kavka.management.http.permissions import registry_for
 from kavka.management.http.routes import Call, get, post
 from kavka.management.http.signature import segment
+from kavka.management.http.time_parameters import invalid_time
 from kavka.management.problems import Problem
 from kavka.management.web import message_download, message_form
 from kavka.management.web.forms import integer
@@ -132,8 +133,8 @@ def _progress(form: SearchForm, found: Page) -> Progress:
     is_full = bool(found.records) and matches % form.rows_max == 0
     return Progress(
         matches=matches,
-        searched=form.searched + found.searched,
-        searched_bytes=form.searched_bytes + found.searched_bytes,
+        searched=form.searched + found.passed,
+        searched_bytes=form.searched_bytes + found.passed_bytes,
         unreadable=form.unreadable + found.unreadable,
         percent=100 * found.offsets_done // max(found.offsets_total, 1) if found.cursor else 100,
         goes_on=found.cursor is not None and not is_full,
@@ -178,8 +179,7 @@ def parse_time(text: str, name: str) -> int | None:
             return times.parse_iso_time(text)
         return times.parse_time(text, time_ns() // 1_000_000)
     except ValueError:
-        message = tr("Invalid time %(value)s. Use the format 2026-03-01 12:00", value=repr(text))
-        raise Problem(400, "INVALID_REQUEST", message, name) from None
+        raise invalid_time(text, name) from None
 
 
 async def _partitions(call: Call, topic: str) -> list[int]:

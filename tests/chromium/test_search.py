@@ -140,3 +140,12 @@ def test_a_purge_names_its_time_zone(broker: BrokerProcess, browser: Browser) ->
         expect(page.locator('time[datetime="2020-03-01T03:00:01.000Z"]')).to_contain_text(
             "12:00:01 (Asia/Tokyo)"
         )
+
+
+def test_an_age_in_the_url_leaves_the_form_in_local_time(
+    broker: BrokerProcess, browser: Browser
+) -> None:
+    with browser.new_context(base_url=broker.console, timezone_id="Asia/Tokyo") as context:
+        page = context.new_page()
+        page.goto("/topics/orders/messages?from=1h&to=2090-03-01T03:00:01")
+        expect(page.locator("[name=to]")).to_have_value("2090-03-01T12:00:01")

@@ -105,3 +105,14 @@ def test_a_bare_m_is_rejected_in_one_line(broker: BrokerProcess) -> None:
     (line,) = done.stderr.splitlines()
     assert done.returncode == 2
     assert "min, h, d, w, mo" in line
+
+
+def test_a_reset_takes_the_times_of_other_commands(broker: BrokerProcess, aged: str) -> None:
+    reset = f"groups reset-offsets g -t {aged} --export"
+    offsets = {"2020-09-13": 0, "2020-09-13 12:26:40.123": 0, "1600000000000": 0, "1h30m": 1}
+    for text, offset in offsets.items():
+        done = kavka(broker, reset, "--to-datetime", text)
+        assert done.stdout.endswith(f",0,{offset}\n"), done.stderr
+        assert f"{text} means 20" in done.stderr
+    for text in ("20200913122640", "9" * 30):
+        assert kavka(broker, reset, "--to-datetime", text).returncode == 2

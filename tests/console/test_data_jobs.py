@@ -135,3 +135,21 @@ def test_a_copy_changes_only_partitions_that_the_source_has(broker, browser, ori
         assert rejected.status == status and reason in rejected.json["error"]["message"], body
     assert browser.send("POST", path, {"to": to, "topics": {"copied.a": None}}).json["done"]
     assert [offset for _, _, offset in offsets(browser, "partly")] == [3, 1, 1]
+
+
+def test_query_parameters_take_the_times_of_commands(broker, browser) -> None:
+    fill_at(broker, "dated", [-1, 0, 1])
+    records = f"{API}/topics/dated/records"
+    found = browser.get(f"{records}?from=1h30m&to=2030-01-01T12:00").json
+    assert [each["offset"] for each in found["records"]] == [0, 1]
+    for text, status in (("2030-01-01-12-15", 400), ("1969-12-31", 400), ("2030-01-01T12UTC", 200)):
+        assert browser.request("POST", f"{records}:purge?before_time={text}").status == status
+    assert starts(broker, "dated") == [1]
+    for query in ("audit?from=1h&to=now", "tasks?begin_time=2020-01-01&end_time=now"):
+        assert browser.get(f"{API}/{query}").status == 200
+
+
+def test_a_search_counts_only_the_messages_up_to_its_next_page(broker, browser) -> None:
+    fill_at(broker, "counted", [*range(200)])
+    page = browser.get("/topics/counted/messages?contains=v")
+    assert "Searched 50 messages" in page.text

@@ -17,8 +17,8 @@ _DIRECTORY: Final = click.argument("directory", type=click.Path(file_okay=False,
 def _duration(_context: click.Context, option: click.Parameter, text: str | None) -> int | None:
     if text is None:
         return None
-    has_bare_m = text.endswith("m")
     number = text.removesuffix("m")
+    has_bare_m = text.endswith("m") and number.isdecimal()
     try:
         milliseconds = parse_duration(f"{number}min" if has_bare_m else text)
     except ValueError:

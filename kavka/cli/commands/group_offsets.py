@@ -8,7 +8,7 @@ import click
 
 from kavka.cli.output import column_width, format_row, listed_on_failure, sanitize
 from kavka.cli.script_mode import error_text, is_script, item_exit_code
-from kavka.cli.time_options import explain_time, now_ms
+from kavka.cli.time_options import explain_time, parse_time, reject_doubtful_digits
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime import times
 
@@ -21,7 +21,7 @@ _SCENARIOS: Final = (
     "--to-offset, --shift-by, --to-datetime, --by-duration, --to-earliest, --to-latest, "
     "--to-current, --from-file, --from-group"
 )
-_DURATION_MS_MAX: Final = 2**62  # the resulting timestamp must fit into 64 bits
+_MS_MAX: Final = 2**62  # the resulting timestamp must fit into 64 bits
 # Kafka quotes a CSV value with more than 24 characters, a backslash, or any character up to ``,``.
 _UNQUOTED: Final = re.compile(r"[^\x00-,\\]{0,24}")
 
@@ -97,16 +97,13 @@ def _strategy(scenario: str, argument: object) -> "tuple[ResetStrategy | None, i
 
 
 def _milliseconds(text: str) -> int:
-    try:
-        if "T" in text:  # Kafka's form
-            return times.parse_iso_time(text)
-        time_ms = max(now_ms() - times.parse_duration(text), 0)
-    except ValueError:
-        raise click.UsageError(
-            f"--to-datetime {text} must have the form 2020-09-13T12:26:40.000, or be an age such "
-            f"as 1h, in {times.DURATION_UNITS}"
-        ) from None
-    explain_time("--to-datetime", text, time_ms)
+    time_ms = parse_time(text)
+    assert time_ms is not None
+    reject_doubtful_digits("--to-datetime", text)
+    if time_ms > _MS_MAX:
+        raise click.UsageError(f"--to-datetime {text} is out of range")
+    is_kafkas_form = "T" in text and not text.endswith("UTC")
+    explain_time("--to-datetime", text, time_ms, only_if_doubtful=is_kafkas_form)
     return time_ms
 
 
@@ -118,7 +115,7 @@ def _duration(text: str) -> int:
             f"--by-duration {text} must have the form PnDTnHnMnS, as in PT1H30M; "
             "for an age such as 1h, use --to-datetime"
         ) from None
-    if abs(milliseconds) > _DURATION_MS_MAX:
+    if abs(milliseconds) > _MS_MAX:
         raise click.UsageError(f"--by-duration {text} is out of range")
     return milliseconds
 

@@ -10,6 +10,7 @@ from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.options import JSON, grouped_options, reject_options, select_action
 from kavka.cli.output import print_json, sanitize
 from kavka.cli.script_mode import error_text, is_cluster_unusable, is_script, item_exit_code
+from kavka.cli.time_options import TIME_FORMS
 from kavka.protocol.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
@@ -135,13 +136,12 @@ class _ResetMode(NamedTuple):
 @click.option(
     "--to-datetime",
     metavar="TIME",
-    help="Reset offsets to the first record at or after this time, such as "
-    "2020-09-13T12:26:40.000, or 1h for an hour ago. The default time zone is UTC.",
+    help=f"Reset offsets to the first record at or after this time: {TIME_FORMS}.",
 )
 @click.option(
     "--by-duration",
     metavar="PnDTnHnMnS",
-    help="Reset offsets to this long before now, such as PT1H30M or 90min.",
+    help="Reset offsets to this long before now, such as PT1H30M.",
 )
 @click.option("--from-file", metavar="FILE", help="Reset offsets to the values in this CSV file.")
 @click.option("--from-group", metavar="GROUP", help="Reset offsets to those of this other group.")

@@ -109,7 +109,8 @@ kavka.onContent((root) => {
   for (const input of root.querySelectorAll("input[type=datetime-local]")) {
     const label = input.labels[0]?.querySelector("span");
     if (label) label.textContent = label.textContent.replace("UTC", kavka.zone);
-    if (input.defaultValue) {
+    // The value is empty if the URL has a form that the input cannot show, such as an age.
+    if (input.defaultValue && input.value) {
       const at = new Date(`${input.defaultValue}Z`);
       input.defaultValue = toInputValue(new Date(at - at.getTimezoneOffset() * 60_000));
     }

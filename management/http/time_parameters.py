@@ -1,0 +1,38 @@
+"""Query parameters that hold a Unix timestamp, and also take the times that commands take."""
+
+from time import time_ns
+from typing import Final, get_args
+
+import msgspec
+
+from kavka.management.problems import Problem
+from kavka.runtime import times
+from kavka.runtime.texts import tr
+
+_FORMS: Final = "Also takes an ISO 8601 time, now, or an age such as 1h30m."
+TIME_IN_MS: Final = msgspec.Meta(description=_FORMS, extra={"unit_ms": 1})
+TIME_IN_SECONDS: Final = msgspec.Meta(description=_FORMS, extra={"unit_ms": 1000})
+
+
+def as_timestamp(text: str, kind: object, name: str) -> int | None:
+    """Return None unless ``kind`` is a time and ``text`` is not a number. Raises Problem."""
+    unit_ms = _unit_ms(kind)
+    is_number = text.removeprefix("-").isdecimal()  # already in the parameter's unit
+    if unit_ms is None or is_number:
+        return None
+    try:
+        return times.parse_time(text, time_ns() // 1_000_000) // unit_ms
+    except ValueError:
+        raise invalid_time(text, name) from None
+
+
+def invalid_time(text: str, name: str) -> Problem:
+    """Return the error for the parameter or form field ``name``."""
+    message = tr("Invalid time %(value)s. Use the format 2026-03-01 12:00", value=repr(text))
+    return Problem(400, "INVALID_REQUEST", message, name)
+
+
+def _unit_ms(kind: object) -> int | None:
+    if isinstance(kind, msgspec.Meta):
+        return (kind.extra or {}).get("unit_ms")
+    return next(filter(None, map(_unit_ms, get_args(kind))), None)
