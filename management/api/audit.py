@@ -31,6 +31,8 @@ class AuditSearch(
 ):
     """Audit log filter.
 
+    A time may also be in ISO 8601, ``now``, or an age such as ``1h30m``.
+
     ``from`` and ``to`` are Unix timestamps in ms. ``user`` and ``contains`` match substrings.
     """
 

@@ -194,6 +194,8 @@ class TailQuery(DeserializerQuery, kw_only=True):
 class SearchQuery(TailQuery, kw_only=True, rename={"since": "from", "until": "to"}):
     """Record search parameters.
 
+    A time may also be in ISO 8601, ``now``, or an age such as ``1h30m``.
+
     ``from`` and ``to`` are Unix timestamps in ms. ``offset`` is the first offset to read in each
     partition. ``key`` matches the whole key, and ``contains`` a substring of the key, value or
     headers. ``where`` is a filter, such as ``amount > 50 and (state = paid or $key = 7)``. Its

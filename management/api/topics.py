@@ -353,6 +353,7 @@ class PurgeQuery(msgspec.Struct, forbid_unknown_fields=True):
     ``partition`` limits the purge to one partition. ``before_offset`` keeps the records from that
     offset on, and requires ``partition`` if the topic has several. ``before_time`` is a Unix
     timestamp in ms. It keeps each partition from its first record at or after that time.
+    It may also be in ISO 8601, ``now``, or an age such as ``1h30m``.
     """
 
     partition: Annotated[int, msgspec.Meta(ge=0)] | None = None

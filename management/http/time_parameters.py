@@ -9,9 +9,8 @@ from kavka.management.problems import Problem
 from kavka.runtime import times
 from kavka.runtime.texts import tr
 
-_FORMS: Final = "Also takes an ISO 8601 time, now, or an age such as 1h30m."
-TIME_IN_MS: Final = msgspec.Meta(description=_FORMS, extra={"unit_ms": 1})
-TIME_IN_SECONDS: Final = msgspec.Meta(description=_FORMS, extra={"unit_ms": 1000})
+TIME_IN_MS: Final = msgspec.Meta(extra={"unit_ms": 1})
+TIME_IN_SECONDS: Final = msgspec.Meta(extra={"unit_ms": 1000})
 
 
 def as_timestamp(text: str, kind: object, name: str) -> int | None:
