@@ -453,8 +453,10 @@ class ChaosRun:
         if group.holdback is None:
             return
         is_rebalancing = group.event is not None or group.holdback.is_sharing
-        if is_rebalancing and request.api == "Heartbeat":
-            # kafka-go rejoins only after its fetches of idle partitions, which take 9 seconds.
+        may_learn_of_rebalance = is_rebalancing and request.api == "Heartbeat"
+        if may_learn_of_rebalance or request.api == "OffsetFetch":
+            # A fetch of idle partitions keeps kafka-go from rejoining for 9 seconds, and franz-go
+            # from reading new partitions for 5.
             request.broker.loop.call_later(NOTICE_SECONDS, _end_long_polls, request.broker)
         gets_assignment = request.api in ("SyncGroup", "ConsumerGroupHeartbeat")
         may_end_sharing = gets_assignment and group.holdback.is_sharing
