@@ -117,7 +117,8 @@ def _discard_unsent_on_close(transport: asyncio.Transport) -> None:
         return
     sock = transport.get_extra_info("socket")
     if sock is not None:
-        with suppress(OSError):  # the broker has already reset the connection
+        # The broker may have reset the connection, or a user's tests may have blocked sockets.
+        with suppress(Exception):
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
 
 
