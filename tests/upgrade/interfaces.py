@@ -147,7 +147,8 @@ def _commit_an_offset(bootstrap: str) -> None:
 def record() -> None:
     """Add the installed version's lines. Only the members that its manual shows are public."""
     manual = Path(kavka.__file__).parents[1] / "docs"
-    text = "".join((manual / page).read_text() for page in ("testing.md", "reference/fixture.md"))
+    pages = ("testing", "chaos", "reference/testing", "reference/chaos", "reference/fixture")
+    text = "".join((manual / f"{page}.md").read_text() for page in pages)
     code = " ".join(re.findall(r"`+[^`]+`+", text))
     documented = set(re.findall(r"\w+", code))
     with tempfile.TemporaryDirectory() as directory:
