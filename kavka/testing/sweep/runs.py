@@ -100,11 +100,11 @@ class Sweep(NamedTuple):
         for number, run in enumerate(runs, 1):
             first = attempt(run)
             progress = f"[{number}/{len(runs)}] {run}"
+            reach = _note_reach(summary, run, first)
             if not first.failures:
-                show(f"{progress}: {_note_pass(summary, run, first)}")
+                show(f"{progress}: {reach}")
                 continue
             findings = self._confirm(run, first, attempt)
-            summary.runs[run] = first.has_fired
             summary.findings += [each._asdict() for each in findings]
             results = dict.fromkeys(f"{each.kind} ({each.status})" for each in findings)
             show(f"{progress}: {', '.join(results)}")
@@ -128,12 +128,17 @@ class Sweep(NamedTuple):
         return findings
 
 
-def _note_pass(summary: Summary, run: str, attempt: Attempt) -> str:
-    """Note whether a run that has passed shows anything, and return the words for that."""
+def _note_reach(summary: Summary, run: str, attempt: Attempt) -> str:
+    """Note whether a run has tried its event, and return the words for that if it has passed."""
     event = str(parse_event(run)[0])
-    if event in attempt.untried:
+    advice = ""
+    if not attempt.failures:
+        advice = attempt.untried.get(event, "")
+    elif all(map(attempt.was_impatient, attempt.failures)):
+        advice = attempt.gave_up
+    if advice:
         summary.runs[run] = False
-        summary.advice[event] = attempt.untried[event]
+        summary.advice[event] = advice
         return "not tried"
     summary.runs[run] = attempt.has_fired
     return "ok" if attempt.has_fired else "did not fire"

@@ -51,13 +51,6 @@ class Result(NamedTuple):
         advice = {event: text for each in self.outcomes for event, text in each.untried.items()}
         return {} if was_tried else advice
 
-    @property
-    def gave_up(self) -> str:
-        """The description of a consumer that did not wait for its records, or ""."""
-        if self.status is None:  # waiting too briefly does not explain a hang
-            return ""
-        return next((each.gave_up for each in self.outcomes if each.gave_up), "")
-
 
 class Launcher(NamedTuple):
     """A test command, and what it needs to run."""

@@ -11,6 +11,11 @@ _READ_BYTES_MAX: Final = 64 << 20
 _TAIL_LINES: Final = 30
 _LINE_LENGTH: Final = 240
 _COLOUR: Final = re.compile(r"\x1b\[[\d;]*[A-Za-z]")
+_EXPIRED_WAIT: Final = re.compile(
+    # The words of Awaitility, of Jest, and of JUnit and Node. A client's timeout is no such wait.
+    r"(ConditionTimeoutException.* within|Exceeded timeout of|(\(\)|test) timed out after)"
+    r" (?P<number>\d+) ?(?P<unit>second|millisecond|ms)"
+)
 _FAILURES: Final = (
     # go test
     r"^ *--- FAIL: (?P<test>\S+) .*(?P<message>(\n +(?!--- )\S.*){0,4})",
@@ -39,6 +44,18 @@ def read(path: Path) -> str:
 def tail(output: str) -> str:
     """Return the last lines of an output."""
     return "\n".join(line[:_LINE_LENGTH] for line in output.splitlines()[-_TAIL_LINES:])
+
+
+def is_crash(message: str) -> bool:
+    """Return whether a failure is a panic in Go, other than that of the test's time limit."""
+    return message.startswith("panic: ") and "test timed out" not in message
+
+
+def expired_wait(message: str) -> float | None:
+    """Return the seconds for which a failed test has waited, if its message says so."""
+    if not (match := _EXPIRED_WAIT.search(message)):
+        return None
+    return int(match["number"]) / (1 if match["unit"] == "second" else 1000)
 
 
 def failed_tests(output: str) -> dict[str, str]:

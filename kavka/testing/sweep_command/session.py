@@ -95,8 +95,8 @@ class Session:
         report = f"{_end_of_output(result)}\n--- Broker after {run} ---\n{result.broker_report}"
         if not failures:
             result.output.unlink()
-        command = self._repeat(run)
-        return Attempt(failures, has_fired, command, report, result.untried, result.gave_up)
+        gave_up = verdicts.impatience(run, result, failures.values())
+        return Attempt(failures, has_fired, self._repeat(run), report, result.untried, gave_up)
 
     def _run(self, name: str, selection: Selection, limit: float) -> Result:
         """Run the command. Raises SweepError if it passes without using the broker."""
