@@ -121,7 +121,8 @@ class Sweep(NamedTuple):
             if any(each.matches(finding) for each in self.accepted):
                 finding = finding._replace(status=ACCEPTED)
             elif first.was_impatient(test):
-                finding = finding._replace(status=UNCONFIRMED, cause=first.gave_up)
+                cause = ". ".join(filter(None, (first.gave_up, finding.cause)))
+                finding = finding._replace(status=UNCONFIRMED, cause=cause)
             elif not (first.blames_event(test) and second_attempt(run).blames_event(test)):
                 finding = finding._replace(status=UNCONFIRMED)
             findings.append(finding)

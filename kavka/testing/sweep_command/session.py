@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from kavka.testing.chaos.plan import Event, Selection
-from kavka.testing.sweep.findings import Finding
+from kavka.testing.sweep.findings import UNCONFIRMED, Finding
 from kavka.testing.sweep.report import OptionNames, conclusion
 from kavka.testing.sweep.runs import Attempt, Summary, Sweep
 from kavka.testing.sweep_command import output, verdicts
@@ -44,6 +44,7 @@ class Session:
         self._repeat = repeat
         self._show = show
         self._numbers = count(1)
+        self._impatient_runs: set[str] = set()
 
     def sweep(self) -> bool:
         """Make all runs, and return whether there is a new finding. Raises SweepError."""
@@ -71,9 +72,19 @@ class Session:
         self._show("")
         for line in conclusion([summary], self._rules.accepted, _NAMES, unit="command"):
             self._show(line)
+        self._require_conclusive(summary)
+        return bool(reports)
+
+    def _require_conclusive(self, summary: Summary) -> None:
+        # The short wait of one test must not let another test's bug pass.
+        unconfirmed = {each["run"] for each in summary.findings if each["status"] == UNCONFIRMED}
+        if runs := sorted(unconfirmed & self._impatient_runs):
+            raise SweepError(
+                f"Cannot judge the failures after {', '.join(runs)}, because a test stopped "
+                "waiting too soon. Let the tests wait longer, or --exclude these events"
+            )
         if not any(summary.runs.values()):
             raise SweepError("No event has reached the tests")
-        return bool(reports)
 
     def _run_undisturbed(self, complaint: str) -> Result:
         self._show("Running the command undisturbed")
@@ -96,6 +107,8 @@ class Session:
         if not failures:
             result.output.unlink()
         gave_up = verdicts.impatience(run, result, failures.values())
+        if failures and gave_up:
+            self._impatient_runs.add(run)
         return Attempt(failures, has_fired, self._repeat(run), report, result.untried, gave_up)
 
     def _run(self, name: str, selection: Selection, limit: float) -> Result:

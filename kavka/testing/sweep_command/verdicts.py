@@ -57,7 +57,7 @@ def impatience(run: str, result: Result, verdicts: Iterable[Verdict]) -> str:
     delay = _DELAYS.get(event, 0.0)
     for each in verdicts:
         seconds = output.expired_wait(each.symptom)
-        if seconds and seconds <= delay and not each.cause:
+        if seconds and seconds <= delay:
             return f"A test waits {seconds:g} s, but {event} takes {delay:g} s. Wait for up to 15 s"
     return next((each.gave_up for each in result.outcomes if each.gave_up), "")
 
