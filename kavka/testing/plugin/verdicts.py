@@ -16,6 +16,7 @@ import pytest
 
 from kavka.testing.chaos.consequences import CLIENT_BUG, DUPLICATES, LOST
 from kavka.testing.chaos.losses import READ_BY_CONSUMER, READ_BY_TEST
+from kavka.testing.chaos.plan import Event, parse_event
 from kavka.testing.faults.fault_rules import ChaosOutcome
 from kavka.testing.sweep.findings import CRASH, HANG, KINDS, WRONG_RESULT, Verdict
 
@@ -30,6 +31,8 @@ _UNITTEST_COMPARISONS: Final = (
     "TestCase.assertSequenceEqual",
 )
 _EMPTY_RESULT_ERRORS: Final = (AttributeError, LookupError, StopIteration, TypeError, ValueError)
+_REPEAT_EARLY: Final = (Event.EXPEL, Event.REBALANCE, Event.ANOTHER_MEMBER)
+"""The events that a sweep causes between a group's first record and its second."""
 _LOGGED_MAX: Final = 100
 _OBJECT_ADDRESS: Final = re.compile(r" at 0x\w+")
 _BROKER_ERROR: Final = re.compile(r'(?<=code=)[A-Z]\w+|(?<=Broker: )[^"]+')
@@ -90,7 +93,7 @@ def judge(
     seen = outcome.consequences
     # Subtests, threads and fixtures fail separately. A mild failure must not hide a serious one.
     crashes = list(filter(_is_crash, errors))
-    judged = [(_kind(each, seen, surplus_places), each) for each in crashes or errors]
+    judged = [(_kind(each, outcome, surplus_places), each) for each in crashes or errors]
     kind, error = min(judged, key=lambda each: KINDS.index(each[0]))
     # Many events cause duplicates, which seldom explain a crash or a hang.
     relevant = (LOST, CLIENT_BUG) if kind in (CRASH, HANG) else KINDS
@@ -117,8 +120,10 @@ def _describe(kind: str, error: BaseException, cause: str, logged: Sequence[str]
     return Verdict(kind, symptom, "\n".join([signature(error), *evidence]), cause)
 
 
-def _kind(error: BaseException, seen: Container[str], surplus_places: Container[str]) -> str:
-    """Classify an error, given the kinds of consequences that the broker has seen."""
+def _kind(error: BaseException, outcome: ChaosOutcome, surplus_places: Container[str]) -> str:
+    """Classify an error, given what the broker has seen."""
+    seen = outcome.consequences
+    latest_event = next(iter(outcome.events), None)
     if _is_crash(error):
         return CRASH
     if LOST in seen:
@@ -127,7 +132,7 @@ def _kind(error: BaseException, seen: Container[str], surplus_places: Container[
         return CLIENT_BUG
     if _is_timeout(error):
         return HANG
-    if DUPLICATES in seen and _is_surplus(error, surplus_places):
+    if DUPLICATES in seen and _is_surplus(error, surplus_places, latest_event):
         return DUPLICATES
     return WRONG_RESULT
 
@@ -150,14 +155,20 @@ def unnoticed_loss(outcome: ChaosOutcome, errors: Sequence[BaseException]) -> st
     return f"{outcome.lost}, but {outcome.ignored}"
 
 
-def shows_surplus(actual: Any, expected: Any) -> bool:
-    """Return whether repeated records can be the only difference between two values."""
+def shows_surplus(actual: Any, expected: Any, event: str | None = None) -> bool:
+    """Return whether repeated records can be the only difference between two values.
+
+    ``event`` names the run, as in ``expel`` or ``expel@1``.
+    """
     with suppress(Exception):  # the values are the user's, and may refuse a comparison
         if isinstance(actual, Mapping):
             changed = [key for key in expected if actual.get(key) != expected[key]]
             has_same_keys = actual.keys() == expected.keys()
             return has_same_keys and all(shows_surplus(actual[k], expected[k]) for k in changed)
         if isinstance(actual, list | tuple):
+            repeats_early = event is not None and parse_event(event)[0] in _REPEAT_EARLY
+            if repeats_early and _is_filled_by_repeats(actual, expected):
+                return True
             lacks_none = all(each in actual for each in expected)
             has_no_others = all(each in expected for each in actual)
             return len(actual) > len(expected) and lacks_none and has_no_others
@@ -166,7 +177,15 @@ def shows_surplus(actual: Any, expected: Any) -> bool:
     return False
 
 
-def _is_surplus(error: BaseException, surplus_places: Container[str]) -> bool:
+def _is_filled_by_repeats(actual: Sequence[Any], expected: Sequence[Any]) -> bool:
+    """Return whether a test has stopped at the expected count, which repeats reached too soon."""
+    distinct = [each for index, each in enumerate(actual) if actual.index(each) == index]
+    has_repeats = len(distinct) < len(actual)
+    is_beginning = distinct == list(expected[: len(distinct)])
+    return len(actual) == len(expected) and has_repeats and is_beginning
+
+
+def _is_surplus(error: BaseException, surplus_places: Container[str], event: str | None) -> bool:
     """Return whether a check has failed because it found more than it expected."""
     if isinstance(error, ValueError):
         return "too many values to unpack" in str(error)
@@ -174,7 +193,7 @@ def _is_surplus(error: BaseException, surplus_places: Container[str]) -> bool:
     for frame, _ in frames:
         if frame.f_code.co_qualname in _UNITTEST_COMPARISONS:
             _, actual, expected = map(frame.f_locals.get, frame.f_code.co_varnames[:3])
-            return shows_surplus(actual, expected)
+            return shows_surplus(actual, expected, event)
     return place(frames) in surplus_places
 
 
