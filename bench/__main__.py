@@ -25,13 +25,23 @@ from bench.scenarios import (
     overload,
     record_commands,
     small_brokers,
+    sparse,
     state_growth,
     workloads,
 )
 from bench.table import ResultTable
 
 PEERS = {"kafka": Kafka, "tansu": Tansu, "kfake": Kfake}
-_WITH_ROWS = (workloads, overload, record_commands, aged, state_growth, small_brokers, change)
+_WITH_ROWS = (
+    workloads,
+    sparse,
+    overload,
+    record_commands,
+    aged,
+    state_growth,
+    small_brokers,
+    change,
+)
 ROWS = dict.fromkeys([*(row for each in _WITH_ROWS for row in each.ROWS), overload.ENDURANCE])
 
 

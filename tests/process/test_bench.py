@@ -9,6 +9,7 @@ from xml.etree import ElementTree
 import pytest
 
 from bench import chart
+from bench.audience import Shape, listening
 from bench.brokers import Kavka, running
 from bench.clients import Load
 from bench.clusters import Cluster
@@ -61,6 +62,13 @@ def test_a_turn_counts_the_records_that_were_stored(cluster: Cluster, workload: 
         while not records:
             records += driver.turn(0.05).outcome.records
         cluster.await_records(driver.topic, partitions, partitions + records)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("client", ["librdkafka", "aiokafka"])
+def test_every_consumer_reports_each_record_of_its_topic(cluster: Cluster, client: str) -> None:
+    with listening(cluster, Shape(client, topics=2, partitions=3, consumers=2)) as audience:
+        assert len(audience.turn(50, 0.1).latencies) == 10
 
 
 @pytest.mark.parametrize(
