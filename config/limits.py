@@ -178,7 +178,8 @@ FETCH_SESSION_PARTITIONS_MAX: Final = 1_000_000
 REPEATED_FETCH_ITEMS_MAX: Final = 200_000
 """Maximum total partitions and topics that are remembered for consumers without a fetch session.
 
-Each takes about 700 bytes. At the limit, further consumers' requests are decoded and read in full.
+Each takes about 700 bytes, or 1,700 if requests repeat a long topic name for every partition.
+At the limit, further consumers' requests are decoded and read in full.
 """
 
 SHARE_SESSION_PARTITIONS_MAX: Final = 20_000

@@ -65,7 +65,7 @@ class FetchChanges(Generic[Entry]):
         if self._purgatory.is_watched(self.group):
             self.close()  # two fetches would take each other's changes
         elif named and not is_wide(len(self._entries)):
-            self.close()
+            self.close()  # a narrow session is tracked only for its empty polls
         elif now >= self._full_read_at:
             self._full_read_at = now + self._interval
             self.due.update(self._entries.values())

@@ -159,6 +159,7 @@ class DelayedFetch(DelayedOperation):
             self._complete(self._read())
             return
         response: Raw | bytes | None = poll.response
+        # A rejected charge counts nothing, so respond() can repeat it and throttle the client.
         if poll.response is None or (options.charge and not options.charge((poll.response,))):
             response = respond(self._broker, self._context, options, FetchResult())
         self._context.is_answered = True

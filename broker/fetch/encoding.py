@@ -8,7 +8,6 @@ small and already in memory. The log slices refer to the remaining records, whic
 
 from collections.abc import Sequence
 from functools import cache
-from operator import attrgetter
 from struct import Struct
 from typing import TYPE_CHECKING, Final
 
@@ -22,7 +21,6 @@ if TYPE_CHECKING:
     from kavka.protocol.messages.k01_fetch import NodeEndpoint
     from kavka.storage.log.log import Log
 
-_IDLE_RESPONSE: Final = attrgetter("idle_response")
 _INT16: Final = Struct(">h")
 _INT32: Final = Struct(">i")
 _TOP_V1: Final = Struct(">i")  # throttle time
@@ -89,7 +87,7 @@ def encode_repeated(
     """
     add_reads, end_of_topic = (_add_flexible, b"\0") if version >= 12 else (_add_classic, b"")
     entries = listing.entries
-    idle = list(map(_IDLE_RESPONSE, entries))
+    idle = [entry.idle_response for entry in entries]
     parts: list[Part] = []
     out = _begin(version, 0, NO_SESSION, len(listing.topics))
     at = done = 0  # how many entries and reads are encoded

@@ -69,13 +69,17 @@ def due_entries(
 
 
 def read_conditions(broker: FetchServices, options: FetchOptions) -> object:
-    """Return a value that changes with all that can end idleness, apart from a partition itself."""
+    """Return the inputs of a read that belong to no single partition, to be compared with ``==``.
+
+    A partition that was idle under other conditions may now have records or an error.
+    """
     access = None
     if (authorizer := broker.authorizer) is not None:
         client = options.request.connection
         access = authorizer.version, client.principal, client.client_host, client.endpoint.name
     may_redirect = options.selector is not None and _may_redirect(broker, options)
-    return access, may_redirect, options.replica_id, broker.metadata.dropped_topics
+    dropped_topics = broker.metadata.dropped_topics
+    return access, may_redirect, options.replica_id, options.isolation_level, dropped_topics
 
 
 def _may_redirect(broker: FetchServices, options: FetchOptions) -> bool:
@@ -131,14 +135,16 @@ def read_partitions(
             and log.high_watermark == entry.sent_high_watermark
             and log.log_start_offset == entry.sent_log_start_offset
             and (
-                offset == log.high_watermark
+                offset == log.high_watermark or _awaits_transaction(offset, log, options)
                 if replica_id < 0
                 else partition.is_at_rest(replica_id, offset, entry.log_start_offset, now)
             )
         ):
             result.idle.append(partition)
             continue
-        if encode_idle is not None and offset == log.high_watermark:
+        if encode_idle is not None and (
+            offset == log.high_watermark or _awaits_transaction(offset, log, options)
+        ):
             entry.idle_response = encode_idle(entry.index, log)
             result.idle.append(partition)
             continue
@@ -149,6 +155,11 @@ def read_partitions(
             read = _read(broker, entry, options, result, update_follower, partition)
         result.reads.append(read)
     return result
+
+
+def _awaits_transaction(offset: int, log: Log, options: FetchOptions) -> bool:
+    """Return whether a consumer at ``offset`` can read nothing until a transaction ends."""
+    return options.isolation_level == READ_COMMITTED and offset == log.last_stable_offset
 
 
 def _readable_partitions(

@@ -11,6 +11,8 @@ whose partitions are mostly busy, for which all this would be slower.
 
 from collections.abc import Callable
 from functools import cache
+from itertools import compress
+from operator import not_
 from struct import Struct
 from typing import TYPE_CHECKING, Final, TypeAlias, cast
 
@@ -175,11 +177,9 @@ class RepeatedFetch:
     ) -> None:
         """Decode the chunks that have no entry yet, fill in their entries, and make those due."""
         changes, decode, by_bytes = self.context.changes, self._decode, topic.by_bytes
-        at = 0
-        unknown = entries.count(None)
-        self.decoded += unknown
-        for _ in range(unknown):
-            at = entries.index(None, at)
+        unknown = list(compress(range(len(entries)), map(not_, entries)))
+        self.decoded += len(unknown)
+        for at in unknown:
             chunk = chunks[at]
             index, epoch, offset, last_epoch, max_bytes, tags = decode(chunk)
             if tags:
@@ -207,8 +207,8 @@ class RepeatedFetches:
 
     def match(self, request: Request) -> RepeatedFetch | None:
         """Return the fetch that ``request`` repeats, with its context ready to read, or None."""
-        fetch = self.by_connection[request.connection]
-        if not fetch.context.is_answered:
+        fetch = self.by_connection.get(request.connection)
+        if fetch is None or not fetch.context.is_answered:
             return None
         if fetch.misses >= _MISSES_MAX:
             self._forget(request.connection)

@@ -167,7 +167,7 @@ class FetchContext:
         self.incremental = incremental  # the response omits unchanged partitions
         self.is_stable = False  # the request has neither added nor removed a partition
         self.is_unchanged = False  # nor has it changed one, or their order
-        self.is_answered = False
+        self.is_answered = False  # until then, a pipelined repeat needs a context of its own
         self.listing: Listing | None = None
         self.changes: FetchChanges[FetchPartition] | None = None
 

@@ -257,6 +257,10 @@ class Site:
         for kind, sequence in ((ControlType.ABORT, 0), (ControlType.COMMIT, 1)):
             self._append(tp, batch("x", transactional=True, base_sequence=sequence, **producer))
             self.pause(2)
+            for consumer in self.consumers:
+                if consumer.style == "session":  # its next request names no partition
+                    consumer.fields["isolation_level"] ^= 1
+            self.pause()
             marker = bytearray(build_end_txn_marker(EndTxnMarker(kind, 0), timestamp=1, **producer))
             self._append(tp, (read_header(marker), memoryview(marker)), AppendOrigin.COORDINATOR)
 
@@ -340,6 +344,10 @@ class Site:
             consumer.offsets[tp] = log.log_end_offset - 1
 
     def recreate_topic(self) -> None:
+        metadata = self.broker.metadata
+        # A broker forgets the topic's id before the controller stops its replicas.
+        self._on_broker(metadata._drop, dict(metadata.topics), "local")
+        self.pause()
         assert not admin.delete(self.cluster, "local")
         self._create_topic()
         self.pause(5)

@@ -24,6 +24,7 @@ def runs(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 @pytest.fixture
 def repeats(monkeypatch: pytest.MonkeyPatch) -> list[type]:
     """The class that recognized each Fetch that was not decoded."""
+    monkeypatch.setattr("kavka.broker.fetch.changes.FULL_READ_SECONDS", float("inf"))
     seen: list[type] = []
     for kind in (RepeatedFetch, EmptyPoll):
 

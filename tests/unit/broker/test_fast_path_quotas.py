@@ -169,6 +169,19 @@ def test_a_poll_repeats_until_its_client_gets_a_quota(broker, repeats) -> None:
         assert repeats.count(EmptyPoll) == 1
 
 
+def test_a_quota_applies_to_a_repeated_poll_that_is_already_waiting(broker, repeats) -> None:
+    with connect(broker, "greedy") as client:
+        for is_limited in (False, False, False, True):
+            client.send(fetch_request("t", 0, max_wait_ms=20_000), 11)
+            wait_for("the fetch to wait", lambda: broker.parts.purgatory.watched)
+            if is_limited:
+                limit(broker, "greedy", "consumer_byte_rate", 10)
+            broker.parts.clock.advance(0)  # lets the handler return
+            broker.parts.clock.advance(20)
+            assert bool(client.receive(FetchResponse, 11).throttle_time_ms) == is_limited
+    assert repeats[-1] is EmptyPoll
+
+
 def test_a_poll_takes_the_normal_path_once_quotas_are_enabled(repeats) -> None:
     with EmbeddedBroker() as broker, connect(broker) as client:
         client.create_topics("t")
