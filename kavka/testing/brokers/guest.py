@@ -180,10 +180,10 @@ def _imitation(group: ClassicGroup, client_id: str, imitates_faust: bool) -> Joi
     return JoinParams("", None, client_id, _HOST, *timeouts, "consumer", tuple(protocols))
 
 
-def _new_worker(user_data: bytes) -> bytes | None:
+def _new_worker(user_data: bytes | None) -> bytes | None:
     """Return a Faust worker's user data without its partitions, or None for an unknown format."""
     try:
-        worker = json.loads(user_data)
+        worker = json.loads(user_data or b"")
         worker["assignment"] |= {"actives": {}, "standbys": {}}
     except (KeyError, TypeError, ValueError):
         return None
