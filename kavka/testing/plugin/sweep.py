@@ -15,7 +15,7 @@ import pytest
 from _pytest.runner import runtestprotocol
 
 from kavka.runtime.clock import real_monotonic
-from kavka.testing.chaos.plan import SWEEP_SEED, needs_sweep_seed
+from kavka.testing.chaos.plan import SWEEP_SEED, Event, needs_sweep_seed, parse_event
 from kavka.testing.plugin import hooks, sweep_brokers
 from kavka.testing.plugin.sweep_process import Job, Launcher, Result
 from kavka.testing.sweep.findings import (
@@ -32,6 +32,9 @@ from kavka.testing.sweep.runs import TIMEOUT_MAX, Attempt, Summary, Sweep
 
 _NAMES: Final = OptionNames("--kavka-chaos-events", "kavka_chaos_accept")
 _TESTS_SHOWN: Final = 10  # without -v
+_LONG_DELAYS: Final = (Event.SLOW_ACK, Event.SLOW_JOIN, Event.EARLY_REBALANCE)
+_LONG_DELAY_SECONDS: Final = 4.0  # three, and one for the client to go on
+_TOO_BRIEF: Final = "The test's own timeout is too short for this event's delay. Wait for 15 s"
 
 _OBSTACLE: Final = pytest.StashKey[str]()
 _FAILS: Final = "fails undisturbed"
@@ -75,6 +78,7 @@ class _Sweep:
         self._config = config
         self._brokers = sweep_brokers.watch(config)
         self._launcher = Launcher(config, self._brokers.environment)
+        self._broker_fixtures: set[str] = set()  # the names of those that have started one
         self._waiting: list[tuple[pytest.Item, list[pytest.TestReport]]] = []
         depth = config.option.kavka_chaos_depth or 1
         self._rules = Sweep(depth, config.option.kavka_chaos_timeout, accepted)
@@ -119,6 +123,26 @@ class _Sweep:
         elif report.skipped or hasattr(report, "wasxfail"):
             item.stash.setdefault(_OBSTACLE, _SKIPPED)
 
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_fixture_setup(self, fixturedef: Any) -> Generator[None, Any, None]:
+        """Note if a fixture starts a broker."""
+        before = set(self._brokers.running())
+        yield
+        if not before.issuperset(self._brokers.running()):
+            self._broker_fixtures.add(fixturedef.argname)
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_sessionfinish(self) -> None:
+        """Report the failures that are still held back, if the session was stopped."""
+        for item, reports in self._waiting:
+            if _OBSTACLE in item.stash:
+                with _as_current_test(item):
+                    _publish(item, reports, Summary(item.nodeid, _FAILS))
+
+    def _requests_broker(self, item: pytest.Item) -> bool:
+        fixtures = getattr(item, "fixturenames", ())
+        return hooks.holds_broker(item) or not self._broker_fixtures.isdisjoint(fixtures)
+
     def _may_pass_alone(self, item: pytest.Item) -> bool:
         """Return whether a test may have failed on what an earlier one left, and -x can wait."""
         has_failed = item.stash[_OBSTACLE] == _FAILS
@@ -147,7 +171,7 @@ class _Sweep:
         if undisturbed.verdict is not None and _OBSTACLE in item.stash:
             summary.obstacle = _FAILS
             return ""
-        if undisturbed.lacks_broker and not hooks.holds_broker(item):
+        if not undisturbed.has_broker and not self._requests_broker(item):
             summary.obstacle = _NO_BROKER  # the clients were those of other tests' fixtures
             return ""
         if undisturbed.verdict is not None:
@@ -173,8 +197,11 @@ class _Sweep:
             result = result._replace(verdict=self._verdict(item, run, result))
             command = self._command(item, run, result)
             failures = {item.nodeid: result.verdict} if result.verdict else {}
+            gave_up = (
+                _TOO_BRIEF if _waited_too_briefly(run, result, undisturbed) else result.gave_up
+            )
             return Attempt(
-                failures, result.has_fired, command, result.report, result.untried, result.gave_up
+                failures, result.has_fired, command, result.report, result.untried, gave_up
             )
 
         def show(progress: str) -> None:
@@ -212,7 +239,7 @@ class _Sweep:
             options.append("--kavka-chaos-sweep")
             if self._rules.timeout:
                 options.append(f"--kavka-chaos-timeout={self._rules.timeout:g}")
-        elif needs_sweep_seed(run):
+        elif needs_sweep_seed(run) or result.had_early_clients:
             options.append(f"--kavka-chaos-seed={SWEEP_SEED}")
         elif item.get_closest_marker("kavka_chaos"):  # its runs would change the test's id
             options.append("--kavka-chaos-runs=1")
@@ -227,6 +254,13 @@ class _Sweep:
         if self._config.get_terminal_writer().width_of_current_line:  # the dots of -q
             terminal.write("\n")
         terminal.write(f"{line}\n", flush=True)
+
+
+def _waited_too_briefly(run: str, result: Result, undisturbed: Result) -> bool:
+    """Return whether a test has timed out before even a correct application could have finished."""
+    is_delayed = result.has_fired and parse_event(run)[0] in _LONG_DELAYS
+    is_early = result.call_seconds < undisturbed.call_seconds + _LONG_DELAY_SECONDS
+    return is_delayed and is_early and result.has_timed_out_itself
 
 
 def _publish(
@@ -256,6 +290,15 @@ class _Reporter:
         self._accepted = accepted
         self._summaries: list[Summary] = []
         self._has_missed_broker = False
+        self._unfinished: set[str] = set()
+
+    def pytest_runtest_logstart(self, nodeid: str) -> None:
+        """Note that a test has begun."""
+        self._unfinished.add(nodeid)
+
+    def pytest_runtest_logfinish(self, nodeid: str) -> None:
+        """Note that a test has been reported."""
+        self._unfinished.discard(nodeid)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         """Keep a test's summary."""
@@ -282,6 +325,8 @@ class _Reporter:
         if self._has_missed_broker:
             yield "Not swept: a broker of pytest-xdist's main process, which fails the sweep"
             yield "  Start it in a fixture, or sweep without -n."
+        elif self._unfinished:
+            yield f"Not swept: {len(self._unfinished)} that had begun when the session stopped"
         elif not self._summaries:
             yield "Not swept: no test used a Kavka broker that this session started"
         unswept = [each for each in self._summaries if each.obstacle]

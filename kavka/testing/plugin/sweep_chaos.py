@@ -22,11 +22,11 @@ class RunChaos:
         self.exceeds_options = False
         """Whether the run has had chaos that the same options would not start outside a sweep."""
         self.has_own_chaos = False
+        self.had_early_clients = False
         self.ended_reports: list[str] = []
         """The reports of disturbed brokers, from before the test stopped or reset them."""
         self._brokers = brokers
         self._is_in_call = False
-        self._was_called = False
         self._latest: dict[BrokerFixture, ChaosOutcome] = {}
         self._ended: list[ChaosOutcome] = []
         self._unreachable_ports: set[str] = set()
@@ -41,7 +41,7 @@ class RunChaos:
     def pytest_runtest_call(self, item: pytest.Item) -> None:
         """Start chaos on the running brokers that no fixture has returned."""
         self._is_in_call = True
-        self._was_called = True
+        self.had_early_clients = bool(self._brokers.used_ports())
         for broker in self._brokers.running():
             if not hooks.has_started_chaos(item, broker):
                 self._on_ready(item, broker)
@@ -61,10 +61,9 @@ class RunChaos:
         """Return an outcome for each broker, and for each period between its resets."""
         return [*self._ended, *self._latest.values()]
 
-    def lacks_broker(self) -> bool:
-        """Return whether the test has run without any broker. A failed setup does not show that."""
-        has_broker = self._brokers.announced_ports or self._brokers.used_ports()
-        return self._was_called and not has_broker
+    def has_broker(self) -> bool:
+        """Return whether the run has started a broker, or has used one in a subprocess."""
+        return bool(self._brokers.announced_ports or self._brokers.used_ports())
 
     def missed_ports(self) -> list[str]:
         """Return the ports of the brokers that have had clients, but that chaos cannot reach."""

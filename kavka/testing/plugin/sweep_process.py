@@ -61,7 +61,10 @@ class Result(NamedTuple):
     untried: Mapping[str, str] = {}  # this field and the next are those of its ChaosOutcome
     gave_up: str = ""
     exits: Sequence[str] = ()  # describe the subprocesses that have failed, except the usual ones
-    lacks_broker: bool = False  # although its fixtures were set up
+    has_broker: bool = False
+    had_early_clients: bool = False  # which a fixture has started
+    call_seconds: float = 0.0  # without the fixtures
+    has_timed_out_itself: bool = False  # in the test function, and not in the application
     has_own_chaos: bool = False  # the test has started or stopped chaos itself
     missed_ports: Sequence[str] = ()  # of the brokers that had clients, and could not be disturbed
 

@@ -71,6 +71,8 @@ class _Run:
         self._lock = threading.Lock()  # of the file
         self._chaos = chaos
         self._children = Children()
+        self._call_seconds = 0.0
+        self._has_timed_out_itself = False
         self._exits: list[str] = []
         self._errors: list[BaseException] = []
         self._thread_errors: list[BaseException] = []
@@ -121,10 +123,12 @@ class _Run:
         report = (yield).get_result()
         if report.when == "call" or (report.when == "setup" and report.failed):
             self._observe(item)
+            self._call_seconds = call.duration
         if report.failed:
             logging.root.removeHandler(self._log)  # later errors cannot be the cause
             error = verdicts.error_of(call, report)
             self._errors.append(error)
+            self._has_timed_out_itself = verdicts.is_own_timeout(error, item)
             self._failed_places.add(verdicts.place(traceback.walk_tb(error.__traceback__)))
             self._report.append(report.longreprtext)
             self._report += [f"--- {title} ---\n{text}" for title, text in report.sections]
@@ -178,7 +182,10 @@ class _Run:
             untried=outcome.untried,
             gave_up=outcome.gave_up,
             exits=self._exits,
-            lacks_broker=self._chaos.lacks_broker(),
+            has_broker=self._chaos.has_broker(),
+            had_early_clients=self._chaos.had_early_clients,
+            call_seconds=self._call_seconds,
+            has_timed_out_itself=self._has_timed_out_itself,
             has_own_chaos=self._chaos.has_own_chaos,
             missed_ports=self._chaos.missed_ports(),
         )

@@ -228,6 +228,14 @@ def place(frames: Iterable[tuple[FrameType, int]]) -> str:
     return found
 
 
+def is_own_timeout(error: BaseException, item: pytest.Item) -> bool:
+    """Return whether a wait in the test function has timed out, and not one in the code it runs."""
+    frames = list(walk_tb(error.__traceback__))
+    name = getattr(item, "originalname", None)
+    in_test = [(frame, line) for frame, line in frames if frame.f_code.co_name == name]
+    return _is_timeout(error) and bool(in_test) and place(in_test) == place(frames)
+
+
 def _is_timeout(error: BaseException) -> bool:
     return isinstance(error, TimeoutError | queue.Empty) or "Timeout" in type(error).__name__
 
