@@ -7,7 +7,7 @@ A test remains one test to pytest, and fails if it has a new finding.
 
 import sys
 from collections.abc import Generator, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import islice
 from typing import Any, Final
 
@@ -102,15 +102,17 @@ class _Sweep:
     def pytest_sweep_after_last_test(
         self, item: pytest.Item, nextitem: pytest.Item | None
     ) -> Generator[None, Any, None]:
-        """Sweep the waiting tests once the last test has ended the session's fixtures."""
+        """Sweep the waiting tests after the last test, or after one that stops the session."""
         was_interrupted = (yield).excinfo is not None
-        if was_interrupted or nextitem is not None or not self._waiting:
-            return
         session = item.session
+        is_last = nextitem is None or _is_stopping(session)
+        if was_interrupted or not is_last or not self._waiting:
+            return
         try:
-            with self._brokers.offline():
-                while self._waiting and not (session.shouldfail or session.shouldstop):
-                    self._sweep_and_publish(*self._waiting.pop(0))
+            # Only a stopping session has fixtures left, and it fails in any case.
+            with suppress(Exception, pytest.fail.Exception):
+                session._setupstate.teardown_exact(None)
+            self._sweep_waiting(session)
         except KeyboardInterrupt:  # this kind of wrapper must not raise
             session.shouldstop = "KeyboardInterrupt"
 
@@ -144,9 +146,19 @@ class _Sweep:
         return hooks.holds_broker(item) or not self._broker_fixtures.isdisjoint(fixtures)
 
     def _may_pass_alone(self, item: pytest.Item) -> bool:
-        """Return whether a test may have failed on what an earlier one left, and -x can wait."""
+        """Return whether a test may have failed on what an earlier one left, and need not stop."""
         has_failed = item.stash[_OBSTACLE] == _FAILS
-        return has_failed and bool(self._waiting) and not self._config.option.maxfail
+        may_stop = self._config.option.maxfail or self._config.getoption("stepwise", False)
+        return has_failed and bool(self._waiting) and not may_stop
+
+    def _sweep_waiting(self, session: pytest.Session) -> None:
+        earlier_failures = session.testsfailed
+        with self._brokers.offline():
+            while self._waiting:
+                self._sweep_and_publish(*self._waiting[0])
+                del self._waiting[0]
+                if _is_stopping(session) and session.testsfailed > earlier_failures:
+                    return
 
     def _sweep_and_publish(self, item: pytest.Item, reports: list[pytest.TestReport]) -> None:
         summary = Summary(item.nodeid)
@@ -184,7 +196,7 @@ class _Sweep:
 
         runs = self._choose_runs(item, undisturbed.occasions, summary)
         if not runs:
-            summary.obstacle = _OWN_CHAOS if undisturbed.has_own_chaos else _NO_OCCASION
+            summary.obstacle = _why_no_runs(undisturbed)
         job = job._replace(
             seconds=self._rules.limit(undisturbed.seconds),
             threads_must_survive=not undisturbed.has_thread_errors,
@@ -254,6 +266,18 @@ class _Sweep:
         if self._config.get_terminal_writer().width_of_current_line:  # the dots of -q
             terminal.write("\n")
         terminal.write(f"{line}\n", flush=True)
+
+
+def _is_stopping(session: pytest.Session) -> bool:
+    return bool(session.shouldfail or session.shouldstop)
+
+
+def _why_no_runs(undisturbed: Result) -> str:
+    if undisturbed.has_own_chaos:
+        return _OWN_CHAOS
+    if undisturbed.had_early_clients and not undisturbed.occasions:
+        return f"{_NO_OCCASION}: its clients ran only in fixtures. Build those on the fixture kavka"
+    return _NO_OCCASION
 
 
 def _waited_too_briefly(run: str, result: Result, undisturbed: Result) -> bool:

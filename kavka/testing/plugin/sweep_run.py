@@ -112,7 +112,8 @@ class _Run:
     def pytest_assertrepr_compare(self, op: str, left: object, right: object) -> None:
         """Note whether duplicates can explain every failure of an ``assert`` statement."""
         place = _place_of(sys._getframe())
-        is_surplus = op in ("==", "<=", "<") and verdicts.shows_surplus(left, right)
+        is_upper_bound = op in ("==", "<=", "<")
+        is_surplus = is_upper_bound and verdicts.shows_surplus(left, right, self._job.run)
         if place in self._failed_places:  # in an earlier subtest, and not only in a retry loop
             is_surplus &= self._is_surplus.get(place, False)
         self._is_surplus[place] = is_surplus
