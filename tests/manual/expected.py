@@ -182,8 +182,18 @@ EXPECTED = {
         exit_codes={"pytest -q --tb=short --kavka-chaos-sweep": 1},
         not_run={"python3 -m venv ~/kavka-tutorial/.venv": DOWNLOADS},
     ),
-    "docs/security.md": Expected(SECURED),
-    "docs/security.md#authorization": Expected(SECURED_RUNNING),
+    "docs/security.md": Expected(
+        "echo group.initial.rebalance.delay.ms=0 > server.properties",
+        by_hand={
+            "kavka users set alice --context admin.properties": (
+                f"sed -i 's/[*][*]*/{PASSWORD}/' admin.properties"
+            ),
+            "echo 'first order' | kavka produce orders --context alice.properties": (
+                f"sed -i 's/[*][*]*/{PASSWORD}/; /^username/s/admin/alice/' alice.properties"
+            ),
+        },
+        exit_codes={"echo 'a refund' | kavka produce payments --context alice.properties": 1},
+    ),
     "docs/encryption.md": Expected(
         by_hand={
             "kavka topics --create --topic payments --config encryption.enable=true": ENCRYPTED,
