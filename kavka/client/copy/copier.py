@@ -277,7 +277,8 @@ class Copier:
             self._paused[name] = wanted
         if found is None and new_name == name and self._is_restore_in_place():
             self._note(
-                f"{name}: its topic id. The next backup copies it again, with no new directory."
+                f"{name}: the old topic id. No action is needed: the restored topic gets a new id, "
+                "so the next backup copies all its records again. You do not need a new directory."
             )
         await self._put_topic(name, wanted, found, pairs)
         self._report_backlog(name, found, pairs)
