@@ -10,7 +10,7 @@ from typing import Annotated, Final, Literal, get_args
 
 import msgspec
 
-from kavka.client.diagnostics.health import SATURATED_PERCENT, SATURATION_ADVICE
+from kavka.client.diagnostics.health import CAPACITY_ADVICE, SATURATED_PERCENT, SATURATION_ADVICE
 from kavka.management.alarms.facts import ALARM_METRICS, DEFAULT_ALARMS
 from kavka.management.metrics.names import DIMENSIONS
 from kavka.runtime.texts import tr
@@ -126,7 +126,8 @@ BUILT_IN_RULES: Final[Mapping[str, Rule]] = {
         "critical",
         tr(
             "Expand the disk, reduce the retention of large topics, or reassign partitions to "
-            "other brokers."
+            "other brokers. If capacity.budget.bytes is the limit, raise it instead of "
+            "adding space."
         ),
     ),
     "volume-usage": _rule(
@@ -218,7 +219,7 @@ BUILT_IN_RULES: Final[Mapping[str, Rule]] = {
         ">",
         0,
         "critical",
-        tr("Delete topics or records, shorten retention, or add disk space."),
+        CAPACITY_ADVICE,
         periods=1,
     ),
     "under-min-isr": _rule(
@@ -338,9 +339,12 @@ BUILT_IN_RULES: Final[Mapping[str, Rule]] = {
 }
 """Built-in rules by ID."""
 
-# Stored with the CPU rule if an earlier release edited it. It contradicts the rule's threshold.
+# Misleading advice that is stored with a built-in rule if an earlier release edited it.
 _FORMER_ADVICE: Final = (
-    "A load of 0 to 2 is normal. Add brokers or cores, or rebalance the partitions."
+    "A load of 0 to 2 is normal. Add brokers or cores, or rebalance the partitions.",
+    "Delete topics or records, shorten retention, or add disk space.",
+    "Expand the disk, reduce the retention of large topics, or reassign partitions to "
+    "other brokers.",
 )
 
 
@@ -353,7 +357,7 @@ def with_built_in_texts(name: str, rule: Rule) -> Rule:
     built_in = BUILT_IN_RULES.get(name, rule)
     texts = {field: getattr(built_in, field) for field in ("name", "description", "advice")}
     same = {field: text for field, text in texts.items() if text == getattr(rule, field)}
-    if rule.advice == _FORMER_ADVICE:
+    if rule.advice in _FORMER_ADVICE:
         same["advice"] = built_in.advice
     return msgspec.structs.replace(rule, **same)
 

@@ -52,10 +52,20 @@ class CapacityGauge:
     percentage points below the threshold. This hysteresis prevents flapping.
     """
 
-    __slots__ = ("awaits_commit", "enforced_at_100", "full", "name", "stuck", "total", "used")
+    __slots__ = (
+        "awaits_commit",
+        "enforced_at_100",
+        "full",
+        "name",
+        "remedy",
+        "stuck",
+        "total",
+        "used",
+    )
 
-    def __init__(self, name: str, *, enforced_at_100: bool) -> None:
+    def __init__(self, name: str, *, enforced_at_100: bool, remedy: str = "add space") -> None:
         self.name = name  # for messages, such as "log directory /data"
+        self.remedy = remedy  # for messages: how to enlarge the resource
         self.enforced_at_100 = enforced_at_100  # if False, a threshold of 100% disables the check
         self.used = 0  # bytes
         self.total = 0  # bytes; 0 if not measured or not limited
@@ -127,7 +137,7 @@ class CapacityGauge:
             f"has reached capacity.threshold.percent={rules.threshold_percent}: "
             f"capacity.policy={why}. Producing resumes when usage is below "
             f"{max(rules.threshold_percent - RESUME_BELOW, 0)} %; delete topics or records, "
-            "shorten retention, or add space"
+            f"shorten retention, or {self.remedy}"
         )
 
 

@@ -88,7 +88,9 @@ class CapacityGuard(Capacity):
         self._fs = fs
         self._neighbours = neighbours
         self._trimmer: Trimmer | None = None
-        self._budget = CapacityGauge("capacity.budget.bytes", enforced_at_100=True)
+        self._budget = CapacityGauge(
+            "capacity.budget.bytes", enforced_at_100=True, remedy="raise the budget"
+        )
         self._directories: dict[str, CapacityGauge] = {}  # by path
         # Allocated bytes per directory at the last check. Only nearly full directories are tracked,
         # because summing ten thousand logs takes milliseconds.

@@ -21,6 +21,10 @@ from kavka.security.tls.expiry import validities
 _SEVERITY: Final[tuple[State, ...]] = ("ok", "unknown", "warning", "critical")
 
 SATURATED_PERCENT: Final = 75
+CAPACITY_ADVICE: Final = tr(
+    "Delete topics or records, shorten retention, or add disk space. "
+    "If capacity.budget.bytes is the limit, raise it instead of adding space."
+)
 SATURATION_ADVICE: Final = tr(
     "Its busiest clients are being slowed down. Let producers send larger batches (linger.ms, "
     "batch.size), limit them with quotas, give the broker a whole core, or add brokers."
@@ -142,7 +146,7 @@ _FULL: Final = Reported(
         "Records are rejected at the capacity threshold on %(brokers)s", brokers=names
     ),
     passed=tr("No broker rejects records"),
-    advice=tr("Delete topics or records, shorten retention, or add disk space."),
+    advice=CAPACITY_ADVICE,
     on_disk=True,
 )
 _TRUNCATED: Final = Reported(

@@ -80,3 +80,19 @@ def test_an_edited_cpu_rule_loses_the_advice_that_contradicted_it() -> None:
     advice = "A load of 0 to 2 is normal. Add brokers or cores, or rebalance the partitions."
     stored = msgspec.structs.replace(rule, advice=advice, periods=5)
     assert with_built_in_texts("cpu-core-load", stored).advice == rule.advice != advice
+
+
+@pytest.mark.parametrize(
+    ("name", "former_advice"),
+    [
+        ("capacity-threshold", "Delete topics or records, shorten retention, or add disk space."),
+        (
+            "disk-usage",
+            "Expand the disk, reduce the retention of large topics, or reassign partitions to "
+            "other brokers.",
+        ),
+    ],
+)
+def test_advice_about_space_covers_a_full_budget(name: str, former_advice: str) -> None:
+    stored = msgspec.structs.replace(BUILT_IN_RULES[name], advice=former_advice)
+    assert "capacity.budget.bytes" in with_built_in_texts(name, stored).advice

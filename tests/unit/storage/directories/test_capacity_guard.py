@@ -217,6 +217,16 @@ def test_the_threshold_is_enforced_between_measurements(tmp_path: Path) -> None:
     run(tmp_path, test)
 
 
+def test_a_full_budget_advises_raising_it(tmp_path: Path) -> None:
+    async def test(world: World) -> None:
+        log = world.log("a")
+        while (message := world.rejection(log)) is None:
+            pass
+        assert message.endswith("or raise the budget")
+
+    run(tmp_path, test, capacity_budget_bytes=str(MIB))
+
+
 def test_the_budget_covers_all_directories(tmp_path: Path) -> None:
     async def test(world: World) -> None:
         logs = [world.log(name) for name in "ab"]
