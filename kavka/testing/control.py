@@ -236,7 +236,7 @@ class LocalControl:
             seed = Random().choice(chosen.random_seeds())
         if type(seed) is not int:
             raise ValueError(f"the seed must be an integer, not {seed!r}")
-        chaos = ChaosRun(seed, chosen, expelled, self._brokers)
+        chaos = ChaosRun(seed, chosen, expelled, self._interceptor.starting_points, self._brokers)
         self._interceptor.set_chaos(chaos)
         chaos.adopt_groups()
         return seed

@@ -7,13 +7,13 @@ only in tests: a reset, a jump of the clock and a frozen date.
 import logging
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from kavka.broker.network.writer import in_memory, size_of
 from kavka.broker.requests.request import Disconnect, Pending, Request
-from kavka.protocol.errors import ErrorCode
+from kavka.protocol.errors import ErrorCode, MalformedFrame
 from kavka.runtime.clock import real_monotonic
 from kavka.testing.brokers import expelled
 from kavka.testing.faults.fault_rules import (
@@ -30,6 +30,7 @@ from kavka.testing.faults.fault_rules import (
 from kavka.testing.faults.sequences import CarriedSequences
 from kavka.testing.messages.error_responses import error_response
 from kavka.testing.messages.request_log import FIRST_PRIVATE_KEY, RESPONSE_BYTES_MAX, RequestLog
+from kavka.testing.messages.starting_points import StartingPoints
 from kavka.testing.messages.targets import ClientRequest, decode_response
 
 if TYPE_CHECKING:
@@ -68,6 +69,7 @@ class Interceptor:
         self.requests = RequestLog()
         self.chaos: ChaosRun | None = None
         self.expelled = expelled.ExpelledMembers()
+        self.starting_points = StartingPoints()
         self.sequences = CarriedSequences()
         self.delayed: dict[Pending, Release] = {}
         """Responses that a delay fault has not sent yet."""
@@ -111,6 +113,7 @@ class Interceptor:
             self.faults.history.clear()
             self.set_chaos(None)
             self.expelled = expelled.ExpelledMembers()
+            self.starting_points = StartingPoints()
             release_all(self.delayed.copy().values())
             while self.original_log_levels:
                 logger, level = self.original_log_levels.popitem()
@@ -151,6 +154,9 @@ class _InterceptedService:
         if key < FIRST_PRIVATE_KEY:
             self._shared.requests.add_topics(self._broker.metadata.topics, node_id)
             self._shared.requests.add(frame, connection.peer, node_id)
+        if key in StartingPoints.APIS:
+            with suppress(MalformedFrame):  # the broker reports it
+                self._shared.starting_points.on_request(ClientRequest(self._broker, frame))
         faults, chaos = self._shared.faults, self._shared.chaos
         if faults or chaos:
             request = ClientRequest(self._broker, frame)

@@ -25,7 +25,7 @@ from kavka.testing.chaos.batches import count_records, first_records
 from kavka.testing.chaos.consequences import DUPLICATES, LOST, Consequence, Consequences, leader_log
 from kavka.testing.chaos.disruptions import Disruptions, Effect
 from kavka.testing.chaos.group import REJOIN_SECONDS, Group
-from kavka.testing.chaos.holdback import NOTICE_SECONDS, StartingPoints
+from kavka.testing.chaos.holdback import NOTICE_SECONDS
 from kavka.testing.chaos.losses import READ_BY_CONSUMER, READ_BY_TEST, Losses
 from kavka.testing.chaos.plan import (
     AT_HEARTBEAT,
@@ -46,6 +46,7 @@ from kavka.testing.faults.fault_rules import (
     Plan,
     Rule,
 )
+from kavka.testing.messages.starting_points import StartingPoints
 from kavka.testing.messages.targets import MEMBERSHIP_APIS, ClientRequest, Target
 from kavka.testing.records import EncodedRecord
 
@@ -104,6 +105,7 @@ class ChaosRun:
         seed: int,
         selection: Selection,
         expelled: ExpelledMembers,
+        starting_points: StartingPoints,
         brokers: Callable[[], Sequence["Broker"]],
     ) -> None:
         self.selection = selection
@@ -122,7 +124,7 @@ class ChaosRun:
         self._outdated: dict[str | None, set[str]] = {}  # clients that lack a topic's new partition
         self._counts: dict[object, Counter[Any]] = {}
         self._groups: dict[str, Group] = {}
-        self._starting_points = StartingPoints()
+        self._starting_points = starting_points
         self._obstacles = dict.fromkeys(self._plan.held_for, _ENDED_FIRST)  # if they do not fire
         self._empty_partitions: set[Target] = set()  # of those that chaos has added
         self._withheld_until: dict[Target, float] = {}
@@ -317,7 +319,6 @@ class ChaosRun:
         with self._lock:
             self._history.on_request(request)
             self._consequences.on_request(request)
-            self._starting_points.on_request(request)
             if request.api == "DeleteTopics":
                 self._forget_written_partitions()
             fault = self._restart(request) or self._disruptions.fault(request)

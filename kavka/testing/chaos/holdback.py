@@ -14,8 +14,6 @@ from kavka.testing.messages.targets import ClientRequest, Target
 
 NOTICE_SECONDS: Final = 0.3  # for a client to act on the response to its heartbeat
 
-_ENTRIES_MAX: Final = 10_000
-_EARLIEST: Final = -2  # the timestamp with which ListOffsets asks for the start offset
 _HEARTBEAT_OVERDUE_SECONDS: Final = 3.2  # just above the default heartbeat.interval.ms
 _PATIENT_SECONDS: Final = 0.7  # a consumer that stops sooner was finished, or has crashed
 _WAIT_SECONDS_MAX: Final = 6.0  # without partitions, KafkaJS sends no heartbeat for 5 s
@@ -98,30 +96,3 @@ class Holdback:
 
     def _waited(self) -> float:
         return 0.0 if self._waiting_since is None else real_monotonic() - self._waiting_since
-
-
-class StartingPoints:
-    """An observer of which consumers start at the end of a partition. Not thread-safe.
-
-    Until its first commit, such a consumer would skip the records that wait for a rebalance.
-    """
-
-    def __init__(self) -> None:
-        self._starts_at_end: dict[tuple[str, str | None], bool] = {}  # by client id and topic
-
-    def on_request(self, request: ClientRequest) -> None:
-        """Observe a request before the broker handles it."""
-        if request.api == "OffsetFetch":  # a new assignment, perhaps of another consumer
-            for each in request.targets:
-                self._starts_at_end.pop((request.client_id, each.topic), None)
-        elif request.api == "ListOffsets" and request.targets:
-            for topic in request.body.topics:
-                key = request.client_id, topic.name
-                wants_start = any(each.timestamp == _EARLIEST for each in topic.partitions)
-                if len(self._starts_at_end) < _ENTRIES_MAX:
-                    wanted_only_end = self._starts_at_end.get(key, True)
-                    self._starts_at_end[key] = wanted_only_end and not wants_start
-
-    def would_skip(self, client_id: str, targets: Iterable[Target]) -> bool:
-        """Return whether a client has looked up only the end of one of these topics."""
-        return any(self._starts_at_end.get((client_id, each.topic)) for each in targets)

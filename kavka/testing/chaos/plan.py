@@ -100,9 +100,6 @@ KEEP_GROUP: Final = (Event.COMMIT_ERROR, Event.COORDINATOR_MOVE, Event.SLOW_JOIN
 AT_HEARTBEAT: Final = (Event.EXPEL, Event.REBALANCE, Event.ANOTHER_MEMBER)
 """The events whose occasion is a delivery of records, and which fire at the next heartbeat."""
 
-_CHANGED_SINCE_8: Final = frozenset(
-    {*AT_HEARTBEAT, Event.EARLY_REBALANCE, Event.LOG_START, Event.OUT_OF_RANGE}
-)
 _AT_FIRST: Final = (Event.SLOW_JOIN, Event.UNKNOWN_TOPIC)  # only new groups and topics have these
 _ONE_OCCASION: Final = frozenset(
     {*_AT_FIRST, Event.SMALL_FETCHES, Event.EARLY_REBALANCE}
@@ -132,11 +129,6 @@ def parse_event(text: str) -> tuple[Event, int | None]:
     if occasion > LATE_PARTITIONS_MAX and event is Event.LATE_PARTITIONS:
         raise ValueError(f"the chaos event {name} has only {LATE_PARTITIONS_MAX} occasions")
     return event, occasion
-
-
-def needs_sweep_seed(run: str) -> bool:
-    """Return whether a run like ``expel@2`` differs from the sweep's without ``SWEEP_SEED``."""
-    return parse_event(run)[0] in _CHANGED_SINCE_8
 
 
 class Selection(NamedTuple):

@@ -15,9 +15,10 @@ import pytest
 from _pytest.runner import runtestprotocol
 
 from kavka.runtime.clock import real_monotonic
-from kavka.testing.chaos.plan import SWEEP_SEED, Event, needs_sweep_seed, parse_event
+from kavka.testing.chaos.plan import SWEEP_SEED
 from kavka.testing.plugin import hooks, sweep_brokers
 from kavka.testing.plugin.sweep_process import Job, Launcher, Result
+from kavka.testing.sweep import short_waits
 from kavka.testing.sweep.findings import (
     CRASH,
     HANG,
@@ -32,9 +33,6 @@ from kavka.testing.sweep.runs import TIMEOUT_MAX, Attempt, Summary, Sweep
 
 _NAMES: Final = OptionNames("--kavka-chaos-events", "kavka_chaos_accept")
 _TESTS_SHOWN: Final = 10  # without -v
-_LONG_DELAYS: Final = (Event.SLOW_ACK, Event.SLOW_JOIN, Event.EARLY_REBALANCE)
-_LONG_DELAY_SECONDS: Final = 4.0  # three, and one for the client to go on
-_TOO_BRIEF: Final = "The test's own timeout is too short for this event's delay. Wait for 15 s"
 
 _OBSTACLE: Final = pytest.StashKey[str]()
 _FAILS: Final = "fails undisturbed"
@@ -79,6 +77,7 @@ class _Sweep:
         self._brokers = sweep_brokers.watch(config)
         self._launcher = Launcher(config, self._brokers.environment)
         self._broker_fixtures: set[str] = set()  # the names of those that have started one
+        self._broker_tests: set[pytest.Item] = set()  # those during which one has started
         self._waiting: list[tuple[pytest.Item, list[pytest.TestReport]]] = []
         depth = config.option.kavka_chaos_depth or 1
         self._rules = Sweep(depth, config.option.kavka_chaos_timeout, accepted)
@@ -87,6 +86,7 @@ class _Sweep:
         """Run a test as usual. If it is to be swept, hold its reports back."""
         item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
         self._brokers.forget_traffic()
+        self._brokers.on_ready = lambda _: self._broker_tests.add(item)
         reports = runtestprotocol(item, log=False, nextitem=nextitem)
         has_clients = bool(self._brokers.used_ports()) and hooks.leaves_chaos_to_sweep(item)
         if item.config.option.setuponly or not (has_clients or hooks.holds_broker(item)):
@@ -143,7 +143,8 @@ class _Sweep:
 
     def _requests_broker(self, item: pytest.Item) -> bool:
         fixtures = getattr(item, "fixturenames", ())
-        return hooks.holds_broker(item) or not self._broker_fixtures.isdisjoint(fixtures)
+        has_broker_fixture = not self._broker_fixtures.isdisjoint(fixtures)
+        return hooks.holds_broker(item) or has_broker_fixture or item in self._broker_tests
 
     def _may_pass_alone(self, item: pytest.Item) -> bool:
         """Return whether a test may have failed on what an earlier one left, and need not stop."""
@@ -209,9 +210,8 @@ class _Sweep:
             result = result._replace(verdict=self._verdict(item, run, result))
             command = self._command(item, run, result)
             failures = {item.nodeid: result.verdict} if result.verdict else {}
-            gave_up = (
-                _TOO_BRIEF if _waited_too_briefly(run, result, undisturbed) else result.gave_up
-            )
+            excuse = short_waits.excuse(run, result.expired_wait) if result.has_fired else ""
+            gave_up = excuse or result.gave_up
             return Attempt(
                 failures, result.has_fired, command, result.report, result.untried, gave_up
             )
@@ -251,10 +251,8 @@ class _Sweep:
             options.append("--kavka-chaos-sweep")
             if self._rules.timeout:
                 options.append(f"--kavka-chaos-timeout={self._rules.timeout:g}")
-        elif needs_sweep_seed(run) or result.had_early_clients:
+        else:
             options.append(f"--kavka-chaos-seed={SWEEP_SEED}")
-        elif item.get_closest_marker("kavka_chaos"):  # its runs would change the test's id
-            options.append("--kavka-chaos-runs=1")
         return hooks.command(item, *options, events=[run])
 
     def _show(self, line: str) -> None:
@@ -278,13 +276,6 @@ def _why_no_runs(undisturbed: Result) -> str:
     if undisturbed.had_early_clients and not undisturbed.occasions:
         return f"{_NO_OCCASION}: its clients ran only in fixtures. Build those on the fixture kavka"
     return _NO_OCCASION
-
-
-def _waited_too_briefly(run: str, result: Result, undisturbed: Result) -> bool:
-    """Return whether a test has timed out before even a correct application could have finished."""
-    is_delayed = result.has_fired and parse_event(run)[0] in _LONG_DELAYS
-    is_early = result.call_seconds < undisturbed.call_seconds + _LONG_DELAY_SECONDS
-    return is_delayed and is_early and result.has_timed_out_itself
 
 
 def _publish(

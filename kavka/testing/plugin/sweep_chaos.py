@@ -4,10 +4,13 @@
 This module adds all others, and starts the plan again after a reset.
 """
 
+from collections.abc import Generator
 from functools import partial
+from typing import Any
 
 import pytest
 
+from kavka.runtime.clock import real_monotonic
 from kavka.testing.chaos.plan import SWEEP_SEED
 from kavka.testing.faults.fault_rules import ChaosOutcome
 from kavka.testing.fixtures.base import BrokerFixture
@@ -27,6 +30,8 @@ class RunChaos:
         """The reports of disturbed brokers, from before the test stopped or reset them."""
         self._brokers = brokers
         self._is_in_call = False
+        self._began_at: float | None = None
+        self._returned: set[BrokerFixture] = set()  # by fixtures
         self._latest: dict[BrokerFixture, ChaosOutcome] = {}
         self._ended: list[ChaosOutcome] = []
         self._unreachable_ports: set[str] = set()
@@ -38,13 +43,22 @@ class RunChaos:
         self._brokers.on_ready = partial(self._on_ready, item)
         self._brokers.on_ending = partial(self._on_ending, item)
 
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_fixture_setup(self, request: pytest.FixtureRequest) -> Generator[None, Any, None]:
+        """Treat a function fixture as a part of the test, as if it were built on ``kavka``."""
+        if request.scope == "function":
+            # A returned broker has the same occasions as under a marker, which can pin a finding.
+            others = [each for each in self._brokers.running() if each not in self._returned]
+            self._begin(request.node, others)
+        outcome = yield
+        if outcome.excinfo is None and issubclass(type(outcome.get_result()), BrokerFixture):
+            self._returned.add(outcome.get_result())
+
     def pytest_runtest_call(self, item: pytest.Item) -> None:
-        """Start chaos on the running brokers that no fixture has returned."""
+        """Start chaos on the remaining brokers."""
         self._is_in_call = True
         self.had_early_clients = bool(self._brokers.used_ports())
-        for broker in self._brokers.running():
-            if not hooks.has_started_chaos(item, broker):
-                self._on_ready(item, broker)
+        self._begin(item, self._brokers.running())
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_teardown(self) -> None:
@@ -56,6 +70,10 @@ class RunChaos:
         for broker in hooks.brokers_of(item):
             if hooks.has_started_chaos(item, broker):
                 self._observe(broker)
+
+    def test_seconds(self) -> float | None:
+        """Return the time since the test or its first function fixture began, if one has."""
+        return None if self._began_at is None else real_monotonic() - self._began_at
 
     def outcomes(self) -> list[ChaosOutcome]:
         """Return an outcome for each broker, and for each period between its resets."""
@@ -70,7 +88,14 @@ class RunChaos:
         reachable = self._brokers.announced_ports - self._unreachable_ports
         return sorted(self._brokers.used_ports() - reachable)
 
-    def _on_ready(self, item: pytest.Item, broker: BrokerFixture) -> None:
+    def _begin(self, item: pytest.Item, brokers: list[BrokerFixture]) -> None:
+        if self._began_at is None:
+            self._began_at = real_monotonic()
+        for broker in brokers:
+            if not hooks.has_started_chaos(item, broker):
+                self._on_ready(item, broker, is_due=True)
+
+    def _on_ready(self, item: pytest.Item, broker: BrokerFixture, is_due: bool = False) -> None:
         if broker._why_out_of_reach() is not None:
             self._unreachable_ports |= ports_of(broker)
         elif hooks.has_started_chaos(item, broker):
@@ -78,7 +103,7 @@ class RunChaos:
             self.exceeds_options = True
         elif broker.control.chaos().seed is not None:
             self.has_own_chaos = True
-        elif self._is_in_call:
+        elif is_due or self._is_in_call:
             hooks.start_chaos(item, broker)
             self.exceeds_options = True
 

@@ -63,8 +63,7 @@ class Result(NamedTuple):
     exits: Sequence[str] = ()  # describe the subprocesses that have failed, except the usual ones
     has_broker: bool = False
     had_early_clients: bool = False  # which a fixture has started
-    call_seconds: float = 0.0  # without the fixtures
-    has_timed_out_itself: bool = False  # in the test function, and not in the application
+    expired_wait: float | None = None  # its seconds at most, if that was the only failure
     has_own_chaos: bool = False  # the test has started or stopped chaos itself
     missed_ports: Sequence[str] = ()  # of the brokers that had clients, and could not be disturbed
 

@@ -71,8 +71,7 @@ class _Run:
         self._lock = threading.Lock()  # of the file
         self._chaos = chaos
         self._children = Children()
-        self._call_seconds = 0.0
-        self._has_timed_out_itself = False
+        self._expired_wait: float | None = None
         self._exits: list[str] = []
         self._errors: list[BaseException] = []
         self._thread_errors: list[BaseException] = []
@@ -121,15 +120,17 @@ class _Run:
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_runtest_makereport(self, item: pytest.Item, call: Any) -> Generator[None, Any, None]:
         """Keep the failures, and what the brokers have seen before the teardown resets them."""
+        # The test's deadline is unknown, but no wait was longer than the test.
+        elapsed = self._chaos.test_seconds()
         report = (yield).get_result()
         if report.when == "call" or (report.when == "setup" and report.failed):
             self._observe(item)
-            self._call_seconds = call.duration
         if report.failed:
             logging.root.removeHandler(self._log)  # later errors cannot be the cause
             error = verdicts.error_of(call, report)
             self._errors.append(error)
-            self._has_timed_out_itself = verdicts.is_own_timeout(error, item)
+            if verdicts.is_own_timeout(error, item):
+                self._expired_wait = elapsed
             self._failed_places.add(verdicts.place(traceback.walk_tb(error.__traceback__)))
             self._report.append(report.longreprtext)
             self._report += [f"--- {title} ---\n{text}" for title, text in report.sections]
@@ -185,8 +186,7 @@ class _Run:
             exits=self._exits,
             has_broker=self._chaos.has_broker(),
             had_early_clients=self._chaos.had_early_clients,
-            call_seconds=self._call_seconds,
-            has_timed_out_itself=self._has_timed_out_itself,
+            expired_wait=self._expired_wait if len(errors) == 1 else None,
             has_own_chaos=self._chaos.has_own_chaos,
             missed_ports=self._chaos.missed_ports(),
         )

@@ -3,6 +3,7 @@
 import logging
 import queue
 import re
+import sys
 import sysconfig
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -23,6 +24,7 @@ from kavka.testing.sweep.findings import CRASH, HANG, KINDS, WRONG_RESULT, Verdi
 _LINE_LENGTH: Final = 240
 _LIBRARY_FOLDERS: Final = tuple(map(sysconfig.get_path, ("stdlib", "purelib", "scripts")))
 _HARNESS_MODULES: Final = ("kavka.", "_pytest.", "pluggy.")  # may be installed in other folders
+_WAITING_PACKAGES: Final = sys.stdlib_module_names | {"anyio", "async_timeout", "kavka"}
 _FAILED_CHECKS: Final = (AssertionError, pytest.fail.Exception)
 _UNITTEST_COMPARISONS: Final = (
     "TestCase.assertEqual",
@@ -230,10 +232,13 @@ def place(frames: Iterable[tuple[FrameType, int]]) -> str:
 
 def is_own_timeout(error: BaseException, item: pytest.Item) -> bool:
     """Return whether a wait in the test function has timed out, and not one in the code it runs."""
-    frames = list(walk_tb(error.__traceback__))
-    name = getattr(item, "originalname", None)
-    in_test = [(frame, line) for frame, line in frames if frame.f_code.co_name == name]
-    return _is_timeout(error) and bool(in_test) and place(in_test) == place(frames)
+    for frame, _ in reversed(list(walk_tb(error.__traceback__))):
+        if frame.f_code.co_name == getattr(item, "originalname", None):
+            return _is_timeout(error)
+        package = frame.f_globals.get("__name__", "").partition(".")[0]
+        if package not in _WAITING_PACKAGES:  # an application may be installed like a library
+            break
+    return False
 
 
 def _is_timeout(error: BaseException) -> bool:

@@ -1,27 +1,14 @@
 """The rules that say what went wrong in a run of a command."""
 
 from collections.abc import Iterable
-from typing import Final
 
 from kavka.testing.chaos.consequences import LOST
 from kavka.testing.chaos.losses import INPUT_COMMITTED
-from kavka.testing.chaos.plan import STALL_SECONDS, Event, parse_event
+from kavka.testing.sweep import short_waits
 from kavka.testing.sweep.findings import CRASH, FAILED, HANG, KINDS, Verdict
 from kavka.testing.sweep_command import output
 from kavka.testing.sweep_command.launcher import Result
 from kavka.testing.sweep_command.output import WHOLE_COMMAND
-
-_DELAYS: Final = {
-    Event.STALL: STALL_SECONDS,
-    Event.SLOW_ACK: 2.5,
-    Event.SLOW_JOIN: 3.0,
-    # These take one or two of the clients' default heartbeats.
-    Event.EARLY_REBALANCE: 3.0,
-    Event.REBALANCE: 3.0,
-    Event.EXPEL: 3.0,
-    Event.ANOTHER_MEMBER: 6.0,
-}
-"""The seconds by which an event can delay the result of a correct application."""
 
 
 def judge(result: Result, limit: float) -> dict[str, Verdict]:
@@ -53,12 +40,9 @@ def impatience(run: str, result: Result, verdicts: Iterable[Verdict]) -> str:
     """
     if result.status is None:  # waiting too briefly does not explain a hang
         return ""
-    event, _ = parse_event(run)
-    delay = _DELAYS.get(event, 0.0)
     for each in verdicts:
-        seconds = output.expired_wait(each.symptom)
-        if seconds and seconds <= delay:
-            return f"A test waits {seconds:g} s, but {event} takes {delay:g} s. Wait for up to 15 s"
+        if text := short_waits.describe(run, output.expired_wait(each.symptom)):
+            return text
     return next((each.gave_up for each in result.outcomes if each.gave_up), "")
 
 

@@ -1,0 +1,34 @@
+"""The rule that says whether a test has waited too briefly for an event."""
+
+from typing import Final
+
+from kavka.testing.chaos.plan import STALL_SECONDS, Event, parse_event
+
+_DELAYS: Final = {
+    Event.STALL: STALL_SECONDS,
+    Event.SLOW_ACK: 2.5,
+    Event.SLOW_JOIN: 3.0,
+    # These take one or two of the clients' default heartbeats.
+    Event.EARLY_REBALANCE: 3.0,
+    Event.REBALANCE: 3.0,
+    Event.EXPEL: 3.0,
+    Event.ANOTHER_MEMBER: 6.0,
+}
+"""The seconds by which an event can delay the result of a correct application."""
+
+_EXCUSED: Final = (Event.SLOW_ACK, Event.SLOW_JOIN, Event.EARLY_REBALANCE)
+"""A stall exists to expose short waits, and the broker itself sees them in the other events."""
+
+
+def describe(run: str, seconds: float | None) -> str:
+    """Describe an expired wait of at most ``seconds`` that the event outlasts, or return ""."""
+    event, _ = parse_event(run)
+    delay = _DELAYS.get(event, 0.0)
+    if not seconds or seconds > delay:
+        return ""
+    return f"A test waits {seconds:.2g} s, but {event} takes {delay:g} s. Wait for up to 15 s"
+
+
+def excuse(run: str, seconds: float | None) -> str:
+    """Describe a wait that was too short if the sweep may pass despite it, or return ""."""
+    return describe(run, seconds) if parse_event(run)[0] in _EXCUSED else ""
