@@ -61,7 +61,7 @@ _CREATE_TOPICS: Final = "KAFKA_CREATE_TOPICS"
 _TOPICS_SEPARATOR: Final = "KAFKA_CREATE_TOPICS_SEPARATOR"
 # That image pastes the last field into a command line, so people append options to it.
 _TOPIC_CONFIG: Final = r"\s+--config[= ]([\w.]+)=(\S+)"
-_TOPIC: Final = re.compile(
+_TOPIC: Final = (
     r"([\w.-]+)(?::(\d{1,9})(?::(\d{1,4})(?::([a-z,]*))?)?)?((?:\s+--config[= ][\w.]+=\S+)*)"
 )
 # Of the images, only wurstmeister's takes these variables.
@@ -70,15 +70,15 @@ _WURSTMEISTER_VARIABLES: Final = frozenset(
 )
 # The JVM gets these variables in this order, and the last value of a property wins.
 _JAVA_OPTIONS: Final = ("JAVA_TOOL_OPTIONS", "KAFKA_JMX_OPTS", "KAFKA_OPTS", "EXTRA_ARGS")
-_JAVA_PROPERTY: Final = re.compile(r"""(?<![^\s"'])-D([^\s=]+)=(=?)["']?([^\s"']*)""")
+_JAVA_PROPERTY: Final = r"""(?<![^\s"'])-D([^\s=]+)=(=?)["']?([^\s"']*)"""
 _JAAS_PROPERTY: Final = "java.security.auth.login.config"
 _ROOT_LOG_LEVEL: Final = "KAFKA_LOG4J_ROOT_LOGLEVEL"
-_JVM_OR_IMAGE_VARIABLE: Final = re.compile(
+_JVM_OR_IMAGE_VARIABLE: Final = (
     r"KAFKA_((\w+_)?OPTS|(JMX|LOG4J|TOOLS_LOG4J|REST_|CONTROLLER_(USER|PASSWORD))\w*"
     r"|VERSION|HOME|ENABLE_KRAFT|CLIENT_LISTENER_NAME|SKIP_KRAFT_STORAGE_INIT)"
 )
 # Kubernetes and Docker links inject these for every service whose name starts with "kafka".
-_SERVICE_LINK: Final = re.compile(r"\w+_(SERVICE_(HOST|PORT\w*)|PORT_\d+_(TCP|UDP|SCTP)\w*)")
+_SERVICE_LINK: Final = r"\w+_(SERVICE_(HOST|PORT\w*)|PORT_\d+_(TCP|UDP|SCTP)\w*)"
 _EMPTY_MEANS_UNSET: Final = ("listeners", "advertised.listeners", "log.dirs", "cluster.id")
 
 # An environment that was written for Kafka relies on Kafka's defaults where Kavka's are stricter.
@@ -156,7 +156,7 @@ def read(environment: Mapping[str, str]) -> ImageEnvironment:
             continue
         if variable == _ROOT_LOG_LEVEL and value.upper() in LOG_LEVELS.words:
             settings.append(Setting("log.level", value.upper(), variables.origin(variable)))
-        elif _JVM_OR_IMAGE_VARIABLE.fullmatch(variable):
+        elif re.fullmatch(_JVM_OR_IMAGE_VARIABLE, variable):
             ignored.append(variable)
         elif value or _setting_name(variable) not in _EMPTY_MEANS_UNSET:
             settings.append(_setting(variable, value))
@@ -183,7 +183,7 @@ def initial_topics(environment: Mapping[str, str]) -> list[InitialTopic]:
     for text in map(str.strip, re.split(f"[{separators}]", environment.get(_CREATE_TOPICS, ""))):
         if not text:
             continue
-        match = _TOPIC.fullmatch(text.strip("\"'"))
+        match = re.fullmatch(_TOPIC, text.strip("\"'"))
         if match is None:
             raise ConfigError(
                 "",
@@ -220,7 +220,7 @@ def _kafka_variables(environment: Mapping[str, str]) -> list[tuple[str, str]]:
         (variable, value)
         for variable, value in environment.items()
         if (variable.startswith(_PREFIX) or variable in _RENAMED)
-        and not _SERVICE_LINK.fullmatch(variable)
+        and not re.fullmatch(_SERVICE_LINK, variable)
         and not (variable.endswith("_PORT") and value.startswith(("tcp://", "udp://", "sctp://")))
     )
     return sorted(found, key=lambda item: (item[0].startswith(_BITNAMI_PREFIX), item[0]))
@@ -377,7 +377,7 @@ def _jaas_sections(environment: Mapping[str, str]) -> dict[str, list[jaas.JaasEn
     system_properties: dict[str, str] = {}
     origin = "mounted for Bitnami's image"
     for variable in _JAVA_OPTIONS:
-        for name, equals, value in _JAVA_PROPERTY.findall(environment.get(variable, "")):
+        for name, equals, value in re.findall(_JAVA_PROPERTY, environment.get(variable, "")):
             # A second "=" tells Java to read no other JAAS file.
             system_properties[name] = value if name == _JAAS_PROPERTY else equals + value
             if name == _JAAS_PROPERTY:

@@ -21,14 +21,14 @@ LOGIN_MODULES: Final = {
 
 _FLAGS: Final = ("required", "requisite", "sufficient", "optional")
 # The negated class compiles much faster than the equivalent range up to U+10FFFF.
-_WORD: Final = re.compile(r"(?:[A-Za-z0-9_$.+*\-]|[^\x00-\x9f])+")
+_WORD: Final = r"(?:[A-Za-z0-9_$.+*\-]|[^\x00-\x9f])+"
 # In Java's tokenizer, even a single slash starts a comment, and the end of the text closes one.
-_WHITESPACE: Final = re.compile(r"(?:[\x00-\x20]|/\*.*?(?:\*/|\Z)|/[^\r\n]*)+", re.DOTALL)
-_PROPERTY: Final = re.compile(r"\$\{(?:\{.*?(?:\}\}|\Z)|([^}]*)\})", re.DOTALL)
+_WHITESPACE: Final = r"(?s)(?:[\x00-\x20]|/\*.*?(?:\*/|\Z)|/[^\r\n]*)+"
+_PROPERTY: Final = r"(?s)\$\{(?:\{.*?(?:\}\}|\Z)|([^}]*)\})"
 _ESCAPES: Final = {
     "a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v",
 }  # fmt: skip
-_OCTAL: Final = re.compile(r"[0-3][0-7]{0,2}|[4-7][0-7]?")
+_OCTAL: Final = r"[0-3][0-7]{0,2}|[4-7][0-7]?"
 _USER: Final = "user_"
 
 
@@ -82,7 +82,7 @@ def parse_file(
 def expand(text: str, system_properties: Mapping[str, str]) -> str:
     """Replace each ``${name}`` that is one of ``system_properties``, and keep the others."""
     known = {"/": "/", **system_properties}
-    return _PROPERTY.sub(lambda match: known.get(match[1], match[0]), text)
+    return re.sub(_PROPERTY, lambda match: known.get(match[1], match[0]), text)
 
 
 def _parsed(text: str, grammar: Callable[[Iterator[tuple[str, bool]]], T]) -> T:
@@ -162,9 +162,9 @@ def _tokens(text: str) -> tuple[list[tuple[str, bool]], bool]:
     has_unclosed_quote = False
     position = 0
     while position < len(text):
-        if whitespace := _WHITESPACE.match(text, position):
+        if whitespace := re.compile(_WHITESPACE).match(text, position):
             position = whitespace.end()
-        elif word := _WORD.match(text, position):
+        elif word := re.compile(_WORD).match(text, position):
             position = word.end()
             tokens.append((word[0], True))
         elif text[position] in "\"'":
@@ -192,7 +192,7 @@ def _quoted(text: str, start: int) -> tuple[str, int, bool]:
         if char in "\r\n":
             break
         if char == "\\" and position < len(text):
-            if octal := _OCTAL.match(text, position):
+            if octal := re.compile(_OCTAL).match(text, position):
                 char = chr(int(octal[0], 8))
                 position = octal.end()
             else:

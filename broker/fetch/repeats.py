@@ -16,8 +16,6 @@ from operator import not_
 from struct import Struct
 from typing import TYPE_CHECKING, Final, TypeAlias, cast
 
-from kavka.broker.fetch.encoding import encode_topic, idle_encoder
-from kavka.broker.fetch.model import FetchOptions
 from kavka.broker.fetch.sessions import (
     INITIAL_EPOCH,
     NO_SESSION,
@@ -36,6 +34,7 @@ from kavka.replication.partitions.partition import CONSUMER_REPLICA_ID, READ_COM
 from kavka.runtime.clock import Clock
 
 if TYPE_CHECKING:
+    from kavka.broker.fetch.model import FetchOptions
     from kavka.protocol.messages.k01_fetch import FetchRequest
 
 _FIRST_VERSION: Final = 4  # earlier ones need down-conversion
@@ -92,6 +91,8 @@ class RepeatedFetch:
         self, version: int, body: "FetchRequest", encoded: bytes, context: FetchContext, items: int
     ) -> None:
         """Remember a request. ``body`` has no topics, and ``encoded`` is its encoding."""
+        from kavka.broker.fetch.encoding import encode_topic, idle_encoder  # not needed to start
+
         self.version = version
         self.body = body
         self.context = context
@@ -230,7 +231,7 @@ class RepeatedFetches:
             context.changes.on_request((), self._now())
         return fetch
 
-    def remember(self, options: FetchOptions, body: "FetchRequest", context: FetchContext) -> None:
+    def remember(self, options: "FetchOptions", body: "FetchRequest", context: FetchContext) -> None:
         """Keep a sessionless fetch that has waited, if it qualifies. ``body`` has no topics.
 
         A fetch with an error does not wait, so its topic names are valid, and of bounded size.

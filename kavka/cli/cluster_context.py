@@ -23,7 +23,7 @@ CONSOLE_TOKEN: Final = "console.token"
 
 _META_KEY: Final = "kavka.context"
 _STORES: Final = ("ssl.truststore.location", "ssl.keystore.location")
-_ADVISED_COMMAND: Final = re.compile(
+_ADVISED_COMMAND: Final = (
     r"\bkavka (?=(acls|certs replace|cluster (replicate|spread|unregister)|configs (--)?"
     r"(alter|describe)|doctor|elect|groups|listeners|reassign|records|topics|transactions|users)\b)"
 )
@@ -193,4 +193,4 @@ def with_context(advice: str) -> str:
     if not options or options[0] in advice:
         return advice
     program = sanitize(shell_words("kavka", *options))
-    return _ADVISED_COMMAND.sub(lambda _: f"{program} ", advice)
+    return re.sub(_ADVISED_COMMAND, lambda _: f"{program} ", advice)

@@ -19,9 +19,9 @@ import click
 from kavka.cli.script_mode import is_script
 
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]")
-_CONTROL_BUT_LAYOUT: Final = re.compile(r"(?![\t\n])" + _CONTROL.pattern)
+_CONTROL_BUT_LAYOUT: Final = r"(?![\t\n])" + _CONTROL.pattern
 # Surrogates represent bytes that are not valid UTF-8, which header names can contain.
-_NOT_IN_JSON: Final = re.compile(_CONTROL_BUT_LAYOUT.pattern + r"|[\ud800-\udfff]")
+_NOT_IN_JSON: Final = _CONTROL_BUT_LAYOUT + r"|[\ud800-\udfff]"
 
 
 def sanitize(text: str) -> str:
@@ -36,7 +36,7 @@ def _escape(match: re.Match[str]) -> str:
 def sanitize_bytes(data: bytes) -> str:
     """Decode a key or value for a terminal, escaping control characters except tab and newline."""
     text = data.decode("utf-8", "backslashreplace")
-    return _CONTROL_BUT_LAYOUT.sub(_escape, text)
+    return re.sub(_CONTROL_BUT_LAYOUT, _escape, text)
 
 
 def shell_words(*words: object) -> str:
@@ -101,7 +101,7 @@ def print_json(value: object) -> None:
     from kavka.runtime.texts import plain
 
     text = json.dumps(msgspec.to_builtins(value, enc_hook=plain), indent=2, ensure_ascii=False)
-    click.echo(_NOT_IN_JSON.sub(lambda match: f"\\u{ord(match[0]):04x}", text))
+    click.echo(re.sub(_NOT_IN_JSON, lambda match: f"\\u{ord(match[0]):04x}", text))
 
 
 def json_line(value: object) -> str:
