@@ -121,7 +121,7 @@ def test_the_manuals_command_ends_the_old_password(broker: BrokerProcess) -> Non
     assert "SCRAM-SHA-256" in configure(broker, "carol", f"SCRAM-SHA-512=[password={PASSWORD}]")
     User(broker, **old)
     manual = (Path(__file__).parents[2] / "docs/security.md").read_text()
-    (command,) = re.findall(r"^kavka (.*) alice -b ", manual, re.MULTILINE)
+    (command,) = re.findall(r"^kavka (.*) alice --context ", manual, re.MULTILINE)
     done = kavka(broker, command, "carol", "--password-file=-", stdin=PASSWORD)
     assert done.returncode == 0, done.stderr
     assert Browser(broker.console).send("POST", f"{API}/session", old).status == 401
