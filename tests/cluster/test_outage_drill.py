@@ -155,6 +155,7 @@ def test_a_killed_broker_is_named_at_once(drill: Drill, role: str) -> None:
     assert [(row["lag"], row["lag_at_least"]) for row in rows] == [(None, 200)] * len(GROUPS)
 
 
+@pytest.mark.long
 def test_a_broker_at_the_capacity_threshold_is_named(drill: Drill) -> None:
     drill.api("PATCH", "/brokers/2/configs", {"configs": {"capacity.budget.bytes": "100"}})
     try:
@@ -183,6 +184,7 @@ def test_a_failed_log_directory_is_named(drill: Drill) -> None:
         away.rename(disk)
 
 
+@pytest.mark.long
 def test_pages_and_alarms_work_without_zookeeper(drill: Drill) -> None:
     drill.api("PATCH", "/topics/single/configs", {"configs": {"retention.ms": "86400123"}})
     # Only its own broker caches the overrides of each of these topics.

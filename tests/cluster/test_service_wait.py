@@ -18,6 +18,7 @@ from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 GUIDE = Path(__file__).parents[2] / "docs" / "install.md"
 
 
+@pytest.mark.long
 @pytest.mark.cluster
 @needs_zookeeper
 def test_the_wait_ends_without_zookeeper(tmp_path, monkeypatch):

@@ -21,7 +21,8 @@ from tests.support.wire import WireClient
 RELEASES = {"2.3.0": RANGES_2_3, "1.1.0": RANGES_1_1}
 
 
-@pytest.mark.parametrize("release", [pytest.param("2.3.0", marks=pytest.mark.long), "1.1.0"])
+@pytest.mark.long
+@pytest.mark.parametrize("release", RELEASES)
 def test_every_page_and_resource_opens(release: str, tmp_path: Path) -> None:
     settings = {**ANYWHERE, "compatibility": release, "offsets.topic.num.partitions": "1"}
     with running_broker(tmp_path / "data", settings) as broker:

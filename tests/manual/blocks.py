@@ -1,5 +1,6 @@
 """Code blocks and headings of the manual's Markdown pages."""
 
+import functools
 import re
 from pathlib import Path
 from textwrap import dedent
@@ -63,6 +64,7 @@ def anchor_of(heading: str) -> str:
     return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
 
 
+@functools.cache
 def anchors(page: Path) -> dict[str, int]:
     """Map the anchor of each heading to its line number."""
     text = page.read_text()

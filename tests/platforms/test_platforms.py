@@ -47,11 +47,6 @@ def test_without_optional_facilities():
     )
 
 
-def test_newest_python(wheel):
-    version = PYTHONS[-1]
-    install(f"linux-{version}", find_python(version), wheel).check(*QUICK)
-
-
 @pytest.mark.long
 @pytest.mark.parametrize("version", PYTHONS)
 def test_each_python(version, wheel):

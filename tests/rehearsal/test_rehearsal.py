@@ -54,6 +54,7 @@ def test_steps_and_exceptions_name_existing_sections_of_the_manual() -> None:
         assert section in anchors(ROOT / "docs" / page), each.manual
 
 
+@pytest.mark.long
 def test_a_machine_joins_a_cluster_in_use(tmp_path: Path) -> None:
     features = "only security barred-user=command encryption=cluster old-records=topic transactions"
     features += " quotas=users emptied classic-groups"

@@ -24,9 +24,10 @@ FINDINGS = {
     20465: "the patch of a damaged batch hides the missing segment after it",
     20490: "a new copy loses its oldest segment before its first flush",
 }
+SEEDS = [*FINDINGS, *(seed for seed in range(500) if seed not in FINDINGS)]
 
 
-@pytest.mark.parametrize("seed", sorted({*FINDINGS, *range(scaled(500, default=0))}))
+@pytest.mark.parametrize("seed", SEEDS[: scaled(len(SEEDS), default=1)])
 def test_replicas_in_the_isr_yield_the_model(seed):
     result = simulate_compacted(seed, traits=() if seed in FINDINGS else None)
     assert result.problem is None, result.problem

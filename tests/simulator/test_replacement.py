@@ -211,7 +211,15 @@ def test_a_tombstone_is_not_missed_at_offsets_that_an_unclean_election_reused():
 # -- slow copies ----------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("event", ["none", "restart", "leader dies", "hold ends"])
+@pytest.mark.parametrize(
+    "event",
+    [
+        "none",
+        pytest.param("restart", marks=pytest.mark.long),
+        pytest.param("leader dies", marks=pytest.mark.long),
+        "hold ends",
+    ],
+)
 def test_a_copy_that_outlasts_delete_retention_ms_revives_no_key(event, monkeypatch):
     if event == "hold ends":
         monkeypatch.setattr("kavka.storage.compaction.cleaner._HOLD_MS", 500, raising=False)
