@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 _FIRST_VERSION: Final = 4  # earlier ones need down-conversion
 _MISSES_MAX: Final = 4
-"""How many different or mostly busy requests in a row end a repeated fetch."""
+"""The number of different or mostly busy requests in a row that ends a repeated fetch."""
 _OTHER_BYTES_MAX: Final = 256  # of a request without its topics
 _ITEMS_PER_FETCH: Final = 4  # the fixed memory of a repeated fetch, counted in partitions
 _SPLIT_MAX: Final = 128  # partitions per call, which bounds the cache of splitters

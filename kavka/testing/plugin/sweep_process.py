@@ -48,7 +48,7 @@ class Job(NamedTuple):
 
 
 class Result(NamedTuple):
-    """What has happened in a run."""
+    """The outcome of one run of a test."""
 
     verdict: Verdict | None
     report: str  # the traceback, the captured output and the broker's state

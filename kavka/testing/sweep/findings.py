@@ -21,7 +21,7 @@ STATUSES: Final = (NEW, UNCONFIRMED, ACCEPTED)
 
 
 class Verdict(NamedTuple):
-    """What went wrong in a run."""
+    """The kind and the symptom of a run's failure."""
 
     kind: str
     symptom: str  # what the application did

@@ -27,7 +27,7 @@ _PLACEHOLDER: Final = re.compile(r"(?<!\$)\{(\w+)\}")  # ${name} belongs to a sh
 
 
 class Result(NamedTuple):
-    """What has happened in a run."""
+    """The outcome of one run of the command."""
 
     status: int | None  # None at the time limit
     seconds: float
