@@ -8,7 +8,7 @@ deleting its registration; see ``replication/membership/eviction.py``.
 
 A refusal is strong evidence, and gets a short grace period. A silent broker may only be slow. It is
 challenged after half of ``fast.failover.timeout.ms``, and has the other half to respond. So has a
-broker that refuses connections but answered its last challenge, because a firewall explains that.
+broker that refuses connections but has answered a challenge, because a firewall explains that.
 """
 
 import asyncio
@@ -176,13 +176,15 @@ class FailureDetector:
         Return when the broker has been evicted.
         """
         challenges = 0
+        has_answered = False  # any challenge since it became a suspect
         while True:
             if not heartbeat.suspected.is_set():
                 challenges = 0
+                has_answered = False
                 self._responding.discard(member)
                 await heartbeat.suspected.wait()
             symptom = "refuses connections" if heartbeat.is_refused else "is silent"
-            has_likely_exited = heartbeat.is_refused and member not in self._responding
+            has_likely_exited = heartbeat.is_refused and not has_answered
             grace = self._grace_seconds
             if not has_likely_exited:
                 grace = max(grace, self._silence_seconds)
@@ -198,6 +200,7 @@ class FailureDetector:
             if verdict is not Verdict.ALIVE:
                 self._responding.discard(member)
             elif heartbeat.suspected.is_set() and member not in self._responding:
+                has_answered = True
                 self._responding.add(member)
                 self._on_silent()
                 log.warning(

@@ -2,6 +2,7 @@
 
 import logging
 from contextlib import nullcontext
+from unittest import mock
 
 import pytest
 
@@ -9,7 +10,7 @@ from kavka.protocol.errors import ErrorCode
 from kavka.replication import znodes
 from kavka.replication.controller.active import ControllerMoved
 from kavka.replication.membership import eviction
-from kavka.replication.store.base import Create
+from kavka.replication.store.base import Create, StoreError
 from tests.simulator import store
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.evictions import EvictionChecker
@@ -184,9 +185,15 @@ def test_a_firewall_alone_moves_nothing_and_hides_no_later_crash(cluster: Cluste
     cluster.wait(lambda: epoch_of(cluster, 1) is None, 6)
 
 
-def test_a_broker_that_is_known_to_live_behind_a_firewall_may_pause(cluster: Cluster) -> None:
+@pytest.mark.parametrize("after_store_error", [False, True])
+def test_a_broker_that_is_known_to_live_behind_a_firewall_may_pause(
+    cluster: Cluster, after_store_error: bool
+) -> None:
     reject(cluster, 1)
     pass_time(cluster, 2 * GRACE)
+    if after_store_error:
+        with mock.patch.object(eviction, "challenge", side_effect=StoreError("lost")) as challenge:
+            cluster.wait(lambda: challenge.called)
     loop = cluster.nodes[1].process.loop
     for _ in range(3):
         loop.pause()
