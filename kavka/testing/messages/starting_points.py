@@ -13,6 +13,8 @@ from kavka.testing.messages.targets import ClientRequest, Target
 _ENTRIES_MAX: Final = 10_000
 _EARLIEST: Final = -2  # the timestamp with which ListOffsets asks for the start offset
 
+_Reader = tuple[str, str | None, int | None]  # a client id, a topic and a partition
+
 
 class StartingPoints:
     """An observer of where clients would resume after a rebalance. Thread-safe."""
@@ -20,14 +22,16 @@ class StartingPoints:
     APIS: Final = (2, 8, 9)  # ListOffsets, OffsetCommit, OffsetFetch
 
     def __init__(self) -> None:
-        # By client id, topic and partition.
-        self._starts_at_end: dict[tuple[str, str | None, int | None], bool] = {}
+        self._starts_at_end: dict[_Reader, bool] = {}
         self._lock = threading.Lock()
 
     def on_request(self, request: ClientRequest) -> None:
         """Observe a request of one of the ``APIS``. Raises MalformedFrame."""
         with self._lock:
-            if request.api != "ListOffsets":  # a commit, or the lookup for a new assignment
+            if request.api == "OffsetCommit":
+                for each in request.targets:
+                    self._note((request.client_id, each.topic, each.partition), False)
+            elif request.api == "OffsetFetch":  # a new assignment, perhaps of another consumer
                 for each in request.targets:
                     self._starts_at_end.pop((request.client_id, each.topic, each.partition), None)
             elif request.is_supported:
@@ -37,9 +41,12 @@ class StartingPoints:
         for topic in request.body.topics:
             for each in topic.partitions:
                 key = request.client_id, topic.name, each.partition_index
-                if len(self._starts_at_end) < _ENTRIES_MAX:
-                    wanted_only_end = self._starts_at_end.get(key, True)
-                    self._starts_at_end[key] = wanted_only_end and each.timestamp != _EARLIEST
+                wanted_only_end = self._starts_at_end.get(key, True)
+                self._note(key, wanted_only_end and each.timestamp != _EARLIEST)
+
+    def _note(self, key: _Reader, starts_at_end: bool) -> None:
+        if key in self._starts_at_end or len(self._starts_at_end) < _ENTRIES_MAX:
+            self._starts_at_end[key] = starts_at_end
 
     def would_skip(self, client_id: str, targets: Iterable[Target]) -> bool:
         """Return whether a client would resume at the end of any partition of these topics."""
