@@ -231,7 +231,9 @@ class RepeatedFetches:
             context.changes.on_request((), self._now())
         return fetch
 
-    def remember(self, options: "FetchOptions", body: "FetchRequest", context: FetchContext) -> None:
+    def remember(
+        self, options: "FetchOptions", body: "FetchRequest", context: FetchContext
+    ) -> None:
         """Keep a sessionless fetch that has waited, if it qualifies. ``body`` has no topics.
 
         A fetch with an error does not wait, so its topic names are valid, and of bounded size.
