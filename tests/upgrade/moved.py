@@ -1,6 +1,8 @@
 """The private modules and names that have moved since a release, whose tests import them."""
 
 import re
+import runpy
+from pathlib import Path
 
 MOVED = {
     "kavka.cli.completion": "kavka.cli.syntax.completion",
@@ -88,28 +90,35 @@ _DOTTED_NAME = r"\bkavka(?:\.\w+)+"
 _REFERENCE = re.compile(f"{_FROM_IMPORT}|{_DOTTED_NAME}", re.MULTILINE)
 
 
-def with_current_names(source: str) -> str:
+def moves_since(release: Path) -> dict[str, str]:
+    """Return the moves that an unpacked release does not list. It may reuse the others' names."""
+    table = release / "tests/upgrade/moved.py"
+    earlier = runpy.run_path(str(table))["MOVED"] if table.exists() else {}
+    return {old: new for old, new in MOVED.items() if old not in earlier}
+
+
+def with_current_names(source: str, moves: dict[str, str]) -> str:
     """Return a release's Python source with its imports and patch targets brought up to date."""
-    return _REFERENCE.sub(_current_reference, source)
+    return _REFERENCE.sub(lambda match: _current_reference(match, moves), source)
 
 
-def _current_reference(match: re.Match) -> str:
+def _current_reference(match: re.Match, moves: dict[str, str]) -> str:
     if not match["module"]:
-        return _current_name(match[0])
+        return _current_name(match[0], moves)
     names = re.findall(r"(\w+)(?: as (\w+))?", re.sub("#.*", "", match["names"]))
-    if not any(f"{match['module']}.{name}" in MOVED for name, _ in names):
-        return match[0].replace(match["module"], _current_name(match["module"]), 1)
+    if not any(f"{match['module']}.{name}" in moves for name, _ in names):
+        return match[0].replace(match["module"], _current_name(match["module"], moves), 1)
     lines = []
     for name, alias in names:
-        module, _, new_name = _current_name(f"{match['module']}.{name}").rpartition(".")
+        module, _, new_name = _current_name(f"{match['module']}.{name}", moves).rpartition(".")
         local_name = alias or name
         imported = new_name if new_name == local_name else f"{new_name} as {local_name}"
         lines.append(f"{match['indent']}from {module} import {imported}")
     return "\n".join(lines)
 
 
-def _current_name(name: str) -> str:
-    if name in MOVED:
-        return MOVED[name]
+def _current_name(name: str, moves: dict[str, str]) -> str:
+    if name in moves:
+        return moves[name]
     parent, _, last = name.rpartition(".")
-    return f"{_current_name(parent)}.{last}" if parent else name
+    return f"{_current_name(parent, moves)}.{last}" if parent else name

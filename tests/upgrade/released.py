@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.upgrade.moved import with_current_names
+from tests.upgrade.moved import moves_since, with_current_names
 
 HERE = Path(__file__).parent
 RELEASES = tomllib.loads((HERE / "releases.toml").read_text())
@@ -34,8 +34,9 @@ def check(version: str, paths: Sequence[str] = ()) -> list[str]:
         command = ["git", "archive", release["commit"], *_FILES]
         archive = subprocess.check_output(command, cwd=HERE.parents[1])
         subprocess.run(["tar", "-x"], input=archive, cwd=directory, check=True)
+        moves = moves_since(Path(directory))
         for path in Path(directory).rglob("*.py"):
-            path.write_text(with_current_names(path.read_text("utf-8")), "utf-8")
+            path.write_text(with_current_names(path.read_text("utf-8"), moves), "utf-8")
         accepted = [test for each in release.get("accepted", ()) for test in each["tests"]]
         return run(Path(directory), paths, {test for test in accepted if test.startswith(paths)})
 
