@@ -50,13 +50,13 @@ ANY, TOPIC, READ, DENY = 1, 2, 3, 2
 
 @pytest.fixture
 def seen(monkeypatch) -> Counter:
-    """Exempt the client id ``full`` from all shortcuts, and count those that the others take."""
+    """Exempt the clients ``full-*`` from all shortcuts, and count those that the others take."""
     counts = Counter()
     remember, track = RepeatedFetches.remember, DelayedFetch._track_changes
     build_options = k01_fetch._options
 
     def is_fast(options) -> bool:
-        return options.request.client_id != "full"
+        return not options.request.client_id.startswith("full")
 
     def options_without_skipping(*arguments):
         options = build_options(*arguments)
@@ -116,8 +116,9 @@ class Consumer:
 
     async def run(self) -> None:
         address = BrokerAddress(1, host_of(1), PORT)
+        # Under a shared quota, the order of simultaneous responses would decide which is throttled.
         links = [
-            await BrokerClient.connect(address, name, request_timeout=100)
+            await BrokerClient.connect(address, f"{name}-{self.style}", request_timeout=100)
             for name in ("fast", "full")
         ]
         while True:
@@ -309,7 +310,7 @@ class Site:
 
     def throttle(self) -> None:
         every_client = [k49.EntityData(entity_type="client-id", entity_name=None)]
-        for rate in (10**9, 0, 2000, 0):
+        for rate in (10**9, 0, 1000, 0):
             change = k49.OpData(key="consumer_byte_rate", value=rate, remove=not rate)
             request = k49.AlterClientQuotasRequest(
                 entries=[k49.EntryData(entity=every_client, ops=[change])]
