@@ -139,7 +139,8 @@ def respond(
     if context.listing is not None and len(reads) < len(context.entries):
         parts = encode_repeated(version, context.listing, reads, endpoints)
     else:
-        parts = encode_response(version, 0, context.session_id, group_by_topic(reads), endpoints)
+        topics = group_by_topic(reads)
+        parts = encode_response(version, ErrorCode.NONE, context.session_id, topics, endpoints)
     context.is_answered = True
     if options.charge is not None and not options.charge(parts):
         return _throttled(broker, context, version)

@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from kavka.protocol.errors import ErrorCode
 from kavka.runtime.clock import real_monotonic
-from kavka.testing.chaos.plan import Event
+from kavka.testing.chaos.plan import SLOW_ACK_SECONDS, SLOW_JOIN_SECONDS, Event
 from kavka.testing.faults.fault_rules import DELAY, ERROR, Plan
 from kavka.testing.messages.targets import HEARTBEAT_APIS, ClientRequest
 
@@ -31,8 +31,8 @@ class _Kind(NamedTuple):
 
 _KINDS: Final = {
     Event.WRITE_TIMEOUT: _Kind({"Produce"}, 6.0, "NOT_LEADER_OR_FOLLOWER"),
-    Event.SLOW_ACK: _Kind({"Produce"}, 2.5),
-    Event.SLOW_JOIN: _Kind({"JoinGroup", "ConsumerGroupHeartbeat"}, 3.0),
+    Event.SLOW_ACK: _Kind({"Produce"}, SLOW_ACK_SECONDS),
+    Event.SLOW_JOIN: _Kind({"JoinGroup", "ConsumerGroupHeartbeat"}, SLOW_JOIN_SECONDS),
     Event.COORDINATOR_MOVE: _Kind(
         _COORDINATOR_APIS, 1.0, "NOT_COORDINATOR", HEARTBEAT_APIS | {"JoinGroup"}
     ),

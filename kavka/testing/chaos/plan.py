@@ -30,6 +30,8 @@ SWEEP_SEED: Final = RANDOM_SEEDS.start
 
 LATE_PARTITIONS_MAX: Final = 8  # per topic
 STALL_SECONDS: Final = 1.2  # longer than the usual poll timeout
+SLOW_ACK_SECONDS: Final = 2.5
+SLOW_JOIN_SECONDS: Final = 3.0
 _LATE_SECONDS: Final = (0.0, 0.0, 0.15, 0.3)
 _TURNS: Final = (1, 1, 1, 2, 2, 3, 4, 6)  # mostly early, since a short test sends few requests
 _EARLIER_TURNS: Final = (1, 1, 1, 1, 2, 3)  # for the events since 0.7

@@ -2,12 +2,18 @@
 
 from typing import Final
 
-from kavka.testing.chaos.plan import STALL_SECONDS, Event, parse_event
+from kavka.testing.chaos.plan import (
+    SLOW_ACK_SECONDS,
+    SLOW_JOIN_SECONDS,
+    STALL_SECONDS,
+    Event,
+    parse_event,
+)
 
 _DELAYS: Final = {
     Event.STALL: STALL_SECONDS,
-    Event.SLOW_ACK: 2.5,
-    Event.SLOW_JOIN: 3.0,
+    Event.SLOW_ACK: SLOW_ACK_SECONDS,
+    Event.SLOW_JOIN: SLOW_JOIN_SECONDS,
     # These take one or two of the clients' default heartbeats.
     Event.EARLY_REBALANCE: 3.0,
     Event.REBALANCE: 3.0,
