@@ -1,16 +1,17 @@
 """The log cleaner's thread in virtual time.
 
 The simulator runs other thread pool jobs atomically. A compaction pass waits for its event loop
-midway, so it needs a real thread. That thread runs only while the simulation is suspended, which
-keeps the order of events deterministic.
+midway, so it needs a stack of its own. A greenlet runs only while the simulation is suspended,
+which keeps the order of events deterministic, and switches much faster than a thread.
 """
 
 import asyncio
-import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
 from unittest import mock
+
+from greenlet import getcurrent, greenlet
 
 from kavka.storage.compaction import cleaner
 from kavka.storage.compaction.job import CleanerControl
@@ -18,59 +19,41 @@ from tests.simulator.world import Loop
 
 
 class _SimulationEnded(BaseException):
-    """Raised in a suspended thread when the simulation ends."""
+    """Raised in a suspended job when the simulation ends."""
 
 
-class _Job(threading.Thread):
-    """A thread that runs one job in steps, each scheduled by the event loop."""
+class _Job(greenlet):
+    """A job that runs in steps, each scheduled by the event loop."""
 
     def __init__(self, loop: Loop, job: Callable[[], None]) -> None:
-        super().__init__(daemon=True)
+        super().__init__(job)
         self._loop = loop
-        self._job = job
-        self._its_turn = threading.Semaphore(0)
-        self._worlds_turn = threading.Semaphore(0)
         self._over = False
-        self.start()
         self.resume_later()
-
-    def run(self) -> None:
-        self._its_turn.acquire()
-        try:
-            if not self._over:
-                self._job()
-        finally:
-            self._over = True
-            self._worlds_turn.release()
 
     def resume_later(self) -> None:
         world = self._loop.world
-        self._loop.call_later(world.random.uniform(0.0002, 0.02) + world.drag(), self._step)
-
-    def _step(self) -> None:
-        self._its_turn.release()
-        self._worlds_turn.acquire()
+        self._loop.call_later(world.random.uniform(0.0002, 0.02) + world.drag(), self.switch)
 
     def wait(self) -> None:
-        """Suspend this thread and let the simulation continue."""
+        """Suspend this job and let the simulation continue."""
         if not self._over:
-            self._worlds_turn.release()
-            self._its_turn.acquire()
+            self.parent.switch()
         if self._over:
             raise _SimulationEnded
 
     def end(self) -> None:
-        if not self._over:
-            self._over = True
-            self._step()
-        self.join()
+        self._over = True
+        is_suspended = bool(self)
+        if is_suspended:
+            self.switch()
 
 
 class _YieldingFuture(Future):
     """A future that hands control back to the simulation while a job waits for it."""
 
     def result(self, timeout=None):
-        job = threading.current_thread()
+        job = getcurrent()
         if isinstance(job, _Job):
             self.add_done_callback(lambda _: job.resume_later())
             job.wait()
@@ -84,7 +67,7 @@ def cleaning_in_steps() -> Iterator[None]:
     account = CleanerControl.account
 
     def account_and_wait(control: CleanerControl, size: int) -> None:
-        job = threading.current_thread()
+        job = getcurrent()
         job.resume_later()
         job.wait()
         account(control, size)
