@@ -39,6 +39,10 @@ _ISO_DURATION: Final = r"""(?ix)
 """
 
 
+class AmbiguousZone(ValueError):
+    """The part of a time that follows its hour could be minutes or a zone."""
+
+
 def parse_time(text: str, now_ms: int) -> int:
     """Parse epoch milliseconds, an ISO 8601 time, ``now``, or an age. Raises ValueError."""
     if text == "now":
@@ -58,7 +62,7 @@ def parse_iso_time(text: str) -> int:
     if says_utc:
         text = text.removesuffix("UTC").removesuffix(" ")
     if re.match(_DOUBTFUL_ZONE, text):
-        raise ValueError(f"The zone in {text!r} may be meant as minutes")
+        raise AmbiguousZone("minutes or a zone may follow the hour. Write it like 2026-01-31T08:15")
     parsed = datetime.fromisoformat(text)
     if says_utc and parsed.utcoffset():
         raise ValueError(f"{text!r} is not in UTC")

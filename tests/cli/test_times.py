@@ -13,6 +13,20 @@ from tests.support.cli import kavka, run
 HOUR_MS = 3_600_000
 
 
+@pytest.fixture(autouse=True)
+def set_local_zone():
+    """Run in UTC, and yield a function that changes the local time zone."""
+    with pytest.MonkeyPatch.context() as patch:
+
+        def change(zone: str) -> None:
+            patch.setenv("TZ", zone)
+            time.tzset()
+
+        change("UTC")
+        yield change
+    time.tzset()
+
+
 @pytest.fixture(scope="module")
 def aged(broker: BrokerProcess, tmp_path_factory: pytest.TempPathFactory) -> str:
     """A topic with a record from three hours ago and one from now."""
@@ -116,3 +130,50 @@ def test_a_reset_takes_the_times_of_other_commands(broker: BrokerProcess, aged: 
         assert f"{text} means 20" in done.stderr
     for text in ("20200913122640", "9" * 30):
         assert kavka(broker, reset, "--to-datetime", text).returncode == 2
+
+
+@pytest.mark.parametrize(
+    ("zone", "text", "meant"),
+    [
+        ("CST-8", "2020-09-13 12:26:40.123", "local time. For that, write 2020-09-13T04:26:40.123"),
+        ("EST+5", "2020-09-13 12:26:40.123", "local time. For that, write 2020-09-13T17:26:40.123"),
+        ("CST-8", "{in_an_hour}", "local time"),
+        ("UTC", "2020-09-13 08-15", "hours and minutes. For that, write 2020-09-13T08:15:00"),
+        ("UTC", "2020-09-13 08-05", None),
+        ("UTC", "2020-09-13 12:26:40.123", None),
+        ("UTC", "{in_an_hour}", None),
+        ("CST-8", "2020-09-13 12:26:40.123 UTC", None),
+        ("CST-8", "2020-09-13 12:26:40.123+08:00", None),
+        ("CST-8", "2020-09-13 12:26", None),
+        ("CST-8", "2100-01-01", None),
+        ("CST-8", "9999-12-31 23:59", None),
+    ],
+)
+def test_a_doubtful_zone_gets_a_warning_and_stops_a_reset(
+    broker: BrokerProcess, aged: str, set_local_zone, zone: str, text: str, meant: str | None
+) -> None:
+    set_local_zone(zone)
+    text = text.format(in_an_hour=time.strftime("%Y-%m-%d %H:%M", time.gmtime(time.time() + 3600)))
+    deletion = kavka(broker, f"records delete {aged}", "--before-time", text)
+    reset = kavka(broker, f"groups reset-offsets g -t {aged} --export", "--to-datetime", text)
+    assert deletion.returncode == 0
+    assert reset.returncode == (2 if meant else 0)
+    for done in (deletion, reset):
+        assert f"like {meant}" in done.stderr if meant else "like" not in done.stderr
+
+
+def test_a_reset_still_takes_a_doubtful_time_in_kafkas_form(
+    broker: BrokerProcess, aged: str
+) -> None:
+    done = kavka(
+        broker, f"groups reset-offsets g -t {aged} --export --to-datetime 2020-09-13T08-15"
+    )
+    assert done.returncode == 0
+    assert "means 2020-09-13T23:00:00.000Z" in done.stderr
+    assert "like hours and minutes" in done.stderr
+
+
+def test_the_refusal_of_dashed_minutes_names_the_cause(broker: BrokerProcess) -> None:
+    done = kavka(broker, "records delete t --before-time 2026-01-31-08-15")
+    assert done.returncode == 2
+    assert "minutes or a zone" in done.stderr

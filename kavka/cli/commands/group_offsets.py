@@ -8,7 +8,7 @@ import click
 
 from kavka.cli.output import column_width, format_row, listed_on_failure, sanitize
 from kavka.cli.script_mode import error_text, is_script, item_exit_code
-from kavka.cli.time_options import explain_time, parse_time, reject_doubtful_digits
+from kavka.cli.time_options import explain_time, parse_time, reject_doubtful_time
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime import times
 
@@ -99,10 +99,11 @@ def _strategy(scenario: str, argument: object) -> "tuple[ResetStrategy | None, i
 def _milliseconds(text: str) -> int:
     time_ms = parse_time(text)
     assert time_ms is not None
-    reject_doubtful_digits("--to-datetime", text)
     if time_ms > _MS_MAX:
         raise click.UsageError(f"--to-datetime {text} is out of range")
     is_kafkas_form = "T" in text and not text.endswith("UTC")
+    if not is_kafkas_form:
+        reject_doubtful_time("--to-datetime", text)
     explain_time("--to-datetime", text, time_ms, only_if_doubtful=is_kafkas_form)
     return time_ms
 
