@@ -24,7 +24,6 @@ FIRST_PAGES = (
     "examples/README.md",
     "docs/api.md",
     "docs/install.md",
-    "docs/reference/testing.md",
     "docs/security.md",
     "docs/testing.md",
     "docs/tutorial.md",
