@@ -136,7 +136,8 @@ def _check_machine(before: "BrokerReading", now: "BrokerReading") -> CheckResult
     if not details:
         return CheckResult(_MACHINE, None, tr("The operating system does not report these metrics"))
     busy = percent is not None and percent >= _BUSY_PERCENT
-    is_working = own is not None and own >= _WORKING_PERCENT
+    usable_cores = machine.cores if 0 < machine.cores < 1 else 1  # under a container's CPU limit
+    is_working = own is not None and own >= _WORKING_PERCENT * usable_cores
     good: bool | None = True
     advice = None
     if busy and is_working:

@@ -206,22 +206,30 @@ def test_a_broker_diagnosis_covers_every_question(broker: BrokerProcess) -> None
 
 
 @pytest.mark.parametrize(
-    ("host", "own", "memory", "good"),
+    ("host", "own", "cores", "memory", "good"),
     [
-        (99, 1, 9, None),
-        (99, -1, 9, None),
-        (99, 60, 9, False),
-        (40, 60, 9, True),
-        (99, 1, 95, False),
+        (99, 1, 8, 9, None),
+        (99, -1, 8, 9, None),
+        (99, 60, 8, 9, False),
+        (99, 10, 0.1, 9, False),
+        (40, 60, 8, 9, True),
+        (99, 1, 8, 95, False),
     ],
 )
 def test_a_busy_host_fails_only_a_working_broker(
-    broker: BrokerProcess, host: int, own: int, memory: int, good: bool | None
+    broker: BrokerProcess, host: int, own: int, cores: float, memory: int, good: bool | None
 ) -> None:
     reading = run_admin(broker, lambda cluster: read_broker(cluster, 1))
     machine = type(reading.machine)
     start = machine(cpu_total_us=0, cpu_us=0, loop_us=min(own, 0))
-    end = machine(cpu_total_us=100, cpu_us=host, loop_us=own, memory_total=100, memory_used=memory)
+    end = machine(
+        cpu_total_us=100,
+        cpu_us=host,
+        loop_us=own,
+        memory_total=100,
+        memory_used=memory,
+        cores=cores,
+    )
     before = reading._replace(clock_us=0, machine=start)
     now = reading._replace(clock_us=100, machine=end)
     assert next(explain_load(before, now, [])).good is good
