@@ -26,10 +26,11 @@ class _OtherReading(NamedTuple):
     explanation: str  # the words between "because" and the kind
     kind: str
     time_ms: int
+    otherwise: str = ""
 
     @property
     def advice(self) -> str:
-        return f"{self.kind}. For that, write {format_time(self.time_ms)}"
+        return f"{self.kind}. For that, write {format_time(self.time_ms)}{self.otherwise}"
 
 
 def parse_time(text: str | None) -> int | None:
@@ -67,9 +68,11 @@ def explain_time(
 
 
 def reject_doubtful_time(option: str, text: str) -> None:
-    """Raise UsageError for a time that was probably meant otherwise than it is parsed."""
+    """Raise UsageError for a time that may be meant otherwise than it is parsed."""
     if other := _other_reading(text):
         raise click.UsageError(f"{option} {text} looks like {other.advice}")
+    if not times.has_plain_form(text):
+        raise click.UsageError(f"{option} {text} could be misread. Use the format {TIME_FORMS}")
 
 
 def _other_reading(text: str) -> _OtherReading | None:
@@ -113,4 +116,6 @@ def _as_local_time(text: str) -> _OtherReading | None:
     has_passed_only_locally = local_ms <= now_ms() < parsed_ms
     if not (is_from_local_log or has_passed_only_locally):
         return None
-    return _OtherReading("a time without a zone is in UTC. It looks like", "local time", local_ms)
+    explanation = "a time without a zone is in UTC. It looks like"
+    otherwise = ". If it is not in this machine's zone, append UTC or its zone"
+    return _OtherReading(explanation, "local time", local_ms, otherwise)

@@ -28,6 +28,17 @@ _DOUBTFUL_ZONE: Final = r"""(?x)
     \D? [-+Z]
 """
 
+_PLAIN_TIME: Final = r"""(?x)
+    \d{4}-\d\d-\d\d
+    (?: [T ] \d\d
+        (?: :\d\d (?: :\d\d (?: [.,]\d+ )? )?
+            (?: [-+] (?:0\d|1[0-4]) (?: :?\d\d )? )?  # after a bare hour, a zone resembles minutes
+        )?
+    )?
+    (?: Z | [ ]?UTC )?
+"""
+_EPOCH_MS: Final = r"\d{12,}"  # since 1973
+
 _ISO_DURATION: Final = r"""(?ix)
     (?P<sign>[-+])? P (?=.)
     (?: (?P<d>\d+) D )?
@@ -56,6 +67,17 @@ def parse_time(text: str, now_ms: int) -> int:
     return max(now_ms - age, 0)  # negative timestamps have special meanings in requests
 
 
+def has_plain_form(text: str) -> bool:
+    """Return whether a time has one of the usual forms.
+
+    ``parse_time`` takes many more, and reads some unexpectedly: ``2026-01-31+08:00`` as 08:00 UTC.
+    Only inputs that have been released with those forms should accept them.
+    """
+    if text == "now" or re.fullmatch(_EPOCH_MS, text) or re.fullmatch(_PLAIN_TIME, text):
+        return True
+    return _match_duration(text) is not None
+
+
 def parse_iso_time(text: str) -> int:
     """Parse an ISO 8601 time, which is in UTC unless it has a zone. Raises ValueError."""
     says_utc = text.endswith("UTC")
@@ -73,13 +95,17 @@ def parse_iso_time(text: str) -> int:
 
 def parse_duration(text: str) -> int:
     """Parse a positive duration such as ``30d`` or ``1h30m``. Raises ValueError."""
-    match = re.fullmatch(_DURATION, re.sub(_SHORT_MINUTES, r"\1\2min", text))
+    match = _match_duration(text)
     if match is None:
         raise ValueError(f"Invalid duration {text!r}")
     total = sum(int(match[unit] or 0) * length for unit, length in _UNIT_MS.items())
     if not total:
         raise ValueError(f"The duration {text!r} is not positive")
     return total
+
+
+def _match_duration(text: str) -> re.Match[str] | None:
+    return re.fullmatch(_DURATION, re.sub(_SHORT_MINUTES, r"\1\2min", text))
 
 
 def parse_iso_duration(text: str) -> int:

@@ -11,6 +11,7 @@ from kavka.runtime.texts import tr
 
 TIME_IN_MS: Final = msgspec.Meta(extra={"unit_ms": 1})
 TIME_IN_SECONDS: Final = msgspec.Meta(extra={"unit_ms": 1000})
+_EXAMPLE: Final = "2026-03-01T12:00Z"
 
 
 def as_timestamp(text: str, kind: object, name: str) -> int | None:
@@ -19,15 +20,19 @@ def as_timestamp(text: str, kind: object, name: str) -> int | None:
     is_number = text.removeprefix("-").isdecimal()  # already in the parameter's unit
     if unit_ms is None or is_number:
         return None
+    # A space before the time of day is the unescaped "+" of a zone, or comes from a local log.
+    has_inner_space = " " in text.removesuffix(" UTC")
+    if has_inner_space or not times.has_plain_form(text):
+        raise invalid_time(text, name, _EXAMPLE)
     try:
         return times.parse_time(text, time_ns() // 1_000_000) // unit_ms
     except ValueError:
-        raise invalid_time(text, name) from None
+        raise invalid_time(text, name, _EXAMPLE) from None
 
 
-def invalid_time(text: str, name: str) -> Problem:
+def invalid_time(text: str, name: str, example: str) -> Problem:
     """Return the error for the parameter or form field ``name``."""
-    message = tr("Invalid time %(value)s. Use the format 2026-03-01 12:00", value=repr(text))
+    message = tr("Invalid time %(value)s. Use the format %(form)s", value=repr(text), form=example)
     return Problem(400, "INVALID_REQUEST", message, name)
 
 

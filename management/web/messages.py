@@ -179,7 +179,7 @@ def parse_time(text: str, name: str) -> int | None:
             return times.parse_iso_time(text)
         return times.parse_time(text, time_ns() // 1_000_000)
     except ValueError:
-        raise invalid_time(text, name) from None
+        raise invalid_time(text, name, "2026-03-01 12:00") from None
 
 
 async def _partitions(call: Call, topic: str) -> list[int]:

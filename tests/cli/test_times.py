@@ -128,7 +128,8 @@ def test_a_reset_takes_the_times_of_other_commands(broker: BrokerProcess, aged: 
         done = kavka(broker, reset, "--to-datetime", text)
         assert done.stdout.endswith(f",0,{offset}\n"), done.stderr
         assert f"{text} means 20" in done.stderr
-    for text in ("20200913122640", "9" * 30):
+    misread = ("2020", "2020-09-13 08-05", "2020-09-13-0815-20", "2020-09-13+08:00")
+    for text in ("20200913122640", "9" * 30, *misread):
         assert kavka(broker, reset, "--to-datetime", text).returncode == 2
 
 
@@ -139,7 +140,7 @@ def test_a_reset_takes_the_times_of_other_commands(broker: BrokerProcess, aged: 
         ("EST+5", "2020-09-13 12:26:40.123", "local time. For that, write 2020-09-13T17:26:40.123"),
         ("CST-8", "{in_an_hour}", "local time"),
         ("UTC", "2020-09-13 08-15", "hours and minutes. For that, write 2020-09-13T08:15:00"),
-        ("UTC", "2020-09-13 08-05", None),
+        ("UTC", "2020-09-13 08:00-05", None),
         ("UTC", "2020-09-13 12:26:40.123", None),
         ("UTC", "{in_an_hour}", None),
         ("CST-8", "2020-09-13 12:26:40.123 UTC", None),
