@@ -90,8 +90,8 @@ def assert_recovers(kavka, connection, command):
             assert transact("first") == "committed"
             abort_next_sequence(connection)
             assert transact("second") == "aborted"
-            # Java bumps its epoch one abort later if the first overtakes its sender thread.
-            assert "committed" in (transact("second") for _ in range(2))
+            # Java does not bump its epoch after an abort that overtakes its sender thread.
+            wait_for("a commit", lambda: transact("second") == "committed")
         finally:
             client.kill()
     assert_committed(kavka, connection, b"first", b"second")
