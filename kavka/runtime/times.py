@@ -25,14 +25,15 @@ _DURATION: Final = "".join(f"(?:(?P<{unit}>[0-9]{{1,10}}){unit})?" for unit in r
 _DOUBTFUL_ZONE: Final = r"""(?x)
     \d{4} (?: -\d\d-\d\d | \d{4} | -W\d\d (?:-\d(?!\d))? | W\d\d\d? )  # the date
     [^T ] \d\d  # a bare hour
-    \D? [-+Z]
+    \D? -
 """
 
 _PLAIN_TIME: Final = r"""(?x)
     \d{4}-\d\d-\d\d
     (?: [T ] \d\d
         (?: :\d\d (?: :\d\d (?: [.,]\d+ )? )?
-            (?: [-+] (?:0\d|1[0-4]) (?: :?\d\d )? )?  # after a bare hour, a zone resembles minutes
+            # A zone from -12 to +14. After a bare hour, it would resemble minutes.
+            (?: (?: [-+]0\d | -1[0-2] | \+1[0-4] ) (?: :?[0-5]\d )? )?
         )?
     )?
     (?: Z | [ ]?UTC )?

@@ -3,7 +3,6 @@
 import asyncio
 from contextlib import suppress
 from datetime import UTC, datetime
-from time import time_ns
 from typing import Any, Final
 
 import msgspec
@@ -20,6 +19,7 @@ from kavka.management.http.downloads import download as stream_download
 from kavka.management.http.permissions import has_role, require_role
 from kavka.management.http.routes import Call, delete, get, post
 from kavka.management.http.streams import guard
+from kavka.management.http.time_parameters import parse_plain_time
 from kavka.management.instances.history import OperationRecord, operations_of
 from kavka.management.instances.views import own_folder
 from kavka.management.problems import Problem
@@ -37,7 +37,6 @@ from kavka.protocol.messages.k01_fetch import (
 )
 from kavka.protocol.messages.k30011_read_export import ReadExportRequest, ReadExportResponse
 from kavka.runtime.texts import restored, tr
-from kavka.runtime.times import parse_time
 from kavka.wire_client import BrokerUnavailable
 
 INSTANCE: Final = "instance"
@@ -163,7 +162,7 @@ def _ms(text: str, field: str) -> int:
     try:
         if text.isdecimal():  # an incomplete date here, and not milliseconds
             raise ValueError
-        return parse_time(text, time_ns() // 1_000_000) // _MS * _MS
+        return parse_plain_time(text) // _MS * _MS
     except ValueError:
         message = tr(
             "%(field)s must be a time such as 20260131235959, not %(value)s",

@@ -20,14 +20,19 @@ def as_timestamp(text: str, kind: object, name: str) -> int | None:
     is_number = text.removeprefix("-").isdecimal()  # already in the parameter's unit
     if unit_ms is None or is_number:
         return None
+    try:
+        return parse_plain_time(text) // unit_ms
+    except ValueError:
+        raise invalid_time(text, name, _EXAMPLE) from None
+
+
+def parse_plain_time(text: str) -> int:
+    """Parse a time into milliseconds. Raises ValueError, also if it could be misread."""
     # A space before the time of day is the unescaped "+" of a zone, or comes from a local log.
     has_inner_space = " " in text.removesuffix(" UTC")
     if has_inner_space or not times.has_plain_form(text):
-        raise invalid_time(text, name, _EXAMPLE)
-    try:
-        return times.parse_time(text, time_ns() // 1_000_000) // unit_ms
-    except ValueError:
-        raise invalid_time(text, name, _EXAMPLE) from None
+        raise ValueError(f"Invalid time {text!r}")
+    return times.parse_time(text, time_ns() // 1_000_000)
 
 
 def invalid_time(text: str, name: str, example: str) -> Problem:

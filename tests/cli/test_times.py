@@ -75,6 +75,7 @@ def test_the_time_is_named(
         ("records offsets {} --time 1d", ":0:0"),
         ("records offsets {} --time 1969-12-31T23:59:59.999", ":0:0"),  # not -1, the latest
         ("groups reset-offsets g -t {} --export --to-datetime 2h", ",0,1"),
+        ("groups reset-offsets g -t {} --export --to-datetime 1969-12-31T23:59:59.999", ",0,0"),
         ("groups reset-offsets g -t {} --export --by-duration PT2H", ",0,1"),
         ("groups reset-offsets g -t {} --export --by-duration P36500D", ",0,0"),
     ],

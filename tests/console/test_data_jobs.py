@@ -143,7 +143,9 @@ def test_query_parameters_take_the_times_of_commands(broker, browser) -> None:
     found = browser.get(f"{records}?from=1h30m&to=2030-01-01T12:00").json
     assert [each["offset"] for each in found["records"]] == [0, 1]
     doubtful = ("2030-01-01T12-15", "2030-01-01+12:00", "2030-01-01%2B12:00", "2030011512345.678")
-    for text in (*doubtful, "2030-01-01%2012:00:00.123"):
+    no_such_zones = ("2030-01-01T12:00-14", "2030-01-01T12:00-00:99")
+    for text in (*doubtful, *no_such_zones, "2030-01-01%2012:00:00.123"):
+        assert browser.get(f"{API}/tasks?begin_time={text}").status == 400, text
         assert browser.request("POST", f"{records}:purge?before_time={text}").status == 400, text
     for text, status in (("2030-01-01-12-15", 400), ("1969-12-31", 400), ("2030-01-01T12UTC", 200)):
         assert browser.request("POST", f"{records}:purge?before_time={text}").status == status

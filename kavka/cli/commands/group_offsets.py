@@ -105,7 +105,7 @@ def _milliseconds(text: str) -> int:
     if not is_kafkas_form:
         reject_doubtful_time("--to-datetime", text)
     explain_time("--to-datetime", text, time_ms, only_if_doubtful=is_kafkas_form)
-    return time_ms
+    return max(time_ms, 0)  # negative timestamps have special meanings in requests
 
 
 def _duration(text: str) -> int:
