@@ -153,6 +153,8 @@ NEED_LINUX = (
     # These connect from 127.0.0.2.
     "test_source_rules_are_enforced_and_the_matching_rule_is_reported",
     "test_rejected_and_misdirected_connections_are_counted",
+    # This connects to 127.9.9.9.
+    "test_copied_files_work_after_a_renewal_and_a_new_password",
     # This expects the metrics of disk traffic and of the event loop's load.
     "test_all_metrics_are_exposed_after_produce_and_consume",
 )
