@@ -77,6 +77,7 @@ class BatchReader:
 
     ``offset_limit`` is the first offset that the file cannot hold. ``known_end`` is an offset that
     is known to follow a batch, and ``exact_end`` one that is known to follow the file's last batch.
+    ``is_rolled`` means that another segment follows.
     """
 
     __slots__ = (
@@ -86,6 +87,7 @@ class BatchReader:
         "_exact_end",
         "_file",
         "_fs",
+        "_is_rolled",
         "_known_end",
         "_limit",
         "_read_size",
@@ -100,6 +102,8 @@ class BatchReader:
         offset_limit: int,
         known_end: int = -1,
         exact_end: int = -1,
+        *,
+        is_rolled: bool = False,
     ) -> None:
         self._fs = fs
         self._file = file
@@ -108,6 +112,7 @@ class BatchReader:
         self._limit = offset_limit
         self._known_end = known_end
         self._exact_end = exact_end
+        self._is_rolled = is_rolled
         self._chunk = b""
         self._start = 0  # file position of the chunk
         self._read_size = _FIRST_READ
@@ -190,10 +195,10 @@ class BatchReader:
             return ""
         lowest_end = expected + batch.last_offset - batch.base_offset + 1
         # After a truncation into a gap, a known end may be where the next batch begins.
-        is_shifted = (
-            lowest_end <= self._exact_end <= batch.last_offset
-            or lowest_end == self._known_end != batch.base_offset
-        )
+        fits_known_end = lowest_end == self._known_end != batch.base_offset
+        exceeds_exact_end = lowest_end <= self._exact_end <= batch.last_offset
+        # In a rolled segment, compaction may have removed the batch that a known end followed.
+        is_shifted = exceeds_exact_end or (fits_known_end and not self._is_rolled)
         if is_shifted and self.batch_at(batch.position + batch.size) is None:
             return f"offset {batch.last_offset} is beyond the end of the log"
         return ""

@@ -113,6 +113,7 @@ class SegmentReader(SegmentFile):
             self.offset_limit,
             self.known_end,
             self.exact_end,
+            is_rolled=self.next_base is not None,
         )
 
     def anchor(self, offset: int) -> tuple[int, int]:
