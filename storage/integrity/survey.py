@@ -75,9 +75,9 @@ def read_around_errors(fs: FileSystem, file: File, size: int, position: int) -> 
 class BatchReader:
     """Buffered, verifying reader for the first ``end`` bytes of a log file. Raises OSError.
 
-    ``offset_limit`` is the first offset that the file cannot hold. ``known_end`` is an offset that
-    is known to follow a batch, and ``exact_end`` one that is known to follow the file's last batch.
-    ``is_rolled`` means that another segment follows.
+    ``offset_limit`` is the first offset that the file cannot hold. ``known_end`` is a stored log
+    end, and ``exact_end`` an offset that is known to follow the file's last batch.
+    ``may_be_compacted`` means that the cleaner may have rewritten the file.
     """
 
     __slots__ = (
@@ -87,9 +87,9 @@ class BatchReader:
         "_exact_end",
         "_file",
         "_fs",
-        "_is_rolled",
         "_known_end",
         "_limit",
+        "_may_be_compacted",
         "_read_size",
         "_start",
     )
@@ -103,7 +103,7 @@ class BatchReader:
         known_end: int = -1,
         exact_end: int = -1,
         *,
-        is_rolled: bool = False,
+        may_be_compacted: bool = False,
     ) -> None:
         self._fs = fs
         self._file = file
@@ -112,7 +112,7 @@ class BatchReader:
         self._limit = offset_limit
         self._known_end = known_end
         self._exact_end = exact_end
-        self._is_rolled = is_rolled
+        self._may_be_compacted = may_be_compacted
         self._chunk = b""
         self._start = 0  # file position of the chunk
         self._read_size = _FIRST_READ
@@ -197,8 +197,8 @@ class BatchReader:
         # After a truncation into a gap, a known end may be where the next batch begins.
         fits_known_end = lowest_end == self._known_end != batch.base_offset
         exceeds_exact_end = lowest_end <= self._exact_end <= batch.last_offset
-        # In a rolled segment, compaction may have removed the batch that a known end followed.
-        is_shifted = exceeds_exact_end or (fits_known_end and not self._is_rolled)
+        # Compaction may have removed the batch that a known end followed.
+        is_shifted = exceeds_exact_end or (fits_known_end and not self._may_be_compacted)
         if is_shifted and self.batch_at(batch.position + batch.size) is None:
             return f"offset {batch.last_offset} is beyond the end of the log"
         return ""

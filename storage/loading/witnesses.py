@@ -91,7 +91,9 @@ class Witnesses:
     def vouch_for_end(self, segment: Segment) -> None:
         """Tell a segment where the log ends, so that it can verify the last batch's offset."""
         segment.known_end = self.evidence.known_end
-        if self.evidence.is_clean and segment.next_base is None:
+        is_active = segment.next_base is None
+        segment.may_be_compacted = self.evidence.may_be_compacted and not is_active
+        if self.evidence.is_clean and is_active:
             segment.exact_end = segment.known_end
 
     def was_longer(self, segment: Segment) -> bool:

@@ -101,6 +101,7 @@ class Segment(SegmentReader):
         self.index_interval = index_interval
         self.roll_jitter_ms = roll_jitter_ms
         self.known_end = self.exact_end = -1
+        self.may_be_compacted = False
         base = f"{directory}/{segment_file(base_offset, '')}"
         self.offset_index = OffsetIndex(fs, base + INDEX_SUFFIX, base_offset, index_bytes)
         self.time_index = TimeIndex(fs, base + TIME_INDEX_SUFFIX, base_offset, index_bytes)

@@ -32,6 +32,7 @@ class SegmentReader(SegmentFile):
         "exact_end",
         "known_end",
         "last_batch",
+        "may_be_compacted",
         "next_base",
         "offset_index",
         "on_damage",
@@ -41,6 +42,7 @@ class SegmentReader(SegmentFile):
     exact_end: int  # the log end offset while that is being verified, or -1
     known_end: int  # a log end offset that was stored when the log was loaded, or -1
     last_batch: BatchPosition | None  # if known while the log is loaded, which saves three scans
+    may_be_compacted: bool  # the cleaner may have rewritten it since known_end was stored
     next_base: int | None  # the base offset of the next segment
     offset_index: OffsetIndex
     on_damage: Callable[[str, Damage], None] | None  # gets the file's path
@@ -113,7 +115,7 @@ class SegmentReader(SegmentFile):
             self.offset_limit,
             self.known_end,
             self.exact_end,
-            is_rolled=self.next_base is not None,
+            may_be_compacted=self.may_be_compacted,
         )
 
     def anchor(self, offset: int) -> tuple[int, int]:

@@ -109,3 +109,11 @@ def test_an_empty_segment_between_gaps_is_no_loss(directory, log):
     append(log, "12")
     log.recovery_point = 0  # the checkpoint lags
     assert after_crash(directory, log) == {0: "0", 12: "12"}
+
+
+def test_an_offset_that_moved_into_an_uncompacted_gap_is_found(directory, log):
+    with open(log.segments.first.path, "r+b") as file:
+        file.write((2).to_bytes(8, "big"))
+    log.abandon()
+    recovered = directory.open(clean=False, recovery_point=1)
+    assert any("beyond the end" in each.reason for each in recovered.segments.first.damage)
