@@ -354,7 +354,7 @@ class LogDirMover:
         future, end_offset = move.future, move.current.log_end_offset
         while chunks := _next_chunks(move):
             _append(move, chunks, _read(chunks))
-        if future.log_end_offset < end_offset:  # the log's last records were removed
+        if future.files.active.read_end() < end_offset:  # the log's last records were removed
             if any(segment.size for segment in move.current.segments):
                 future.roll(base_offset=end_offset)  # compacted; the file name keeps the end offset
             else:

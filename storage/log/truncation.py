@@ -124,6 +124,20 @@ def truncate(log: Log, offset: int) -> bool:
     return True
 
 
+def roll_after_gap(log: Log) -> None:
+    """Start a new segment if a truncation has left the log end offset in an offset gap.
+
+    Only a file's name can store such an end. Without it, loading would find the batches at odds
+    with the checkpoints, and report a loss. Call this after the flush that follows a truncation.
+    """
+    if log.offline is not None or log.unsynced.needs_flush_before_append:
+        return
+    # A failure costs at most that false report, after which the replica fetches again.
+    with suppress(KafkaError), log.health.during("read"):
+        if log.files.active.read_end() < log.log_end_offset:
+            log.roll()
+
+
 def truncate_fully(log: Log, offset: int) -> None:
     """Remove all records and restart the log at ``offset``. Kafka's ``truncateFullyAndStartAt``.
 

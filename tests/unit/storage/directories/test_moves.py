@@ -362,6 +362,23 @@ def test_records_truncated_during_the_move_are_not_copied(tmp_path: Path) -> Non
     run(tmp_path, test)
 
 
+def test_a_log_that_is_truncated_into_a_gap_during_the_move_keeps_its_end(tmp_path: Path) -> None:
+    async def test(world: World) -> None:
+        log = world.log(segment_bytes="200000")
+        fill(log, 100)
+        log.skip_to(200)
+        fill(log, 3000)
+        world.move(1)
+        [move] = world.manager.mover
+        await until(lambda: move.future.log_end_offset > 500)
+        truncate(log, 150)
+        await settled(world)
+        assert world.home() == 1
+        assert world.now().log_end_offset == 150
+
+    run(tmp_path, test)
+
+
 @pytest.mark.parametrize("index", [0, -1], ids=["first segment", "last segment"])
 @pytest.mark.parametrize(
     ("at", "damage"),

@@ -5,7 +5,7 @@ import os
 import pytest
 
 from kavka.protocol.records.batch import Record, build_batch
-from kavka.storage.log.truncation import truncate
+from kavka.storage.log.truncation import roll_after_gap, truncate
 from tests.support.logs import PartitionDir, append, batch, read_values
 
 
@@ -80,6 +80,25 @@ def test_the_batch_after_a_truncation_into_a_gap_keeps_its_offset(tmp_path, is_l
     offset = 2 if is_leader else 4
     log.append_as_follower(batch("new", base_offset=offset)[1])
     assert after_crash(directory, log) == {0: "0", offset: "new"}
+
+
+@pytest.mark.parametrize("end", [1, 2, 5])
+@pytest.mark.parametrize("skipped", [None, 0, 1, 2], ids="next batch: {}".format)
+def test_a_checkpoint_inside_a_gap_suggests_no_loss(tmp_path, end, skipped):
+    directory = PartitionDir(str(tmp_path / "orders-0"))
+    log = directory.open()
+    for offset in (0, 5):
+        log.append_as_follower(batch(str(offset), base_offset=offset)[1])
+    truncate(log, end)
+    log.flush()
+    roll_after_gap(log)
+    assert len(log.segments) == (1 if end == 1 else 2)
+    if skipped is not None:
+        log.append_as_follower(batch("new", base_offset=end + skipped)[1])
+    log.abandon()
+    recovered = directory.open(clean=False, recovery_point=end)
+    assert recovered.log_end_offset == log.log_end_offset
+    assert recovered.lost_tail is None and not recovered.is_damaged
 
 
 def test_a_loss_after_a_gap_is_still_found(directory, log):
