@@ -6,7 +6,8 @@ acknowledged or lost in an unclean election, so they are truncated. If the leade
 epoch, it returns the largest earlier one, and the comparison repeats until the logs agree.
 
 If the fetch offset is out of range, the follower gets the leader's log start and end offsets with
-ListOffsets, and truncates or resets its log to fall between them.
+ListOffsets, and truncates or resets its log to fall between them. It also needs the start offset if
+the truncation has left its log overcompacted, because it then copies the leader's.
 """
 
 import logging
@@ -292,10 +293,13 @@ class LogReconciler:
                     partition_log.log_end_offset,
                     high_watermark,
                 )
-            if done:
-                self._partitions.settle(state, always=cut)
-            else:
+            if not done:
                 self._partitions.reconcile(state)
+            elif state.partition.lacks_compacted_records:
+                state.stage = FetchStage.LOCATE
+                self._partitions.reconcile(state)
+            else:
+                self._partitions.settle(state, always=cut)
 
         if not cut and partition_log.offline is None:
             finish(None)
@@ -333,6 +337,9 @@ class LogReconciler:
         match out_of_range(ours, range(start, end), state.leader_deleted_before):
             case OutOfRange.AHEAD:
                 self._truncate(state, end)
+            case OutOfRange.IN_RANGE if state.partition.lacks_compacted_records:
+                why = "it was compacted in favour of records that the leader lacks"
+                self._partitions.replace_log(state, max(start, ours.start), why)
             case OutOfRange.IN_RANGE:
                 self._partitions.settle(state, always=False)
             case OutOfRange.HAS_LOST_RECORDS:

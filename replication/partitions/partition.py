@@ -197,6 +197,13 @@ class Partition:
         """Whether readers that meet damage should wait for another replica's copy."""
         return len(self.replicas) > 1 and not self.repair_failure
 
+    @property
+    def lacks_compacted_records(self) -> bool:
+        """Whether this follower's log is overcompacted, and so must not join the ISR."""
+        # An unclean election empties the ISR and the ELR, so their members have not suffered one.
+        may_be_elected = self.node_id in (*self.isr.members, *self.isr.eligible)
+        return self.log.is_overcompacted and not may_be_elected
+
     # -- leadership -------------------------------------------------------------------------
 
     def assign(

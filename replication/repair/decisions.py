@@ -5,7 +5,8 @@ A *damaged* log, of a leader or a follower, is rebuilt only if it cannot be patc
 *replacement*. Any other log needs no repair.
 
 Whether a log must be replaced at all is decided by ``Continuation`` and ``missing_markers`` in
-``fetching/deletions.py``, and by ``OutOfRange`` in ``fetching/reconciliation.py``.
+``fetching/deletions.py``, by ``OutOfRange`` in ``fetching/reconciliation.py``, and by
+``Partition.lacks_compacted_records``.
 """
 
 from enum import Enum, auto

@@ -71,17 +71,36 @@ class PeerReader:
         """
         try:
             data = await self._fetch(offset, CHUNK if offset < end else 1)
-            return self._verified(data, offset, end) if offset < end else []
+            if offset >= end:
+                return []
+            if not data and self._partition.lacks_compacted_records:
+                return await self._read_uncommitted(max(offset, self.high_watermark), end)
+            return self._verified(data, offset, end)
         except (BrokerUnavailable, KafkaError, OSError) as error:
             raise NoIntactCopy(f"broker {self.broker_id}: {error}") from None
 
-    async def _fetch(self, offset: int, max_bytes: int) -> bytes:
+    async def _read_uncommitted(self, offset: int, end: int) -> Batches:
+        """Continue an overcompacted log's copy at the leader's high watermark.
+
+        After an unclean election, that can be outdated until this replica is in the ISR. Only a
+        follower may read beyond it. Its request claims the offsets before, which the old log has.
+        """
+        if offset >= end:  # the leader's log ends in a gap
+            return []
+        if offset >= self._partition.log.log_end_offset:
+            raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE)
+        data = await self._fetch(offset, CHUNK, self._partition.node_id)
+        return self._verified(data, offset, end)
+
+    async def _fetch(
+        self, offset: int, max_bytes: int, replica_id: int = DEBUGGING_REPLICA_ID
+    ) -> bytes:
         """Return the records from ``offset``, and count them towards the follower throttle."""
-        response = await self._send(offset, max_bytes)
+        response = await self._send(offset, max_bytes, replica_id)
         # Kafka, and Kavka before 0.8.0, respond as to a consumer that is over its quota.
         while response.throttle_time_ms > 0 and not response.responses:
             await asyncio.sleep(response.throttle_time_ms / 1000)
-            response = await self._send(offset, max_bytes)
+            response = await self._send(offset, max_bytes, replica_id)
         records = self._take(response)
         self.pause = response.throttle_time_ms / 1000
         self._partition.traffic.replicated_in += len(records)
@@ -90,7 +109,7 @@ class PeerReader:
             self.pause = max(self.pause, self._throttle.wait)
         return records
 
-    async def _send(self, offset: int, max_bytes: int) -> FetchResponse:
+    async def _send(self, offset: int, max_bytes: int, replica_id: int) -> FetchResponse:
         if self._client is None or self._client.closed:
             self._client = await self._connect(self.broker_id)
         partition = self._partition
@@ -101,7 +120,7 @@ class PeerReader:
             partition_max_bytes=max_bytes,
         )
         topics = [FetchTopic(topic=partition.topic, partitions=[wanted])]
-        request = FetchRequest(replica_id=DEBUGGING_REPLICA_ID, topics=topics)
+        request = FetchRequest(replica_id=replica_id, topics=topics)
         timeout = _TIMEOUT_SECONDS + self.pause  # a client quota mutes the connection for so long
         return await self._client.send(request, FetchResponse, FETCH_VERSION, timeout)
 

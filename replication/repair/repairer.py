@@ -242,7 +242,8 @@ class Repairer:
         others = [each for each in partition.replicas if each != partition.node_id]
         turn = repair.rebuilds % max(len(others), 1)
         others = others[turn:] + others[:turn]
-        if partition.missing_markers:  # another follower may lack them too
+        # Another follower may lack them too.
+        if partition.missing_markers or partition.lacks_compacted_records:
             others.sort(key=lambda each: each != partition.leader_id)
         return [
             PeerReader(partition, each, self._connect, self._throttle, in_sync=each in isr)

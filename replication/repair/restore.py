@@ -6,8 +6,8 @@
 
 A *whole* rebuild takes all batches from one other replica. ``decisions.py`` says when.
 
-What is replaced is first set aside like truncated records. Both raise NoIntactCopy, KafkaError and
-OSError, and leave the log no worse than it was.
+What is replaced is first set aside like truncated records, within their limits. Both raise
+NoIntactCopy, KafkaError and OSError, and leave the log no worse than it was.
 """
 
 import asyncio
@@ -23,6 +23,7 @@ from kavka.replication.fetching.deletions import continuation, inherit_bounds
 from kavka.replication.partitions.partition import Partition
 from kavka.replication.repair.decisions import rebuild_case
 from kavka.replication.repair.peer_reader import CHUNK, Batches, NoIntactCopy, PeerReader
+from kavka.runtime.loggers import get_logger
 from kavka.storage.encryption.batches import OVERHEAD
 from kavka.storage.integrity.survey import Damage, read_around_errors
 from kavka.storage.log.damage import damage_in, save_damage
@@ -33,6 +34,8 @@ from kavka.storage.log.truncated_files import FileRange, ranges_from
 from kavka.storage.log.truncation import truncate_fully
 from kavka.storage.log.verification import confirm, screen_slice
 from kavka.storage.manager import LogManager
+
+logger = get_logger("kavka.replication.repair")
 
 RATE: Final = "replica.repair.bytes.per.second"
 _PATCH_BYTES_MAX: Final = 4 << 20  # a patch is written on the event loop
@@ -52,6 +55,9 @@ class Restore:
         self._partition = partition
         self._log = log = partition.log
         self._replace_from = partition.replace_from
+        is_replacement = self._replace_from is not None
+        self._is_overcompacted = is_replacement and partition.lacks_compacted_records
+        self._local_end = log.log_end_offset
         self._whole_to: int | None = None  # where a whole copy ends, and local batches follow
         self._peers = peers
         self._logs = logs
@@ -222,11 +228,11 @@ class Restore:
         """Empty a log that has no room for its replacement, once a peer has served all of that."""
         offset = self._replace_from or 0
         peer = await self._source(offset)
-        end = peer.high_watermark
+        end = self._end_of_copy(peer)
         while offset < end and (batches := await self._read(peer, offset, end)):
             offset = batches[-1][0].next_offset
         self._require_wanted()
-        if self._log.log_end_offset >= end:
+        if self._log.log_end_offset >= end and not self._is_overcompacted:
             raise NoIntactCopy("the disk has no room for a copy, and this replica may be elected")
         truncate_fully(self._log, self._log.deleted_before)
 
@@ -237,6 +243,12 @@ class Restore:
         start = max(start, self._log.log_start_offset)
         await peer.read(start, start)
         return peer
+
+    def _end_of_copy(self, source: PeerReader) -> int:
+        """Return the offset up to which a replacement must copy its source."""
+        if self._is_overcompacted:  # any local batch may follow a gap that needs filling
+            return max(source.high_watermark, self._log.log_end_offset)
+        return source.high_watermark
 
     def _require_room(self, size: int) -> None:
         total, free = self._log.fs.disk_space(self._log.directory)
@@ -253,7 +265,7 @@ class Restore:
                 end = log.high_watermark
             if self._replace_from is not None:
                 offset = self._replace_from
-                end = max(end, (await self._source(offset)).high_watermark)
+                end = max(end, self._end_of_copy(await self._source(offset)))
             # The other replica may be less compacted.
             self._logs.checkpoint_cleaned(log.topic_partition, 0)
             await self._copy_whole(copy, offset, end)
@@ -273,6 +285,13 @@ class Restore:
     async def _set_aside_replaced(self, end: int) -> None:
         """Keep the local bytes that a copy up to ``end`` has not taken over."""
         log = self._log
+        if self._is_overcompacted and not self._logs.truncated.has_room(log.size):
+            # The older tails may hold what the same election has lost, while the leader has this.
+            logger.warning(
+                "Did not keep a replaced log, which would displace truncated records partition=%s",
+                log.topic_partition,
+            )
+            return
         # Records that an unconfirmed start offset hides are not copied either.
         is_start_unconfirmed = log.deleted_before < log.log_start_offset
         hidden_to = log.log_start_offset if is_start_unconfirmed else 0
@@ -293,6 +312,8 @@ class Restore:
     def _approve(self, copy: Log) -> None:
         self._require_wanted()
         log, end = self._log, self._whole_to
+        if self._is_overcompacted and log.log_end_offset < self._local_end:
+            raise NoIntactCopy("another truncation may have left the copy overcompacted too")
         if end is None:
             copy.bounds.inherit(log.bounds)
         elif log.log_end_offset > end:

@@ -177,7 +177,7 @@ class CleaningPass:
         swap = self._swap(group)
         directory = self.log.directory
         try:
-            on_loop(lambda: self._allow_gaps(swap))
+            on_loop(self._allow_gaps)
             self._sync(directory)
             on_loop(lambda: self._begin(swap))
             self._sync(directory)
@@ -228,11 +228,12 @@ class CleaningPass:
 
     # -- steps that run on the event loop -----------------------------------------------------
 
-    def _allow_gaps(self, swap: Swap) -> None:
+    def _allow_gaps(self) -> None:
         if self.aborted.is_set() or self.log.offline is not None:
             raise CleaningAborted
         try:
-            self.log.files.allow_gaps_before(swap.end_offset)
+            # Even the first swap removes records in favour of any that the pass has read.
+            self.log.files.allow_gaps_before(self.job.first_uncleanable)
         except OSError as error:
             raise self._failed(error, fatal=False) from error
 

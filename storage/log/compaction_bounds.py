@@ -20,6 +20,7 @@ class Bounds(NamedTuple):
     purged_to: int = 0  # the offset after the last deletion that is known to have been removed
     clean_to: int = 0  # the log has no record that a deletion below this offset applies to
     unknown_to: int = 0  # a broker that keeps no bounds may have removed deletions below this
+    overcompacted_to: int = 0  # below this, records may have made way for ones that were truncated
 
     @property
     def complete_from(self) -> int:
@@ -77,14 +78,18 @@ class StoredBounds:
 
     def continue_copy(self, source: Bounds, end_offset: int, *, has_unknown_gap: bool) -> None:
         """Store the bounds of a log that appends another replica's records. Raises OSError."""
-        purged_to, clean_to, unknown_to = self._value
+        purged_to, clean_to, unknown_to, overcompacted_to = self._value
         is_unfinished = clean_to > end_offset
         if is_unfinished:  # the rest may come from a source that is less compacted
             clean_to = min(clean_to, max(end_offset, source.clean_to))
             purged_to = min(max(purged_to, source.purged_to), clean_to)
         if has_unknown_gap:
             unknown_to = max(unknown_to, source.unknown_to)
-        self._store(Bounds(purged_to, clean_to, unknown_to), sync=True)
+        self._store(Bounds(purged_to, clean_to, unknown_to, overcompacted_to), sync=True)
+
+    def note_overcompacted(self, offset: int) -> None:
+        """Store that the log may lack records below ``offset``. Raises OSError."""
+        self._store(self._value._replace(overcompacted_to=offset), sync=True)
 
     def truncate_to(self, offset: int) -> None:
         """Lower the bounds to the log's new end, because other records may follow it."""
@@ -97,16 +102,19 @@ class StoredBounds:
     def save(self, *, sync: bool = True) -> None:
         """Write the file. Thread-safe. *Blocks.* Raises OSError."""
         with self._saving:
-            purged_to, clean_to, unknown_to = self._value
+            purged_to, clean_to, unknown_to, overcompacted_to = self._value
             text = f"{purged_to} {clean_to}"
-            # 0.7.0 reads two numbers. It treats a file with three as lost, which is safe.
-            if unknown_to > purged_to:
+            # 0.7.0 reads two numbers, and 0.8.0 three. With more, they take the bounds for unknown.
+            if overcompacted_to:
+                text += f" {unknown_to} {overcompacted_to}"
+            elif unknown_to > purged_to:
                 text += f" {unknown_to}"
             self._fs.atomic_write(self._path, f"{text}\n".encode(), sync=sync)
 
     def _try_save(self) -> None:
         with suppress(OSError):
-            self.save(sync=False)
+            # Unlike the other bounds, this one has no safe value if a power loss takes the file.
+            self.save(sync=self._value.overcompacted_to > 0)
 
     def _store(self, bounds: Bounds, *, sync: bool) -> None:
         before = self._value
@@ -124,5 +132,5 @@ class StoredBounds:
             numbers = [int(each) for each in self._fs.read_bytes(self._path).split()]
         except (FileNotFoundError, ValueError):
             return None
-        is_valid = len(numbers) in (2, 3) and min(numbers) >= 0
+        is_valid = len(numbers) in (2, 3, 4) and min(numbers) >= 0
         return Bounds(*numbers) if is_valid else None

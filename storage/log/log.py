@@ -219,6 +219,11 @@ class Log:
         return self.bounds.may_be_compacted(self.config)
 
     @property
+    def is_overcompacted(self) -> bool:
+        """Whether compaction may have removed records in favour of ones that were truncated."""
+        return self.bounds.value.overcompacted_to > self.log_start_offset and self.size > 0
+
+    @property
     def size(self) -> int:
         """The bytes of records in all segments."""
         return self.segments.size

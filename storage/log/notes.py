@@ -15,7 +15,7 @@ from kavka.storage.names import DELETED_SUFFIX
 FIRST_SEGMENT: Final = "first-segment"
 """The base offset of the first segment. ``loading/lost_head.py`` decides what it proves."""
 UNCLEANED_FROM: Final = "uncleaned-from"
-"""The offset from which no cleaner has replaced a segment, so every gap has a ``.gap`` file."""
+"""The offset from which no cleaner has used a segment, so every gap has a ``.gap`` file."""
 
 
 def note_name(kind: str, offset: int) -> str:

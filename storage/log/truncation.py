@@ -90,6 +90,20 @@ def _snapshot_before(log: Log, offset: int) -> tuple[int, Iterable[ProducerEntry
     return log.log_start_offset, []
 
 
+def truncate_diverged(log: Log, offset: int) -> None:
+    """Remove the batches that the leader lacks, like :func:`truncate`.
+
+    If compaction has reached them, it has removed their keys' earlier records, which the leader
+    may still have. The log is then *overcompacted*, and must be replaced.
+    """
+    # An unfinished pass has not raised ``clean_to``, and a copy of a log lacks ``uncleaned_from``.
+    compacted_to = max(log.bounds.value.clean_to, log.files.uncleaned_from)
+    if log.may_be_compacted and log.log_start_offset < offset < compacted_to:
+        with log.health.during("store the compaction bounds of"):
+            log.bounds.note_overcompacted(offset)
+    truncate(log, offset)
+
+
 def truncate(log: Log, offset: int) -> bool:
     """Remove the batches at and past ``offset``; return whether there were any.
 

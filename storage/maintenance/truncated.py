@@ -31,7 +31,7 @@ from kavka.storage.log.truncated_files import (
     remove_tail,
     write_tail,
 )
-from kavka.storage.log.truncation import truncate
+from kavka.storage.log.truncation import truncate_diverged
 
 logger = get_logger("kavka.storage.truncated")
 
@@ -159,7 +159,7 @@ class TruncatedRecords:
             ranges = ranges_from(log, first)
             tail = self._tail_of(log, first, ranges, is_superseded) if ranges else None
             if tail is None or not self._keeps(log, tail):
-                truncate(log, offset)
+                truncate_diverged(log, offset)
                 return True
             path = os.path.join(log.directory, tail.name)
             failure = await self._write(path, ranges)
@@ -174,7 +174,7 @@ class TruncatedRecords:
                 return False
             is_needed = True
             try:
-                truncate(log, offset)
+                truncate_diverged(log, offset)
             except KafkaError:
                 is_needed = log.offline is not None  # a log that is still online is unchanged
                 raise
@@ -184,6 +184,11 @@ class TruncatedRecords:
                 self._add(log.topic_partition, log.directory, tail, 0.0)
             elif failure is None:
                 await asyncio.to_thread(self._remove, [path])
+
+    def has_room(self, size: int) -> bool:
+        """Return whether ``size`` more bytes can be kept without displacing an older tail."""
+        kept = sum(each.tail.size for each in self._select(self._kept, committed=False))
+        return kept + size <= self._config.get_int(RETENTION_BYTES)
 
     async def keep(self, log: Log, ranges: list[FileRange], last_offset: int) -> None:
         """Set aside what a repair is about to replace, as uncommitted. Raises OSError."""

@@ -12,8 +12,8 @@ TRANSACTION = {"producer_id": 7, "producer_epoch": 0, "transactional": True}
 
 def compacted(retention_ms=1000, age_ms=0, *, fills=True, **settings):
     """Return a cluster with a key to delete, followed by several segments of live keys."""
+    settings.setdefault("log_cleanup_policy", "compact")
     cluster = Cluster(
-        log_cleanup_policy="compact",
         log_retention_ms="-1",
         log_cleaner_enable="true",
         log_cleaner_backoff_ms="400",

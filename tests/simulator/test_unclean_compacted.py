@@ -1,12 +1,43 @@
 """A compacted topic whose followers truncate committed records after an unclean election."""
 
+import errno
+import random
+
 import pytest
 
+from kavka.protocol.messages.k30007_describe_health import (
+    DescribeHealthRequest,
+    DescribeHealthResponse,
+)
+from kavka.protocol.records.batch import read_header
+from kavka.replication.repair.peer_reader import NoIntactCopy
+from kavka.replication.repair.restore import Restore
+from kavka.storage.compaction.cleaning_pass import CleaningAborted, CleaningPass
+from kavka.storage.log.compaction_bounds import StoredBounds
+from kavka.storage.log.truncation import truncate_diverged
 from tests.simulator.cleaning import cleaning_in_steps
-from tests.simulator.compacted_steps import append, churn, compacted
+from tests.simulator.cluster import TP
+from tests.simulator.compacted_steps import (
+    HOME,
+    KEYS,
+    append,
+    churn,
+    compacted,
+    configure,
+    fill,
+    has_live_keys,
+    scrub,
+    spoil,
+    stored,
+)
 from tests.simulator.steps import kill, pass_time, start
+from tests.support.logs import records
+from tests.support.scale import scaled
 
 pytestmark = pytest.mark.simulator
+
+SUPERSEDED = b"<superseded>"
+ACKNOWLEDGED = b"<acknowledged>"
 
 
 @pytest.fixture(autouse=True)
@@ -15,32 +46,258 @@ def cleaners():
         yield
 
 
-def with_outdated_leader(**settings):
-    """Return a cluster in which only broker 3 is up, and leads without the newest records.
+@pytest.fixture
+def failing_copies(monkeypatch):
+    """Let no log be replaced, until the test calls the result."""
 
-    The others have compacted its last record away, in favour of those that it lacks.
-    """
-    cluster = compacted(unclean_leader_election_enable="true", **settings)
-    append(cluster, (b"filler", b"<superseded>"))
-    kill(cluster, 3)
-    churn(cluster)
+    async def fail(_):
+        raise NoIntactCopy("no peer responds")
+
+    monkeypatch.setattr(Restore, "rebuild", fail)
+    return monkeypatch.undo
+
+
+def no_room(*_):
+    raise OSError(errno.ENOSPC, "no room")
+
+
+def elect_third(cluster):
+    """Let broker 3, which has missed records, be the only one that is up."""
     kill(cluster, 2, 1)
     start(cluster, 3)
     cluster.wait(lambda: cluster.leads(3))
+
+
+def with_outdated_leader(min_isr="1", **settings):
+    """Return a cluster whose stopped followers have compacted the leader's last record away."""
+    cluster = compacted(unclean_leader_election_enable="true", **settings)
+    append(cluster, (b"paid", ACKNOWLEDGED))
+    append(cluster, (b"filler", SUPERSEDED))
+    kill(cluster, 3)
+    churn(cluster)
+    assert SUPERSEDED not in stored(cluster, 1) + stored(cluster, 2)
+    configure(cluster, {"min.insync.replicas": min_isr})
+    elect_third(cluster)
     return cluster
 
 
-def rejoin(cluster, number):
+def rejoin(cluster, *numbers):
+    start(cluster, *numbers)
+    cluster.wait(lambda: cluster.isr() >= set(numbers))
+
+
+def await_truncation(cluster, number):
     start(cluster, number)
-    cluster.wait(lambda: number in cluster.isr())
+    cluster.wait(lambda: cluster.log(number).log_end_offset == cluster.log(3).log_end_offset)
+
+
+def assert_is_complete(cluster, number):
+    assert SUPERSEDED in stored(cluster, number) and has_live_keys(cluster, number)
+    assert not cluster.log(number).is_overcompacted
+
+
+def values(log):
+    found, offset = {}, log.log_start_offset
+    while batch := log.read(offset, 1, log.log_end_offset).view():
+        found |= {each.key: each.value for each in records(batch)}
+        offset = read_header(batch).next_offset
+    return {key: value for key, value in found.items() if value is not None}
+
+
+@pytest.mark.parametrize("min_isr", ["1", "2", "3"])
+def test_followers_get_back_what_the_lost_records_had_superseded(min_isr, caplog):
+    """The leader's high watermark is outdated, and rises only once enough followers are back."""
+    cluster = with_outdated_leader(min_isr)
+    for number in (1, 2):
+        rejoin(cluster, number)
+        assert_is_complete(cluster, number)
+    pass_time(cluster, 60)
+    assert caplog.text.count("Replaced an outdated log") == 2
+    assert cluster.isr() == {1, 2, 3}
+    assert values(cluster.log(1)) == values(cluster.log(2)) == values(cluster.log(3))
+
+
+def test_a_follower_that_cannot_copy_keeps_its_log_and_says_why(failing_copies):
+    cluster = with_outdated_leader()
+    start(cluster, 1)
+    cluster.wait(lambda: cluster.nodes[1].partition(TP).repair_failure, 60)
+    assert cluster.isr() == {3} and has_live_keys(cluster, 1)
+    (place,) = cluster.call(1, DescribeHealthRequest(), DescribeHealthResponse, 0).damaged_places
+    assert "stays out of the ISR" in place
+    failing_copies()
+    cluster.wait(lambda: 1 in cluster.isr(), 60)
+    assert_is_complete(cluster, 1)
+
+
+def test_a_follower_without_room_empties_its_log_once_the_leader_has_served_all(monkeypatch):
+    monkeypatch.setattr(Restore, "_require_room", no_room)
+    cluster = with_outdated_leader()
+    rejoin(cluster, 1)
+    assert_is_complete(cluster, 1)
+
+
+def test_the_copy_is_still_due_after_a_power_loss(failing_copies):
+    cluster = with_outdated_leader()
+    await_truncation(cluster, 1)
+    cluster.nodes[1].kill(power=True)
+    failing_copies()
+    rejoin(cluster, 1)
+    assert_is_complete(cluster, 1)
+
+
+def test_a_pass_that_a_crash_has_interrupted_counts_too(monkeypatch):
+    cluster = compacted(unclean_leader_election_enable="true", fills=False)
+    append(cluster, (b"filler", SUPERSEDED))
+    fill(cluster)
+    kill(cluster, 3)
+    put_in_place = CleaningPass._put_in_place
+
+    def stop_after_first_swap(cleaning, *arguments):
+        put_in_place(cleaning, *arguments)
+        raise CleaningAborted
+
+    monkeypatch.setattr(CleaningPass, "_put_in_place", stop_after_first_swap)
+    churn(cluster, 4)
+    assert SUPERSEDED not in stored(cluster, 1)
+    assert cluster.log(1).bounds.value.clean_to < len(KEYS) + 2
+    elect_third(cluster)
+    monkeypatch.undo()
+    rejoin(cluster, 1)
+    assert_is_complete(cluster, 1)
+
+
+def test_the_copy_starts_where_the_leader_does():
+    cluster = with_outdated_leader(log_cleanup_policy="compact,delete")
+    cluster.nodes[3].process.loop.call_soon(cluster.log(3).increment_log_start_offset, 6)
+    rejoin(cluster, 1)
+    cluster.wait(lambda: cluster.log(1).log_start_offset == 6)
+    assert values(cluster.log(1)) == values(cluster.log(3))
+    assert SUPERSEDED in stored(cluster, 1)
+
+
+def test_a_follower_joins_a_leader_whose_log_ends_in_a_gap(failing_copies):
+    """A second election has lost the complete replica. The others have compacted differently."""
+    cluster = compacted(unclean_leader_election_enable="true")
+    append(cluster, (b"filler", SUPERSEDED))
+    append(cluster, (b"last", b"old"))
+    kill(cluster, 3)
+    churn(cluster)
+    kill(cluster, 2)
+    append(cluster, (b"last", b"new"))
+    churn(cluster)
+    pass_time(cluster, 6)  # the high watermark is checkpointed
+    configure(cluster, {"min.insync.replicas": "2"})
+    kill(cluster, 1)
+    start(cluster, 3)
+    cluster.wait(lambda: cluster.leads(3))
+    await_truncation(cluster, 1)
+    kill(cluster, 3)
+    failing_copies()
+    cluster.wait(lambda: cluster.leads(1))
+    rejoin(cluster, 2)
+    assert has_live_keys(cluster, 2)
+
+
+@pytest.mark.parametrize("has_room", [True, False])
+def test_a_follower_keeps_what_is_damaged_beyond_the_leaders_high_watermark(has_room, monkeypatch):
+    cluster = with_outdated_leader(min_isr="2")
+    assert cluster.log(3).high_watermark < cluster.log(3).log_end_offset - 1
+    if not has_room:
+        monkeypatch.setattr(Restore, "_require_room", no_room)
+    spoil(cluster, 3, ACKNOWLEDGED)
+    start(cluster, 1, 2)
+    scrub(cluster, 3)
+    cluster.wait(lambda: cluster.isr() == {1, 2, 3}, 120)
+    assert all(ACKNOWLEDGED in stored(cluster, each) for each in (1, 2, 3))
+
+
+def test_the_source_is_the_leader_because_another_follower_may_not_have_copied(monkeypatch):
+    cluster = with_outdated_leader()
+    with monkeypatch.context() as older_release:
+        older_release.setattr(StoredBounds, "note_overcompacted", lambda *_: None)
+        rejoin(cluster, 2)
+    append(cluster, (b"new", b"value"))
+    pass_time(cluster, 15)  # all brokers learn the ISR
+    rejoin(cluster, 1)
+    assert_is_complete(cluster, 1)
+
+
+def test_lost_records_count_even_if_the_leader_has_only_a_gap_there():
+    cluster = compacted(retention_ms=10**8, unclean_leader_election_enable="true")
+    append(cluster, (b"key", SUPERSEDED))
+    kill(cluster, 3)
+    append(cluster, (b"key", b"lost"))
+    churn(cluster, 6)
+    pass_time(cluster, 6)  # the high watermarks are checkpointed
+    elect_third(cluster)
+    churn(cluster, 30)
+    rejoin(cluster, 1)  # its copy lacks the first batches of the new leader epoch
+    assert cluster.zookeeper.elect(cluster.tps)
+    cluster.wait(lambda: cluster.leads(1))
+    rejoin(cluster, 2)
+    assert_is_complete(cluster, 2)
+
+
+def test_a_copy_that_was_truncated_meanwhile_is_discarded(monkeypatch, caplog):
+    cluster = with_outdated_leader()
+    fill_copy, copies = Restore._fill, []
+
+    async def fill_and_truncate(restore, copy):
+        await fill_copy(restore, copy)
+        copies.append(copy)
+        truncate_diverged(cluster.log(1), 8)  # only the first call finds batches there
+
+    monkeypatch.setattr(Restore, "_fill", fill_and_truncate)
+    start(cluster, 1)
+    cluster.wait(lambda: "Replaced an outdated log" in caplog.text)
+    assert len(copies) == 2
+
+
+def test_a_member_of_the_isr_stays_there_despite_a_wrong_note(caplog):
+    cluster = compacted()
+    cluster.log(3).bounds.note_overcompacted(5)
+    kill(cluster, 1)
+    cluster.wait(lambda: cluster.leads(2))
+    pass_time(cluster, 10)
+    assert cluster.isr() == {2, 3} and "copy a log again" not in caplog.text
+
+
+@pytest.mark.parametrize("limit", [16_000, 100_000])
+def test_the_replaced_log_displaces_no_lost_records(limit):
+    """With outdated high watermarks, those count as uncommitted, and share the limit."""
+    cluster = with_outdated_leader(
+        log_truncated_retention_bytes=str(limit),
+        replica_high_watermark_checkpoint_interval_ms="1000000",
+    )
+    rejoin(cluster, 1)
+    pass_time(cluster, 180)
+    tails = sorted(each for each in cluster.nodes[1].fs.listdir(HOME) if "truncated" in each)
+    first_offsets = [each.split("-")[3] for each in tails]
+    assert first_offsets == (["16"] if limit == 16_000 else ["16", "0"])
+
+
+@pytest.mark.parametrize("policy", ["compact", "delete"])
+def test_lost_records_that_no_cleaner_has_read_need_no_copy(policy, caplog):
+    cluster = compacted(unclean_leader_election_enable="true", log_cleanup_policy=policy)
+    churn(cluster, 4)
+    append(cluster, (b"filler", b"starts a segment"))
+    kill(cluster, 3)
+    append(cluster, (b"filler", b"lost"))
+    if policy == "delete":  # even rolled segments are not read
+        churn(cluster, 4)
+    pass_time(cluster, 6)  # the high watermarks are checkpointed
+    elect_third(cluster)
+    rejoin(cluster, 1, 2)
+    pass_time(cluster, 30)
+    assert caplog.text.count("Truncated committed records") == 2
+    assert "copy a log again" not in caplog.text
 
 
 @pytest.mark.parametrize("is_clean", [True, False])
-def test_a_log_that_was_truncated_into_a_gap_keeps_its_end(is_clean, caplog):
+def test_a_log_that_was_truncated_into_a_gap_keeps_its_end(is_clean, failing_copies, caplog):
     cluster = with_outdated_leader()
-    rejoin(cluster, 1)
+    await_truncation(cluster, 1)
     end = cluster.log(1).log_end_offset
-    assert end == cluster.log(3).log_end_offset
     pass_time(cluster, 6)  # the high watermark is checkpointed
     if is_clean:
         process = cluster.nodes[1].process
@@ -51,3 +308,35 @@ def test_a_log_that_was_truncated_into_a_gap_keeps_its_end(is_clean, caplog):
     start(cluster, 1)
     assert cluster.log(1).log_end_offset == end
     assert "newest records are missing" not in caplog.text
+
+
+@pytest.mark.parametrize("seed", range(scaled(60, default=3)))
+def test_all_replicas_end_with_the_same_values(seed):
+    """The followers are killed so soon that their stored high watermarks can be outdated."""
+    rng = random.Random(seed)
+    cluster = compacted(unclean_leader_election_enable="true", seed=seed)
+
+    def write(most):
+        for _ in range(rng.randint(0, most)):
+            value = None if rng.random() < 0.2 else rng.randbytes(rng.choice((10, 1500)))
+            append(cluster, (b"%d" % rng.randrange(8), value))
+            pass_time(cluster, rng.choice((0, 0.4)))
+
+    write(30)
+    kill(cluster, 3)
+    write(30)
+    elect_third(cluster)
+    expected = values(cluster.log(3))
+    for number in rng.sample((1, 2), 2):
+        append(cluster, (b"new", b"%d" % number))
+        start(cluster, number)
+        pass_time(cluster, rng.uniform(0, 4))
+        if rng.random() < 0.5:
+            cluster.nodes[number].kill(power=rng.random() < 0.5)
+            start(cluster, number)
+        expected[b"new"] = b"%d" % number
+    cluster.wait(lambda: cluster.isr() == {1, 2, 3}, 60)
+    pass_time(cluster, 30)
+    for number in cluster.nodes:
+        assert values(cluster.log(number)) == expected, number
+        assert not cluster.nodes[number].partition(TP).repair_failure
