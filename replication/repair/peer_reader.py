@@ -25,6 +25,7 @@ from kavka.storage.log.compaction_bounds import Bounds
 from kavka.wire_client import BrokerClient, BrokerUnavailable
 
 CHUNK: Final = 1 << 20
+_THROTTLED_SECONDS: Final = 0.5
 _TIMEOUT_SECONDS: Final = 5.0
 _LACKING: Final = (ErrorCode.CORRUPT_MESSAGE, ErrorCode.OFFSET_OUT_OF_RANGE)
 
@@ -74,22 +75,30 @@ class PeerReader:
             if offset >= end:
                 return []
             if not data and self._partition.lacks_compacted_records:
-                return await self._read_uncommitted(max(offset, self.high_watermark), end)
+                return await self._read_uncommitted(offset, end)
             return self._verified(data, offset, end)
         except (BrokerUnavailable, KafkaError, OSError) as error:
             raise NoIntactCopy(f"broker {self.broker_id}: {error}") from None
 
     async def _read_uncommitted(self, offset: int, end: int) -> Batches:
-        """Continue an overcompacted log's copy at the leader's high watermark.
+        """Continue an overcompacted log's copy, after the last batch below the high watermark.
 
         After an unclean election, that can be outdated until this replica is in the ISR. Only a
         follower may read beyond it. Its request claims the offsets before, which the old log has.
         """
-        if offset >= end:  # the leader's log ends in a gap
-            return []
-        if offset >= self._partition.log.log_end_offset:
+        log = self._partition.log
+        first = max(offset, self.high_watermark)
+        if end > log.log_end_offset:  # the high watermark is inside a batch, or has fallen
             raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE)
-        data = await self._fetch(offset, CHUNK, self._partition.node_id)
+        if first >= end:
+            return []
+        while not (data := await self._fetch(first, CHUNK, self._partition.node_id)):
+            # A throttled leader sends nothing either, so a gap needs this replica's confirmation.
+            if not log.config.leader_replication_throttled_replicas:
+                if log.read(first, 1, end).empty:
+                    return []
+                break
+            await asyncio.sleep(_THROTTLED_SECONDS)
         return self._verified(data, offset, end)
 
     async def _fetch(
@@ -101,7 +110,7 @@ class PeerReader:
         while response.throttle_time_ms > 0 and not response.responses:
             await asyncio.sleep(response.throttle_time_ms / 1000)
             response = await self._send(offset, max_bytes, replica_id)
-        records = self._take(response)
+        records = self._take(response, offset)
         self.pause = response.throttle_time_ms / 1000
         self._partition.traffic.replicated_in += len(records)
         if self._throttle.covers(self._partition):
@@ -124,13 +133,14 @@ class PeerReader:
         timeout = _TIMEOUT_SECONDS + self.pause  # a client quota mutes the connection for so long
         return await self._client.send(request, FetchResponse, FETCH_VERSION, timeout)
 
-    def _take(self, response: FetchResponse) -> bytes:
+    def _take(self, response: FetchResponse, offset: int) -> bytes:
         for data in (each for topic in response.responses for each in topic.partitions):
             if data.error_code:
                 self.lacks_batches |= data.error_code in _LACKING
                 raise BrokerUnavailable(error_name(data.error_code))
             self.high_watermark = data.high_watermark
-            self.bounds = source_bounds(self._partition.log, data)
+            if offset < data.high_watermark:  # no other response has the bounds
+                self.bounds = source_bounds(self._partition.log, data)
             return bytes(data.records or b"")
         return b""
 

@@ -1,7 +1,9 @@
 """Steps and checks for tests of a compacted topic in a simulated cluster."""
 
+from kavka.protocol.messages.k44_incremental_alter_configs import IncrementalAlterConfigsResponse
 from kavka.protocol.records.batch import Record, build_batch
 from tests.simulator.cluster import TP, Cluster
+from tests.simulator.compacted import ALL_BROKERS, TOPIC, config_change
 from tests.simulator.damage import overwrite, segment_files
 from tests.simulator.steps import kill, pass_time, start, state
 
@@ -99,6 +101,13 @@ def scrub(cluster, number):
 def configure(cluster, overrides):
     for node in cluster.nodes.values():
         node.settings |= overrides
+
+
+def throttle(cluster, side, rate):
+    for name, value, resource in (("rate", str(rate), ALL_BROKERS), ("replicas", "*", TOPIC)):
+        request = config_change(f"{side}.replication.throttled.{name}", value, resource)
+        response = cluster.call(cluster.controller(), request, IncrementalAlterConfigsResponse, 0)
+        assert not response.responses[0].error_code
 
 
 def restart(cluster, number):

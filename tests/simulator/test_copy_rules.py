@@ -2,7 +2,6 @@
 
 import pytest
 
-from kavka.protocol.messages.k44_incremental_alter_configs import IncrementalAlterConfigsResponse
 from kavka.protocol.records import legacy
 from kavka.protocol.records.batch import Record
 from kavka.replication.fetching.deletions import encode_bounds
@@ -10,7 +9,6 @@ from kavka.replication.repair.peer_reader import NoIntactCopy
 from kavka.replication.repair.restore import Restore
 from tests.simulator.cleaning import cleaning_in_steps
 from tests.simulator.cluster import TP
-from tests.simulator.compacted import ALL_BROKERS, TOPIC, config_change
 from tests.simulator.compacted_steps import (
     HOME,
     KEYS,
@@ -29,6 +27,7 @@ from tests.simulator.compacted_steps import (
     scrub,
     spoil,
     stored,
+    throttle,
     upgrade,
     was_replaced,
 )
@@ -49,13 +48,6 @@ def cleaners():
 def no_bounds(monkeypatch):
     """Let leaders send no compaction bounds, like Kafka and releases before 0.7.0."""
     monkeypatch.setattr("kavka.broker.fetch.reader.encode_bounds", lambda _: None)
-
-
-def throttle(cluster, side, rate):
-    for name, value, resource in (("rate", str(rate), ALL_BROKERS), ("replicas", "*", TOPIC)):
-        request = config_change(f"{side}.replication.throttled.{name}", value, resource)
-        response = cluster.call(cluster.controller(), request, IncrementalAlterConfigsResponse, 0)
-        assert not response.responses[0].error_code
 
 
 async def fail_to_copy(_):

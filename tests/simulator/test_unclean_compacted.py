@@ -10,6 +10,7 @@ from kavka.protocol.messages.k30007_describe_health import (
     DescribeHealthResponse,
 )
 from kavka.protocol.records.batch import read_header
+from kavka.replication.partitions.partition import Partition
 from kavka.replication.repair.peer_reader import NoIntactCopy
 from kavka.replication.repair.restore import Restore
 from kavka.storage.compaction.cleaning_pass import CleaningAborted, CleaningPass
@@ -24,11 +25,13 @@ from tests.simulator.compacted_steps import (
     churn,
     compacted,
     configure,
+    delete_key,
     fill,
     has_live_keys,
     scrub,
     spoil,
     stored,
+    throttle,
 )
 from tests.simulator.steps import kill, pass_time, start
 from tests.support.logs import records
@@ -175,6 +178,17 @@ def test_the_copy_starts_where_the_leader_does():
     assert SUPERSEDED in stored(cluster, 1)
 
 
+def test_a_follower_joins_a_leader_whose_log_ends_in_the_same_uncommitted_gap(failing_copies):
+    cluster = with_outdated_leader(min_isr="2")
+    await_truncation(cluster, 1)
+    kill(cluster, 3)
+    failing_copies()
+    cluster.wait(lambda: cluster.leads(1))
+    cluster.log(1).high_watermark = 5
+    rejoin(cluster, 2)
+    assert has_live_keys(cluster, 2)
+
+
 def test_a_follower_joins_a_leader_whose_log_ends_in_a_gap(failing_copies):
     """A second election has lost the complete replica. The others have compacted differently."""
     cluster = compacted(unclean_leader_election_enable="true")
@@ -209,6 +223,65 @@ def test_a_follower_keeps_what_is_damaged_beyond_the_leaders_high_watermark(has_
     scrub(cluster, 3)
     cluster.wait(lambda: cluster.isr() == {1, 2, 3}, 120)
     assert all(ACKNOWLEDGED in stored(cluster, each) for each in (1, 2, 3))
+
+
+def test_a_throttled_leader_slows_the_copy_beyond_its_high_watermark():
+    cluster = compacted(unclean_leader_election_enable="true", log_segment_bytes="2000000")
+    for number in range(8):
+        append(cluster, (b"large %d" % number, bytes(200_000)))
+    append(cluster, (b"filler", SUPERSEDED))
+    kill(cluster, 3)
+    for _ in range(14):
+        append(cluster, (b"filler", bytes(200_000)))
+    cluster.wait(lambda: SUPERSEDED not in stored(cluster, 1))
+    configure(cluster, {"min.insync.replicas": "2"})
+    elect_third(cluster)
+    throttle(cluster, "leader", 100_000)
+    start(cluster, 1)
+    cluster.wait(lambda: 1 in cluster.isr(), 120)
+    assert_is_complete(cluster, 1)
+
+
+def test_an_outdated_high_watermark_may_lie_inside_a_batch():
+    cluster = compacted(unclean_leader_election_enable="true")
+    inside = cluster.log(3).log_end_offset + 1
+    append(cluster, (b"first", b"value"), (b"second", b"value"))
+    append(cluster, (b"filler", SUPERSEDED))
+    kill(cluster, 3)
+    churn(cluster)
+    configure(cluster, {"min.insync.replicas": "2"})
+    elect_third(cluster)
+    cluster.log(3).high_watermark = inside  # as flush.messages can leave it
+    rejoin(cluster, 1)
+    assert values(cluster.log(1)) == values(cluster.log(3))
+
+
+def test_the_copy_does_not_end_inside_a_batch_that_awaits_its_flush(monkeypatch):
+    cluster = with_outdated_leader(log_flush_interval_messages="3")
+    append(cluster, (b"first", b"of the new epoch"))
+    inside = cluster.log(3).log_end_offset + 2
+    durable_end = Partition.durable_end.fget
+    with monkeypatch.context() as slow_flush:
+        held = property(lambda each: min(durable_end(each), inside))
+        slow_flush.setattr(Partition, "durable_end", held)
+        append(cluster, *((b"%d" % number, b"value") for number in range(10)))
+        start(cluster, 1)
+        pass_time(cluster, 5)
+    append(cluster, (b"last", b"value"))
+    cluster.wait(lambda: values(cluster.log(1)) == values(cluster.log(3)), 60)
+
+
+def test_the_copy_has_the_leaders_bounds_even_beyond_its_high_watermark():
+    cluster = compacted(unclean_leader_election_enable="true")
+    delete_key(cluster)
+    append(cluster, (b"filler", SUPERSEDED))
+    kill(cluster, 3)
+    churn(cluster)
+    configure(cluster, {"min.insync.replicas": "2", "log.cleaner.enable": "false"})
+    elect_third(cluster)
+    cluster.log(3).high_watermark = 5
+    rejoin(cluster, 1)
+    assert cluster.log(1).bounds.value.purged_to == cluster.log(3).bounds.value.purged_to > 5
 
 
 def test_the_source_is_the_leader_because_another_follower_may_not_have_copied(monkeypatch):
