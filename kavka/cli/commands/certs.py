@@ -9,6 +9,7 @@ import click
 
 from kavka.cli.commands import certs_remote
 from kavka.cli.options import JSON, read_password
+from kavka.cli.output import shell_words
 from kavka.config import load
 from kavka.config.broker import BrokerConfig
 from kavka.config.listeners import Endpoint
@@ -156,9 +157,10 @@ def generate(
     if is_renewal:
         click.echo("Running brokers load them within seconds. The client settings are unchanged.")
         return 0
-    broker_file = config_path or "a server.properties that has an SSL or SASL_SSL listener"
     click.echo(
-        f"Broker: append {location / _SERVER_SETTINGS} to {broker_file}.\n"
+        f"Broker: add listeners with SSL or SASL_SSL to {_SERVER_SETTINGS} and run "
+        f"kavka serve --config {shell_words(location / _SERVER_SETTINGS)}, or add that file's "
+        "settings to your configuration.\n"
         f"Clients: use client.truststore.jks (password {generation.PUBLIC_TRUST_PASSWORD}) or "
         f"ca.crt, with the settings in {location / 'clients'}"
     )

@@ -218,14 +218,12 @@ def test_client_settings_follow_the_listeners(tmp_path: Path) -> None:
     assert "sasl.mechanism" not in internal
 
 
-def test_the_advice_names_the_file_that_has_the_listeners(
+def test_the_advice_says_that_the_settings_lack_a_listener(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The generated file has none, so a broker that starts from it alone would offer no TLS."""
-    config = tmp_path / "server.properties"
-    config.write_text("listeners=PLAINTEXT://:19092,SSL://:19093\n")
-    assert execute(["certs", "generate", "--dir", str(tmp_path), "--config", str(config)]) == 0
-    assert f"append {tmp_path / 'server.tls.properties'} to {config}." in capsys.readouterr().out
+    assert execute(["certs", "generate", "--dir", str(tmp_path)]) == 0
+    assert "listeners" not in values(tmp_path / "server.tls.properties")
+    assert "add listeners with SSL or SASL_SSL" in capsys.readouterr().out
 
 
 # -- client settings ---------------------------------------------------------------------------
