@@ -25,7 +25,9 @@ from kavka.storage.log.compaction_bounds import Bounds
 from kavka.wire_client import BrokerClient, BrokerUnavailable
 
 CHUNK: Final = 1 << 20
-_THROTTLED_SECONDS: Final = 0.5
+_RETRY_SECONDS: Final = 0.5  # after an empty response
+_ATTEMPTS: Final = 2  # the leader may learn of a throttle first
+_THROTTLED_ATTEMPTS: Final = 120  # several times the longest pause of a throttle
 _TIMEOUT_SECONDS: Final = 5.0
 _LACKING: Final = (ErrorCode.CORRUPT_MESSAGE, ErrorCode.OFFSET_OUT_OF_RANGE)
 
@@ -92,14 +94,15 @@ class PeerReader:
             raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE)
         if first >= end:
             return []
-        while not (data := await self._fetch(first, CHUNK, self._partition.node_id)):
-            # A throttled leader sends nothing either, so a gap needs this replica's confirmation.
-            if not log.config.leader_replication_throttled_replicas:
-                if log.read(first, 1, end).empty:
-                    return []
-                break
-            await asyncio.sleep(_THROTTLED_SECONDS)
-        return self._verified(data, offset, end)
+        # An empty response means a gap or a throttle, so a gap needs time and local confirmation.
+        may_be_throttled = bool(log.config.leader_replication_throttled_replicas)
+        for _ in range(_THROTTLED_ATTEMPTS if may_be_throttled else _ATTEMPTS):
+            if data := await self._fetch(first, CHUNK, self._partition.node_id):
+                return self._verified(data, offset, end)
+            await asyncio.sleep(_RETRY_SECONDS)
+        if not log.read(first, 1, end).empty:
+            raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"it sent no batch at {first}")
+        return []
 
     async def _fetch(
         self, offset: int, max_bytes: int, replica_id: int = DEBUGGING_REPLICA_ID

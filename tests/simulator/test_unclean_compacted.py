@@ -178,14 +178,18 @@ def test_the_copy_starts_where_the_leader_does():
     assert SUPERSEDED in stored(cluster, 1)
 
 
-def test_a_follower_joins_a_leader_whose_log_ends_in_the_same_uncommitted_gap(failing_copies):
+@pytest.mark.parametrize("is_throttled", [False, True])
+def test_a_leader_may_end_in_the_same_gap_beyond_its_high_watermark(is_throttled, failing_copies):
     cluster = with_outdated_leader(min_isr="2")
     await_truncation(cluster, 1)
     kill(cluster, 3)
     failing_copies()
     cluster.wait(lambda: cluster.leads(1))
     cluster.log(1).high_watermark = 5
-    rejoin(cluster, 2)
+    if is_throttled:
+        throttle(cluster, "leader", 100_000)
+    start(cluster, 2)
+    cluster.wait(lambda: 2 in cluster.isr(), 120)
     assert has_live_keys(cluster, 2)
 
 
