@@ -19,6 +19,7 @@ from kavka.replication.fetching.reconciliation import Truncation
 from kavka.replication.membership import eviction
 from kavka.replication.partitions.isr import Isr, RemoteReplica
 from kavka.replication.partitions.partition import Partition
+from kavka.replication.replicas import isr_writer
 from kavka.replication.stale_disks import stray_logs
 from kavka.replication.store.base import ANY_VERSION, Delete, MultiFailed, NoNode
 from kavka.storage.directories import meta
@@ -27,7 +28,6 @@ from kavka.storage.directories.log_directory import LogDirectory
 from kavka.storage.log.log import Log
 from tests.simulator.nemesis import Fault
 from tests.simulator.scenario import Plan
-from tests.simulator.store import SimStore
 
 
 class Mutant(NamedTuple):
@@ -131,10 +131,10 @@ def _isr_applied_before_written(before: Any) -> Any:
 
 
 def _unconditional(before: Any) -> Any:
-    def write(self: SimStore, path: str, data: bytes, version: int = -1) -> Any:
-        return before(self, path, data, -1 if path.endswith("/state") else version)
+    def update(path: str, data: bytes, version: int) -> Any:
+        return before(path, data, -1)
 
-    return write
+    return update
 
 
 def _always_unclean(before: Any) -> Any:
@@ -390,10 +390,10 @@ MUTANTS: Final = (
     ),
     Mutant(
         "ISR writes are conditional",
-        SimStore,
-        "set",
+        isr_writer,
+        "SetData",
         _unconditional,
-        seed=1,
+        seed=17,
     ),
     Mutant(
         "a new leader resets its follower state",
