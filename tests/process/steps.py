@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+import time
 
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k19_create_topics import (
@@ -36,7 +37,8 @@ def create(client: WireClient, name: str, **configs: str) -> None:
 
 
 def produce(client: WireClient, topic: str, *values: bytes) -> int:
-    records = [Record(i, 0, None, value) for i, value in enumerate(values)]
+    now_ms = int(time.time() * 1000)  # retention would delete older records during a test
+    records = [Record(i, now_ms, None, value) for i, value in enumerate(values)]
     response = client.produce(topic, build_batch(records, base_offset=0))
     partition = response.responses[0].partition_responses[0]
     assert partition.error_code == ErrorCode.NONE

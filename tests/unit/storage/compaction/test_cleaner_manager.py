@@ -11,6 +11,7 @@ from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import ManualClock
 from kavka.storage import checkpoints
 from kavka.storage.fs import FileSystem
+from kavka.storage.log.compaction_bounds import Bounds
 from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import truncate
 from kavka.storage.manager import LogManager
@@ -306,7 +307,7 @@ def test_a_log_is_not_compacted_during_a_move(tmp_path: Path) -> None:
         manager.mover.move(A, next(each for each in manager.directories if each is not to).path)
         await until(lambda: manager.directory_of(A) is not to)
         moved = need(manager, A)
-        assert moved.bounds.value == bounds == (0, 100, 0)
+        assert moved.bounds.value == bounds == Bounds(clean_to=100)
         assert Path(moved.directory, "compaction-bounds").read_text() == "0 100\n"
 
     disks.run(work)
