@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from kavka.config import limits
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
-from kavka.replication.partitions.isr import isr_without_elr
+from kavka.replication.partitions.isr import StoredState, isr_without_elr
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.signal import Signal
 
@@ -105,6 +105,7 @@ class MetadataCache:
         self._deletion_watchers: list[Callable[[Sequence[TopicPartition]], None]] = []
         self._topic_watchers: list[Callable[[str, bytes], None]] = []
         self._broker_watchers: list[Callable[[], None]] = []
+        self._state_watchers: list[Callable[[str, Iterable[int]], None]] = []
 
     def topic_name(self, topic_id: bytes) -> str | None:
         """Return the name of the topic with this id, or None if there is none."""
@@ -174,6 +175,13 @@ class MetadataCache:
         """Register a callback for changes of the live brokers or the controller."""
         self._broker_watchers.append(watcher)
 
+    def on_states_learned(self, watcher: Callable[[str, Iterable[int]], None]) -> None:
+        """Register a callback for partition states from any source, once they are cached.
+
+        The callback receives a topic's name and the indexes of the partitions concerned.
+        """
+        self._state_watchers.append(watcher)
+
     def update(self, request: "UpdateMetadataRequest") -> None:
         """Apply an UpdateMetadata request to the cache.
 
@@ -239,7 +247,11 @@ class MetadataCache:
                     if known is not None:
                         self._drop(topics, known.name)
             self.topics = topics
-        self._announce(deleted)
+        learned = {
+            topic.topic_name: [each.partition_index for each in topic.partition_states]
+            for topic in request.topic_states
+        }
+        self._announce(deleted, learned)
 
     def _drop(self, topics: dict[str, TopicMetadata], name: str) -> list[TopicPartition]:
         """Remove a topic from ``topics``, which will become the cache. Return its partitions."""
@@ -327,7 +339,27 @@ class MetadataCache:
                 if known.topic_id != ZERO_UUID:
                     self._names[known.topic_id] = name
         self.topics = merged
-        self._announce(())
+        self._announce((), {name: topic.partitions for name, topic in topics.items()})
+
+    def note_stored_state(self, partition: "Partition", stored: StoredState) -> None:
+        """Cache a local replica's state from the metadata store, if its leader epoch is later."""
+        name, index = partition.topic_partition
+        cached = self.partition(name, index)
+        if cached is None or cached.leader_epoch >= stored.leader_epoch:
+            return
+        topic = self.topics[name]
+        if not is_same_topic(topic.topic_id, partition.topic_id):
+            return
+        state = cached._replace(
+            leader=stored.leader,
+            leader_epoch=stored.leader_epoch,
+            isr=tuple(stored.isr),
+            zk_version=stored.partition_epoch,
+            eligible=tuple(stored.eligible),
+        )
+        updated = topic._replace(partitions={**topic.partitions, index: state})
+        self.topics = {**self.topics, name: updated}
+        self._announce((), {name: [index]})
 
     def remove(self, missed: Iterable[TopicMetadata]) -> None:
         """Drop topics whose deletion this broker missed, unless they have been recreated since."""
@@ -336,11 +368,17 @@ class MetadataCache:
         for topic in missed:
             if self.topic_id(topic.name) == topic.topic_id:
                 deleted += self._drop(topics, topic.name)
-        self.topics = topics
-        self._announce(deleted)
+        if len(topics) < len(self.topics):
+            self.topics = topics
+            self._announce(deleted, {})
 
-    def _announce(self, deleted: Sequence[TopicPartition]) -> None:
+    def _announce(
+        self, deleted: Sequence[TopicPartition], learned: Mapping[str, Iterable[int]]
+    ) -> None:
         self.version += 1
+        for name, indexes in learned.items():
+            for state_watcher in self._state_watchers:
+                state_watcher(name, indexes)
         self._changed.fire()
         if deleted:
             for watcher in self._deletion_watchers:

@@ -6,6 +6,7 @@ from kavka.replication import znodes
 from kavka.replication.controller.request_batch import SECURITY_PROTOCOL_IDS
 from kavka.replication.membership.eviction import read_member
 from kavka.replication.metadata import (
+    NO_LEADER,
     BrokerEndpoint,
     BrokerInfo,
     MetadataCache,
@@ -62,7 +63,7 @@ async def read_topic_nodes(store: MetadataStore) -> dict[str, TopicNode | None]:
 
 
 async def read_topics(store: MetadataStore, cache: MetadataCache) -> dict[str, TopicMetadata]:
-    """Return every topic, with those of its partitions that have a state. Raises StoreError.
+    """Return every topic with all its partitions. Raises StoreError.
 
     The store does not say which replicas are offline, so those are taken from ``cache``.
     """
@@ -77,6 +78,8 @@ async def read_topics(store: MetadataStore, cache: MetadataCache) -> dict[str, T
     async def read_state(partition: tuple[str, int, tuple[int, ...]]) -> None:
         name, index, replicas = partition
         path = znodes.state_path(name, index)
+        # A partition without a state counts too, because producers map keys by their number.
+        partitions[name][index] = PartitionState(NO_LEADER, -1, (), replicas)
         with suppress(NoNode, BadNode):
             data, stat = await store.get(path)
             state = znodes.decode_state(path, data)

@@ -102,7 +102,7 @@ class Membership:
             timeout_seconds=timeout_seconds,
             on_silent=self._on_silent,
         )
-        self._catch_up = MetadataCatchUp(loop, node_id, metadata, replicas, store, peers)
+        self._catch_up = MetadataCatchUp(loop, node_id, metadata, store, peers)
         self._isolation = Isolation(
             loop,
             node_id,
@@ -229,7 +229,11 @@ class Membership:
             self._rejoining = start_restarting(self._rejoin, self._loop)
 
     async def _rejoin(self) -> None:
-        """Register this broker again, and set its watches again if the old session has expired."""
+        """Register this broker again, and set its watches again if the old session has expired.
+
+        A registration waits for its turn among the controller's work. Until then, only ZooKeeper
+        shows which partitions have got another leader.
+        """
         while True:
             try:
                 self._metadata.forget_retired_ids()
@@ -247,6 +251,7 @@ class Membership:
             await asyncio.sleep(RETRY_SECONDS)
         self._controller.rejoin_election()
         log.info("Rejoined the cluster broker=%d", self._node_id)
+        await self._catch_up.follow_store(lambda: self._fence.awaits_metadata)
 
     async def _drop_deleted_topics(self) -> None:
         """Drop the topics that were deleted while this broker was not registered.

@@ -9,12 +9,12 @@ Only a later leader epoch counts as evidence. A timeout does not, because leader
 while ZooKeeper is down for everyone. Nor does being absent from another broker's metadata, which
 may be older than this broker's registration.
 
-A broker that has ZooKeeper, but that the controller cannot connect to, has the same problem. It
-reads the cluster's state from ZooKeeper.
+A broker that has ZooKeeper has the same problem if the controller cannot connect to it, or is too
+busy to handle its new registration. That broker reads the cluster's state from ZooKeeper.
 """
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -32,7 +32,6 @@ from kavka.wire_client import BrokerClient, BrokerUnavailable
 if TYPE_CHECKING:
     from kavka.broker.cluster.peers import Peers
     from kavka.replication.metadata import MetadataCache
-    from kavka.replication.replicas.replica_manager import ReplicaManager
     from kavka.replication.store.base import MetadataStore
 
 log = get_logger("kavka.cluster")
@@ -54,20 +53,18 @@ class MetadataCatchUp:
         loop: asyncio.AbstractEventLoop,
         node_id: int,
         metadata: "MetadataCache",
-        replicas: "ReplicaManager",
         store: "MetadataStore",
         peers: "Peers",
     ) -> None:
         self._loop = loop
         self._node_id = node_id
         self._metadata = metadata
-        self._replicas = replicas
         self._store = store
         self._peers = peers
         # Includes brokers that are down. A Metadata response has only one listener's addresses.
         self._brokers: dict[int, BrokerInfo] = {}
         self._polls: dict[int, asyncio.Task[None]] = {}
-        self._store_tasks: list[asyncio.Task[None]] = []
+        self._store_poll: asyncio.Task[None] | None = None
         metadata.on_brokers_changed(lambda: self._brokers.update(metadata.brokers))
 
     def poll_peers(self, enabled: bool) -> None:
@@ -81,29 +78,15 @@ class MetadataCatchUp:
 
     def poll_store(self, enabled: bool) -> None:
         """Start or stop reading the cluster's state from ZooKeeper."""
-        if enabled and not self._store_tasks:
-            for work in (self._poll_store, self._follow_updates):
-                self._store_tasks.append(start_restarting(work, self._loop))
-        while self._store_tasks and not enabled:
-            self._store_tasks.pop().cancel()
+        if enabled and self._store_poll is None:
+            self._store_poll = start_restarting(self.follow_store, self._loop)
+        elif not enabled and self._store_poll is not None:
+            self._store_poll.cancel()
+            self._store_poll = None
 
-    async def _follow_updates(self) -> None:
-        """Resign as soon as an UpdateMetadata request names another leader.
-
-        A broker with a stalled disk gets these requests, but no LeaderAndIsr as a follower. Until
-        the next poll, it would accept ``acks=1`` records and lose them.
-        """
-
-        def has_changed() -> bool:
-            return self._metadata.version != version
-
-        while True:
-            version = self._metadata.version
-            self._resign_superseded()
-            await self._metadata.wait_until(has_changed, _REQUEST_SECONDS)
-
-    async def _poll_store(self) -> None:
-        while True:
+    async def follow_store(self, is_needed: Callable[[], bool] = lambda: True) -> None:
+        """Keep reading the cluster's state from ZooKeeper for as long as ``is_needed()``."""
+        while is_needed():
             try:
                 if self._metadata.brokers:  # a broker that is starting waits for the controller
                     await self._read_store()
@@ -120,7 +103,7 @@ class MetadataCatchUp:
         controller_id = await stored_metadata.read_controller_id(store)
         if version == self._metadata.version:  # otherwise the controller may have sent newer state
             self._metadata.retire_ids(topics.values(), deleted_ids)
-            self._adopt(brokers, controller_id, topics)
+            self._metadata.catch_up(brokers, controller_id, topics)
 
     async def drop_recreated_topics(self) -> None:
         """Drop cached topics that have another id in ZooKeeper, if the controller may not send ids.
@@ -196,22 +179,9 @@ class MetadataCatchUp:
         brokers = {each: self._brokers[each] for each in ids if each in self._brokers}
         # A topic that is missing may only be hidden by ACLs. Taking it for deleted would remove its
         # committed offsets. Topics that really were deleted are dropped after registering again.
-        self._adopt(brokers, response.controller_id, {**self._metadata.topics, **topics})
-
-    def _adopt(
-        self,
-        brokers: Mapping[int, BrokerInfo],
-        controller_id: int,
-        topics: Mapping[str, TopicMetadata],
-    ) -> None:
-        self._metadata.catch_up(brokers, controller_id, topics)
-        self._resign_superseded()
-
-    def _resign_superseded(self) -> None:
-        if resigned := self._replicas.resign_superseded():
-            log.warning(
-                "Stopped leading partitions that have a later leader epoch partitions=%d", resigned
-            )
+        self._metadata.catch_up(
+            brokers, response.controller_id, {**self._metadata.topics, **topics}
+        )
 
 
 def _topics_of(response: MetadataResponse) -> dict[str, TopicMetadata]:

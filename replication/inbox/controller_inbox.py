@@ -243,6 +243,7 @@ class FencingChannel:
     ) -> None:
         self.got_leader_and_isr = False  # the first LeaderAndIsr lists all replicas of this broker
         self._broker_epoch = _NO_EPOCH
+        self._metadata_epoch = _NO_EPOCH  # the broker epoch of the latest UpdateMetadata
         self._held: list[tuple[ControlRequest, OnResponse]] | None = None
         self._channel = channel
         self._replicas = replicas
@@ -263,6 +264,11 @@ class FencingChannel:
         held, self._held = self._held, None
         for request, on_response in held or ():
             self.send(request, on_response)
+
+    @property
+    def awaits_metadata(self) -> bool:
+        """Whether the controller has sent no metadata since this broker last registered."""
+        return self._metadata_epoch < self._broker_epoch
 
     def hold(self) -> None:
         """Queue incoming controller requests until the broker has registered.
@@ -291,6 +297,8 @@ class FencingChannel:
             return
         self._replicas.controller_epoch = request.controller_epoch
         self.got_leader_and_isr |= isinstance(request, LeaderAndIsrRequest)
+        if isinstance(request, UpdateMetadataRequest):  # old versions carry no broker epoch
+            self._metadata_epoch = max(request.broker_epoch, self._broker_epoch)
         if not isinstance(request, StopReplicaRequest):
             for topic in request.topic_states:
                 if topic.topic_id == ZERO_UUID:

@@ -177,3 +177,5 @@ class IsrManager:
             )
         partition.advance_high_watermark()
         self._notify(partition)  # delayed produce requests check the ISR size again
+        if outcome.found is not None and outcome.found.leader != self._node_id:
+            self._metadata.note_stored_state(partition, outcome.found)

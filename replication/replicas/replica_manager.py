@@ -9,7 +9,7 @@ that it leads.
 import asyncio
 import logging
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final, Protocol
@@ -381,8 +381,9 @@ class ReplicaManager:
         found = None if topic_id == ZERO_UUID else self._logs.get(TopicPartition(topic, index))
         if found is None or found.topic_id in (topic_id, ZERO_UUID):
             return
-        if state.is_new or self.node_id not in state.isr:
+        if self.find(topic, index) is not None:
             self._stop(topic, index, delete=False)
+        if state.is_new or self.node_id not in state.isr:
             self._logs.set_aside(found, "its topic was deleted and created again")
 
     def _apply_state(
@@ -552,14 +553,15 @@ class ReplicaManager:
             if partition.is_leader and partition.log.offline is not None:
                 self._notify_resigned(partition)
 
-    def resign_superseded(self) -> int:
-        """Stop leading or following the partitions that the metadata cache shows to have moved on.
+    def resign_superseded(self, topic: str, indexes: Iterable[int]) -> None:
+        """Stop leading or following these partitions if the metadata cache shows that they moved on.
 
-        Return how many of them this broker led. Each keeps its leader epoch, so that it still
-        accepts the LeaderAndIsr request that it has missed.
+        Each replica keeps its log. It also keeps its leader epoch, so that it still accepts the
+        LeaderAndIsr request that it has missed.
         """
+        local = self.partitions_of(topic)
         resigned = 0
-        for partition in list(self):
+        for partition in [local[index] for index in indexes if index in local]:
             if partition.leader_id == NO_LEADER or not self._metadata.supersedes(partition):
                 continue
             self._cancel_epoch_work(partition)
@@ -569,7 +571,12 @@ class ReplicaManager:
                 resigned += 1
                 self._notify_resigned(partition)
             self.purgatory.notify(partition)
-        return resigned
+        if resigned:
+            log.info(
+                "Stopped leading partitions that have a later leader epoch partitions=%d topic=%s",
+                resigned,
+                topic,
+            )
 
     def log_start_raised(self, changed: Log) -> None:
         """Notify the fetches of a partition whose oldest records are gone, as after retention."""

@@ -120,7 +120,7 @@ def test_a_leader_that_has_not_heard_of_its_successor_is_still_absent(no_bounds,
     churn(cluster, 4)
     assert b"gone" not in stored(cluster, 2)
     with monkeypatch.context() as patch:
-        patch.setattr(type(process.broker.replicas), "resign_superseded", lambda _: 0)
+        patch.setattr(process.broker.metadata, "supersedes", lambda _: False)
         cluster.network.block(cluster.controller(), 1)
         process.loop.resume()
         pass_time(cluster, 6)
