@@ -8,7 +8,8 @@ of its state.
 import asyncio
 from asyncio import Future
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from random import Random
 from typing import Final, NamedTuple
 
@@ -24,6 +25,7 @@ from kavka.replication.controller.operations import Outcome
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.controller.pacing import Pacer
 from kavka.replication.controller.request_batch import OnResponse, RequestBatch
+from kavka.replication.metadata import is_same_topic
 from kavka.replication.partitions.isr import next_elr
 from kavka.replication.store.base import (
     BadVersion,
@@ -35,6 +37,7 @@ from kavka.replication.store.base import (
     MultiResult,
     NodeExists,
     NoNode,
+    NotEmpty,
     Operation,
     SetData,
     StoreError,
@@ -42,11 +45,11 @@ from kavka.replication.store.base import (
     is_applied,
     read_stats,
 )
-from kavka.replication.store.sizes import split
+from kavka.replication.store.sizes import pack, split
 from kavka.replication.znodes import BadNode, Registration, StateNode
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
-from kavka.runtime.time_slicing import gather_in_batches, iterate_in_slices
+from kavka.runtime.time_slicing import gather_in_batches, iterate_in_slices, map_in_batches
 
 logger = get_logger("kavka.controller")
 
@@ -373,32 +376,77 @@ class ActiveController:
         for tp in new:
             self.cluster.get(tp).has_node = znodes.partition_path(*tp) in parents
 
-    async def write_topics(self, names: Iterable[str]) -> dict[str, TooLarge]:
+    async def write_topics(
+        self, names: Iterable[str], along: Mapping[str, Sequence[Operation]] = {}
+    ) -> dict[str, TooLarge]:
         """Write topics' in-memory assignments to their znodes.
 
+        ``along`` holds further operations by topic, which are applied in that topic's transaction.
         Return the error of each topic whose transaction was too large. Raises other StoreErrors.
         """
-        topics = {znodes.topic_path(name): self.cluster.topics[name] for name in names}
-        writes = [
-            SetData(path, znodes.encode_topic(topic.node()), topic.node_version)
-            async for path, topic in iterate_in_slices(topics.items())
-        ]
+        writes: dict[str, list[Operation]] = {}
+        async for name in iterate_in_slices(dict.fromkeys(names)):
+            topic = self.cluster.topics[name]
+            body = znodes.encode_topic(topic.node())
+            update = SetData(znodes.topic_path(name), body, topic.node_version)
+            writes[name] = [update, *along.get(name, ())]
         rejected: dict[str, TooLarge] = {}
-        for part in split(writes):
+
+        async def merge(name: str) -> None:
             try:
-                await self.write(part)
+                await self._merge_topic(name, along.get(name, ()))
             except TooLarge as error:
-                rejected.update((topics[write.path].name, error) for write in part)
+                rejected[name] = error
+
+        for part in pack(writes):
+            try:
+                await self.write([operation for name in part for operation in writes[name]])
+            except TooLarge as error:
+                rejected.update(dict.fromkeys(part, error))
+            except BadVersion:
+                await map_in_batches(merge, part)
             else:
-                for write in part:
-                    topics[write.path].node_version += 1
+                for name in part:
+                    self.cluster.topics[name].node_version += 1
         return rejected
+
+    async def _merge_topic(self, name: str, along: Sequence[Operation]) -> None:
+        """Write a topic's assignment, and keep the partitions that another writer has added.
+
+        The controller takes those partitions over, with the znode's version, when the topic's watch
+        has its turn.
+        """
+        path = znodes.topic_path(name)
+        own = self.cluster.topics[name].node()
+        while True:
+            data, stat = await self.store.get(path)
+            try:
+                stored = znodes.decode_topic(path, data)
+            except BadNode as error:
+                raise ControllerMoved(str(error)) from None
+            if not is_same_topic(stored.topic_id, own.topic_id):
+                raise ControllerMoved(f"topic {name} was replaced in the metadata store")
+            merged = own._replace(partitions={**stored.partitions, **own.partitions})
+            if merged == stored:
+                return  # written by an attempt whose response was lost
+            with suppress(BadVersion):
+                await self.write([SetData(path, znodes.encode_topic(merged), stat.version), *along])
+                return
 
     async def delete_trees(self, paths: Sequence[str], last: Sequence[str] = ()) -> None:
         """Delete those of ``paths`` and then of ``last`` that exist, with all their descendants.
 
         Name the expected descendants too, because looking for them takes a request per parent.
+        Once the final path of ``last`` is gone, other writers may create the other paths again.
         """
+        while True:
+            with suppress(NoNode, NotEmpty):
+                await self._delete_existing(paths, last)
+                return
+            if last and await self.store.exists(last[-1]) is None:
+                return  # deleted by an attempt whose response was lost
+
+    async def _delete_existing(self, paths: Sequence[str], last: Sequence[str]) -> None:
         level = await read_stats(self.store, [*paths, *last])
         found = set(level)
         while level:

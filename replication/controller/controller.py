@@ -325,7 +325,8 @@ class Controller:
 
         try:
             return await self._run_as_event(if_active)
-        except (ControllerMoved, SessionExpired):
+        except (ControllerMoved, SessionExpired, BadVersion, NodeExists, NoNode):
+            # After an unresolved conflict, the controller loads its state again, and clients retry.
             raise _not_controller() from None
         except StoreError as error:
             raise store_failure(error) from None

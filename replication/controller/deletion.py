@@ -120,8 +120,18 @@ class TopicDeletion:
         # log.
         for delete in (False, True):
             for broker, tp in replicas:
-                batch.add_stop_replica([broker], tp, delete=delete)
+                batch.add_stop_replica([broker], tp, delete=delete, in_any_epoch=True)
             await self._send(batch)
+
+    def delete_removed(self, replicas: Iterable[Replica], batch: RequestBatch) -> None:
+        """Have live brokers delete the replicas that a reassignment has just removed."""
+        for replica in replicas:
+            broker, tp = replica
+            if broker not in self._cluster.brokers or replica in self._in_flight:
+                continue
+            batch.add_stop_replica([broker], tp, delete=True)
+            if self._cluster.is_stale(broker, tp):  # a second response could clear a later order
+                self._in_flight.add(replica)
 
     def broker_gone(self, broker_id: int) -> None:
         """Forget the requests in flight to a broker that has died, and what it has confirmed.
@@ -165,8 +175,7 @@ class TopicDeletion:
     ) -> list[Replica]:
         """Handle a StopReplica response, and finish deleting each topic whose last replica is gone.
 
-        Return the stale replicas that the broker has now deleted. A stale replica is a log whose
-        deletion was postponed because its broker was down.
+        Return the stale replicas that the broker has now deleted; see ``stale_replicas.py``.
         """
         deleted = {
             TopicPartition(topic.topic_name, state.partition_index)

@@ -6,7 +6,6 @@ duplicate events are harmless.
 """
 
 import asyncio
-import contextlib
 from collections.abc import Iterable, Mapping, Sequence, Set
 from functools import partial
 from itertools import chain
@@ -38,7 +37,6 @@ from kavka.replication.controller.topic_admin import new_topic_id
 from kavka.replication.membership import known_brokers
 from kavka.replication.membership.lost_heads import parse_lost_heads
 from kavka.replication.store.base import (
-    BadVersion,
     Create,
     Delete,
     NodeExists,
@@ -74,7 +72,7 @@ class EventHandlers:
         self._failed = FailedReplicas(controller, self.leadership, self._send)
         self._isolated = IsolatedBrokers(controller, self.leadership, self._send)
         self.reassignments = ReassignmentManager(
-            controller, self.leadership, self._stale, self._send
+            controller, self.leadership, self._stale, self.deletion, self._send
         )
         self.rebalance = LeaderRebalancer(controller, self.elect)
         self.admin_znodes = AdminZNodes(
@@ -408,9 +406,7 @@ class EventHandlers:
         for tp in added:
             topic.partitions[tp.partition] = ControllerPartition(body.partitions[tp.partition])
         if body.topic_id == ZERO_UUID:  # written by a tool that predates topic ids
-            # BadVersion means that the znode was written again, so the watch will fire again.
-            with contextlib.suppress(BadVersion):
-                await self._controller.write_topics([name])
+            await self._controller.write_topics([name])
         return added
 
     # -- deletion -----------------------------------------------------------------------------

@@ -2,7 +2,8 @@
 
 The target replicas are added to the current ones and start fetching. Once all of them are in the
 ISR, the replicas that are not in the target are removed and deleted. Reassignments are recorded in
-the topic's znode, so that a new controller can resume them.
+the topic's znode, so that a new controller can resume them. The order to delete a replica is stored
+atomically with the assignment that removes it (``stale_replicas.py``).
 
 A plan is handled in parts, and each step is written for all partitions of a part together.
 """
@@ -15,7 +16,8 @@ from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
 from kavka.replication.assignment import check_replicas
 from kavka.replication.controller.active import ActiveController
-from kavka.replication.controller.context import ControllerContext, Replica
+from kavka.replication.controller.context import ControllerContext
+from kavka.replication.controller.deletion import TopicDeletion
 from kavka.replication.controller.event_queue import Backlog
 from kavka.replication.controller.leadership import LeaderElector
 from kavka.replication.controller.operations import Outcome, Reassignment, store_failure
@@ -53,11 +55,13 @@ class ReassignmentManager:
         controller: ActiveController,
         leadership: LeaderElector,
         stale: StaleReplicas,
+        deletion: TopicDeletion,
         send: Callable[[RequestBatch], Awaitable[None]],
     ) -> None:
         self._send = send
         self._controller = controller
         self._stale = stale
+        self._deletion = deletion
         self._cluster: ControllerContext = controller.cluster
         self._leadership = leadership
         self.on_progress: Callable[[TopicPartition], None] = lambda tp: None
@@ -183,7 +187,7 @@ class ReassignmentManager:
         for gone in sorted({broker for broker, _ in deleted}):  # it may have rejoined the ISR
             replicas = {tp: broker for broker, tp in deleted if broker == gone}
             await self._leadership.remove_from_isr(replicas, batch)
-        await self._delete_replicas(deleted, batch)
+        self._deletion.delete_removed(deleted, batch)
         # A move whose replacement was not stored goes on, but its new replicas are fenced by now.
         continuing = [tp for tp in origins if tp in dropped and outcomes[tp] is not None]
         await self._start(continuing, batch)
@@ -214,7 +218,7 @@ class ReassignmentManager:
         # One that started under a higher size limit can fail; the store has logged the remedy.
         outcomes = await self._assign_targets(arrived)
         completed = [tp for tp in arrived if outcomes.get(tp) is None]
-        await self._delete_replicas(
+        self._deletion.delete_removed(
             [(each, tp) for tp in completed for each in removing[tp]], batch
         )
         batch.add_metadata(completed)
@@ -222,17 +226,6 @@ class ReassignmentManager:
             replicas = list(self._cluster.get(tp).replicas)
             logger.info("Reassignment completed partition=%s replicas=%s", tp, replicas)
         return [tp for tp in partitions if tp not in removing]
-
-    async def _delete_replicas(self, replicas: Sequence[Replica], batch: RequestBatch) -> None:
-        """Have brokers delete their logs of partitions that they no longer host.
-
-        A broker that is down deletes its logs when it returns.
-        """
-        for broker, tp in replicas:
-            batch.add_stop_replica([broker], tp, delete=True)
-        await self._stale.add(
-            (broker, tp) for broker, tp in replicas if self._stale.can_defer(broker)
-        )
 
     async def _watch(self, tp: TopicPartition) -> None:
         if tp in self._watched:
@@ -258,7 +251,20 @@ class ReassignmentManager:
     ) -> dict[TopicPartition, Outcome]:
         """Store assignments. One fails if it would make its topic's znode exceed the size limit."""
         before = {tp: self._replace(tp, assignment) for tp, assignment in assignments.items()}
-        too_large = await self._controller.write_topics(tp.topic for tp in assignments)
+        removed = [
+            (broker, tp)
+            for tp, assignment in assignments.items()
+            for broker in before[tp].replicas
+            # A partition that has never had a leader has no logs.
+            if broker not in assignment.replicas and self._cluster.get(tp).state is not None
+        ]
+        topics = [tp.topic for tp in assignments]
+        too_large = await self._stale.add_with_assignments(removed, topics)
+        if too_large and removed and len(assignments) == 1:
+            # A znode at the size limit leaves no space for the order, but its move must still end.
+            too_large = await self._controller.write_topics(topics)
+            if not too_large:
+                await self._stale.add((b, tp) for b, tp in removed if self._stale.can_list(b))
         rejected = [tp for tp in assignments if tp.topic in too_large]
         for tp in rejected:
             self._replace(tp, before[tp])

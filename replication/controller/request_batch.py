@@ -23,7 +23,7 @@ from kavka.protocol.messages.k06_update_metadata import (
 )
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.controller.channels import BrokerChannel, ControlRequest, ControlResponse
-from kavka.replication.controller.context import ControllerContext, LiveBroker
+from kavka.replication.controller.context import ControllerContext, LiveBroker, Replica
 from kavka.replication.metadata import LEADER_DURING_DELETE, NO_LEADER
 from kavka.runtime.time_slicing import iterate_in_slices
 
@@ -58,6 +58,7 @@ class RequestBatch:
         self._metadata_partitions: dict[TopicPartition, None] = {}
         self._deleted_ids: list[bytes] = []
         self._stop: dict[int, dict[TopicPartition, bool]] = {}
+        self._stop_in_any_epoch: set[Replica] = set()
 
     def add_leader_and_isr(
         self, brokers: Iterable[int], partition: TopicPartition, *, is_new: bool = False
@@ -91,10 +92,20 @@ class RequestBatch:
         self._deleted_ids = sorted(cluster.deleted_ids - existing)
 
     def add_stop_replica(
-        self, brokers: Iterable[int], partition: TopicPartition, *, delete: bool
+        self,
+        brokers: Iterable[int],
+        partition: TopicPartition,
+        *,
+        delete: bool,
+        in_any_epoch: bool = False,
     ) -> None:
-        """Add a StopReplica for ``brokers``. With ``delete``, the brokers also delete the log."""
+        """Add a StopReplica for ``brokers``. With ``delete``, the brokers also delete the log.
+
+        Unless ``in_any_epoch`` is set, a replica with a later leader epoch rejects the request.
+        """
         for broker in brokers:
+            if in_any_epoch:
+                self._stop_in_any_epoch.add((broker, partition))
             partitions = self._stop.setdefault(broker, {})
             partitions[partition] = delete or partitions.get(partition, False)
 
@@ -133,6 +144,7 @@ class RequestBatch:
         self._metadata_partitions = {}
         self._deleted_ids = []
         self._stop = {}
+        self._stop_in_any_epoch = set()
         for broker_id, message in outgoing:
             channel = channels.get(broker_id)
             if channel is not None:
@@ -256,8 +268,7 @@ class RequestBatch:
                 )
             partition = self._cluster.find(tp)
             epoch = EPOCH_DURING_DELETE
-            gone = tp.topic in self._cluster.deleting or self._cluster.is_stale(broker.id, tp)
-            if not gone and partition is not None:
+            if partition is not None and (broker.id, tp) not in self._stop_in_any_epoch:
                 epoch = partition.state.leader_epoch if partition.state is not None else -1
             topic.partition_states.append(
                 StopReplicaPartitionState(

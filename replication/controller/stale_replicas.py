@@ -1,34 +1,34 @@
-"""Stale replicas: logs that were to be deleted while their broker was down.
+"""Stale replicas: the stored orders to delete logs, which stay until the broker acknowledges them.
 
-A topic deletion or reassignment does not wait for such a broker. The controller lists the stale
-replicas in the metadata store, and has them deleted when the broker is back. While a replica is
-listed, it counts as offline and gets no LeaderAndIsr. A new partition with the same name therefore
-never starts from the old log, and a repeated StopReplica never deletes the new log.
+A reassignment lists each replica that it removes, in the transaction that changes the assignment. A
+topic deletion lists the replicas on brokers that are down, and does not wait for those brokers.
+Every controller has the listed logs deleted as soon as their broker is alive.
+
+While a replica is listed, it counts as offline and gets no LeaderAndIsr. A replica that is moved
+back, or a new partition with the same name, therefore never starts from the old log, and a repeated
+StopReplica never deletes the new log.
 """
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
 from kavka.replication.controller.active import ActiveController
 from kavka.replication.controller.context import Replica
-from kavka.replication.store.base import Create, Delete, Operation, SetData
+from kavka.replication.store.base import Create, Delete, Operation, SetData, TooLarge
 from kavka.replication.znodes import StaleReplicasNode
 from kavka.runtime.time_slicing import gather_in_batches
 
 TOPICS_PER_BROKER_MAX: Final = 10_000
-"""The maximum number of topics whose deletion is deferred for one broker that is down.
+"""The maximum number of topics that are listed for one broker.
 
 Any further topic deletion waits until the broker is back.
 """
 
-_Changes = Mapping[tuple[int, str], Collection[int]]
-"""The partitions whose logs remain to be deleted, as a new value for each (broker, topic)."""
-
 
 class StaleReplicas:
-    """The list of replicas that must be deleted when their broker, which is down, returns.
+    """The list of replicas that their brokers have yet to delete.
 
     The list is kept both in ``ControllerContext.stale`` and in znodes. Each controller epoch has
     its own instance.
@@ -52,20 +52,21 @@ class StaleReplicas:
             listed = znodes.decode_stale_replicas(path, node[0])
             self._stale.setdefault(listed.broker, {})[listed.topic] = listed
 
-    def can_defer(self, broker: int) -> bool:
-        """Return whether a broker is down and deleting its replicas may wait until it returns.
+    def can_list(self, broker: int) -> bool:
+        """Return whether further replicas of a broker may be listed.
 
-        Deletions are never postponed if an Apache Kafka broker could become controller, because a
-        Kafka controller would ignore the stored list of postponed deletions.
+        Nothing is listed if an Apache Kafka broker could become controller, because a Kafka
+        controller would ignore the list.
         """
-        return (
-            broker not in self._controller.cluster.brokers
-            and not self._controller.config.has_fixed_protocol
-            and len(self._stale.get(broker, ())) < TOPICS_PER_BROKER_MAX
-        )
+        is_full = len(self._stale.get(broker, ())) >= TOPICS_PER_BROKER_MAX
+        return not is_full and not self._controller.config.has_fixed_protocol
+
+    def can_defer(self, broker: int) -> bool:
+        """Return whether a broker is down and deleting its replicas may wait until it returns."""
+        return broker not in self._controller.cluster.brokers and self.can_list(broker)
 
     def on_live_brokers(self) -> list[Replica]:
-        """Return the replicas whose deletion was postponed and whose broker is now back."""
+        """Return the listed replicas whose broker is alive."""
         return [
             (broker, TopicPartition(topic, index))
             for broker in self._controller.cluster.brokers
@@ -78,8 +79,22 @@ class StaleReplicas:
 
         ``along`` holds further store operations, which are applied last.
         """
-        changes = {key: self._of(*key) | new for key, new in _grouped(replicas).items()}
-        await self._write(changes, along)
+        await self._write(self._nodes_with(replicas), along)
+
+    async def add_with_assignments(
+        self, replicas: Iterable[Replica], topics: Iterable[str]
+    ) -> dict[str, TooLarge]:
+        """Store the assignments of ``topics``, each atomically with its removed ``replicas``.
+
+        Return the error of each topic whose transaction was too large.
+        """
+        nodes = self._nodes_with((broker, tp) for broker, tp in replicas if self.can_list(broker))
+        orders: dict[str, list[Operation]] = {}
+        for node in nodes:
+            orders.setdefault(node.topic, []).append(self._operation(node))
+        too_large = await self._controller.write_topics(topics, orders)
+        self._remember(node for node in nodes if node.topic not in too_large)
+        return too_large
 
     async def remove(self, deleted: Iterable[Replica]) -> list[Replica]:
         """Take replicas that have now been deleted off the list of postponed deletions.
@@ -89,7 +104,9 @@ class StaleReplicas:
         cleared = sorted(
             replica for replica in deleted if self._controller.cluster.is_stale(*replica)
         )
-        await self._write({key: self._of(*key) - gone for key, gone in _grouped(cleared).items()})
+        await self._write(
+            [self._node(*key, self._of(*key) - gone) for key, gone in _grouped(cleared).items()]
+        )
         return cleared
 
     def _of(self, broker: int, topic: str) -> frozenset[int]:
@@ -105,17 +122,23 @@ class StaleReplicas:
                 epoch = max(epoch, partition.state.leader_epoch)
         return StaleReplicasNode(broker, topic, frozenset(indexes), epoch)
 
-    async def _write(self, changes: _Changes, along: Iterable[Operation] = ()) -> None:
-        nodes = [self._node(*key, indexes) for key, indexes in changes.items()]
-        operations: list[Operation] = []
-        for node in nodes:
-            path = znodes.stale_replicas_path(node.broker, node.topic)
-            if not node.partitions:
-                operations.append(Delete(path))
-            else:
-                write = SetData if self._of(node.broker, node.topic) else Create
-                operations.append(write(path, znodes.encode_stale_replicas(node)))
-        await self._controller.write_in_parts([*operations, *along])
+    def _nodes_with(self, added: Iterable[Replica]) -> list[StaleReplicasNode]:
+        return [self._node(*key, self._of(*key) | new) for key, new in _grouped(added).items()]
+
+    def _operation(self, node: StaleReplicasNode) -> Operation:
+        path = znodes.stale_replicas_path(node.broker, node.topic)
+        if not node.partitions:
+            return Delete(path)
+        write = SetData if self._of(node.broker, node.topic) else Create
+        return write(path, znodes.encode_stale_replicas(node))
+
+    async def _write(
+        self, nodes: Sequence[StaleReplicasNode], along: Iterable[Operation] = ()
+    ) -> None:
+        await self._controller.write_in_parts([*map(self._operation, nodes), *along])
+        self._remember(nodes)
+
+    def _remember(self, nodes: Iterable[StaleReplicasNode]) -> None:
         for node in nodes:
             topics = self._stale.setdefault(node.broker, {})
             if node.partitions:

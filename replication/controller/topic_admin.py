@@ -8,7 +8,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
-from itertools import chain
+from itertools import chain, cycle
 from random import Random
 from typing import NamedTuple
 
@@ -38,7 +38,7 @@ from kavka.replication.controller.partition_cap import PartitionCap, PartitionRe
 from kavka.replication.deleted_topics import TopicDeleted, write_to_topic
 from kavka.replication.membership import known_brokers
 from kavka.replication.membership.registration import missing_keys
-from kavka.replication.metadata import MetadataCache, TopicMetadata
+from kavka.replication.metadata import MetadataCache, TopicMetadata, is_same_topic
 from kavka.replication.store.base import (
     BadVersion,
     Create,
@@ -303,12 +303,14 @@ class TopicAdmin:
         body = znodes.encode_config(topic.configs)
         create = Create(znodes.topic_path(topic.name), znodes.encode_topic(topic.node))
         # The config znode may already exist: left over, or created in advance by a tool.
+        # A deletion that is ending may also remove it between two attempts.
         config_writes: tuple[Operation, ...] = (Create(path, body), SetData(path, body))
-        for write_config in config_writes:
+        for write_config in cycle(config_writes):
             try:
                 await self._store.multi([write_config, create])
             except MultiFailed as failure:
-                if failure.index == 0 and isinstance(failure.error, NodeExists):
+                conflict = NodeExists if isinstance(write_config, Create) else NoNode
+                if failure.index == 0 and isinstance(failure.error, conflict):
                     continue
                 if isinstance(failure.error, NodeExists):
                     if await self._was_written(topic.name, topic.node):
@@ -366,17 +368,7 @@ class TopicAdmin:
         validate_only: bool,
         permit: MutationQuotaCheck | None,
     ) -> None:
-        path = znodes.topic_path(request.topic)
-        marked = self._store.exists(znodes.delete_topic_path(request.topic))
-        node = self._store.get(path)
-        if await marked is not None:
-            await asyncio.gather(node, return_exceptions=True)
-            raise _unknown(request.topic)
-        try:
-            data, stat = await node
-        except NoNode:
-            raise _unknown(request.topic) from None
-        topic = znodes.decode_topic(path, data)
+        topic, version = await self._read_topic(request.topic)
         added = self._added(request, topic, brokers)
         reservation = self.partition_cap.reserve(request.topic, request.total)
         try:
@@ -384,24 +376,46 @@ class TopicAdmin:
                 return
             if permit is not None:
                 permit(len(added))
-            extended = topic._replace(partitions={**topic.partitions, **added})
-            update = SetData(path, znodes.encode_topic(extended), stat.version)
-            try:
-                await write_to_topic(self._store, request.topic, topic.topic_id, [update])
-            except NoNode:
-                raise _unknown(request.topic) from None
-            except BadVersion:
-                if not await self._was_written(request.topic, extended):
-                    raise KafkaError(
-                        ErrorCode.REASSIGNMENT_IN_PROGRESS,
-                        f"The topic '{request.topic}' was modified concurrently.",
-                    ) from None
+            topic_id = topic.topic_id
+            while not await self._try_adding(request.topic, topic, version, added):
+                topic, version = await self._read_topic(request.topic)
+                if not is_same_topic(topic.topic_id, topic_id):
+                    raise _unknown(request.topic)
+                added = self._added(request, topic, brokers)
             if reservation is not None:
                 reservation.use()
                 reservation = None
         finally:
             if reservation is not None:
                 reservation.release()
+
+    async def _read_topic(self, name: str) -> tuple[TopicNode, int]:
+        """Return a topic's znode and its version. Raises KafkaError if the topic is deleted."""
+        path = znodes.topic_path(name)
+        marked = self._store.exists(znodes.delete_topic_path(name))
+        node = self._store.get(path)
+        if await marked is not None:
+            await asyncio.gather(node, return_exceptions=True)
+            raise _unknown(name)
+        try:
+            data, stat = await node
+        except NoNode:
+            raise _unknown(name) from None
+        return znodes.decode_topic(path, data), stat.version
+
+    async def _try_adding(
+        self, name: str, topic: TopicNode, version: int, added: Mapping[int, Sequence[int]]
+    ) -> bool:
+        """Add partitions to a topic's znode. Return False if another writer has changed it."""
+        extended = topic._replace(partitions={**topic.partitions, **added})
+        update = SetData(znodes.topic_path(name), znodes.encode_topic(extended), version)
+        try:
+            await write_to_topic(self._store, name, topic.topic_id, [update])
+        except NoNode:
+            raise _unknown(name) from None
+        except BadVersion:
+            return await self._was_written(name, TopicNode(topic.topic_id, added))
+        return True
 
     def _added(
         self, request: NewPartitions, topic: TopicNode, brokers: Sequence[CandidateBroker]

@@ -554,7 +554,7 @@ class ReplicaManager:
                 self._notify_resigned(partition)
 
     def resign_superseded(self, topic: str, indexes: Iterable[int]) -> None:
-        """Stop leading or following these partitions if the metadata cache shows that they moved on.
+        """Stop leading or following those partitions that the metadata cache shows have moved on.
 
         Each replica keeps its log. It also keeps its leader epoch, so that it still accepts the
         LeaderAndIsr request that it has missed.

@@ -8,7 +8,7 @@ Responses have no such limit: the server sends, and kazoo reads, any size. Child
 for the sake of memory and time.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from kavka.config.limits import STORE_CHILDREN_MAX
@@ -73,6 +73,25 @@ def split(operations: Sequence[Operation]) -> list[Sequence[Operation]]:
     if end:
         parts.append(operations[:end])
     return parts[::-1]
+
+
+def pack(groups: Mapping[str, Sequence[Operation]]) -> list[list[str]]:
+    """Divide groups of operations among transactions, and return the group names of each.
+
+    A group is never split. If it exceeds the limits of a part, it gets a transaction of its own.
+    """
+    parts: list[list[str]] = []
+    size = count = 0
+    for name, operations in groups.items():
+        added = sum(map(write_bytes, operations))
+        fits = size + added <= PART_BYTES_MAX and count + len(operations) <= PART_OPERATIONS_MAX
+        if not parts or not fits:
+            parts.append([])
+            size = count = 0
+        parts[-1].append(name)
+        size += added
+        count += len(operations)
+    return parts
 
 
 async def check_child_limit(store: MetadataStore, path: str) -> None:

@@ -122,7 +122,7 @@ def test_a_cancellation_that_a_dying_controller_only_recorded_stops_the_new_repl
 
 
 def test_a_move_goes_on_if_its_replacement_is_too_large_to_store(site, monkeypatch):
-    async def too_large(names):
+    async def too_large(names, along=None):
         return dict.fromkeys(names, TooLarge("too large"))
 
     site.create("orders", [site.leader])
