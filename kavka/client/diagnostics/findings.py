@@ -20,6 +20,7 @@ from kavka.client.connection import ClusterClient
 from kavka.client.diagnostics.checks import format_list
 from kavka.client.diagnostics.health import assess
 from kavka.client.diagnostics.health_checks import Facts, Reports, with_leader_reports
+from kavka.client.diagnostics.replaced_leaders import ReplacedLeader, find_replaced_leaders
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k03_metadata import MetadataResponse
 from kavka.protocol.messages.k32_describe_configs import (
@@ -109,10 +110,13 @@ async def check_health(
     """Check the cluster's health, without trusting the bootstrap server's metadata alone."""
     views = await read_views(cluster, reports)
     stale = differing(views)
-    if stale:  # an update may have been on its way
+    replaced = await find_replaced_leaders(cluster, views)
+    if stale or replaced:  # an update may have been on its way
         await asyncio.sleep(_PROPAGATION_SECONDS)
         views = await read_views(cluster, views)
         stale &= differing(views)
+        if replaced:
+            replaced &= await find_replaced_leaders(cluster, views)
     facts = await _collect_facts(cluster, controller_view(views) or bootstrap, views, reports)
     findings = [
         Finding(
@@ -124,7 +128,22 @@ async def check_health(
         )
         for node in sorted(stale)
     ]
-    return findings + [each for each in health_findings(facts) if not (stale and each.good)]
+    findings += _replaced_leader_findings(replaced)
+    return findings + [each for each in health_findings(facts) if not (findings and each.good)]
+
+
+def _replaced_leader_findings(replaced: set[ReplacedLeader]) -> Iterator[Finding]:
+    for node in sorted({each.broker for each in replaced}):
+        partitions = [str(each.partition) for each in sorted(replaced) if each.broker == node]
+        yield Finding(
+            "health",
+            "Leaders",
+            False,
+            f"Broker {node} still leads partitions that have another leader, so it loses their "
+            f"acks=1 records [{format_list(partitions, 5)}]",
+            "Check that the controller can reach this broker's inter-broker listener. If it can, "
+            "restart this broker",
+        )
 
 
 async def _collect_facts(
