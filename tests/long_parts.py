@@ -15,6 +15,7 @@ PARTS = {
     "platforms": "platforms/|simulated_os/",
     "cluster": "cluster/",
     "soak": "soak/",
+    "interruptions": "simulator/test_interruptions",
     "simulator": "simulator/",
     "differential": "differential/",
     "clients": "clients/|copying/|fixture/",

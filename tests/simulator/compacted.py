@@ -24,6 +24,7 @@ from kavka.protocol.messages.k45_alter_partition_reassignments import (
 )
 from kavka.wire_client import BrokerUnavailable
 from tests.simulator import admin
+from tests.simulator.agreement import removed_replicas
 from tests.simulator.cleaning import cleaning_in_steps
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.damage import batches_in, overwrite, segment_files
@@ -145,6 +146,10 @@ class Run:
             self.toggle_throttle()
         self._append(self.model.markers(self._timestamp()))
         self._await_replicas()
+        self._until(
+            "removed replicas are deleted",
+            lambda: not any(removed_replicas(self.cluster.zookeeper, self.nodes, [TP])),
+        )
 
     # -- time and requests --------------------------------------------------------------------
 

@@ -145,7 +145,6 @@ class Nemesis:
         for pattern in self._patterns:
             pattern.cancel()
         self._end_all()
-        self._assign_all()
         self.network.heal_all()
         self.zookeeper.cut.clear()
         for node in self.nodes.values():
@@ -175,15 +174,15 @@ class Nemesis:
     def _all_partitions(self) -> list[TopicPartition]:
         return list(self.zookeeper._states)
 
-    def _assign_all(self) -> None:
-        """Reassign every partition to all brokers again."""
+    def assign_all(self) -> None:
+        """Reassign every partition to all brokers again, which hides what a move left behind."""
         if not self.healed:
             return
         all_brokers = list(self.nodes)
         lacking = [tp for tp in self.tps if set(self.zookeeper.replicas(tp)) != set(all_brokers)]
         if lacking or self.zookeeper.is_reassigning:
             self.zookeeper.reassign(dict.fromkeys(lacking, all_brokers))
-            self.loop.call_later(0.1, self._assign_all)
+            self.loop.call_later(0.1, self.assign_all)
 
     # -- building blocks of fault patterns ----------------------------------------------------
 

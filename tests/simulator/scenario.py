@@ -25,7 +25,7 @@ from kavka.replication.znodes import TopicNode
 from kavka.storage.log.fetch_slice import FetchSlice
 from kavka.storage.log.log import Log
 from tests import encryption
-from tests.simulator import cut_offs, restores, share_groups
+from tests.simulator import agreement, cut_offs, restores, share_groups
 from tests.simulator.cleaning import cleaning_in_steps
 from tests.simulator.clients import AcksOneProducer, Consumer, History, Producer, RecordDeleter
 from tests.simulator.coordinated import Committer, CoordinatorClient, GroupClient
@@ -339,7 +339,16 @@ class Simulation:
         self.world.note("healing")
         self.nemesis.heal()
 
+    def _check_removed_replicas(self) -> None:
+        def is_tidy() -> bool:
+            left = agreement.removed_replicas(self.zookeeper, self.nodes, self.tps)
+            return not self.zookeeper.is_reassigning and not any(left)
+
+        self._until("moves have ended, and left no replica behind", 60, is_tidy)
+
     def _recover(self) -> None:
+        self._check_removed_replicas()
+        self.nemesis.assign_all()
         if self.plan.damaged:
             self._until("the damage is repaired", 60, self.damager.is_repaired)
         self._until("the cluster has recovered", 30, self.invariants.is_healthy)

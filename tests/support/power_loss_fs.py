@@ -80,7 +80,7 @@ class Inode:
     def mappable(self) -> mmap.mmap:
         """Move the cache to a fixed address, so that views of it stay valid."""
         if not isinstance(self.cache, mmap.mmap):
-            fixed = mmap.mmap(-1, _MAPPED)
+            fixed = mmap.mmap(-1, _MAPPED, access=mmap.ACCESS_COPY)  # a fork gets its own copy
             fixed[: self.size] = self.cache[: self.size]
             self.cache = fixed
         return self.cache

@@ -1,0 +1,1 @@
+"""The interruption matrix: every procedure, interrupted in every way at every step."""
