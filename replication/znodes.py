@@ -34,6 +34,7 @@ PRODUCER_ID_BLOCK: Final = "/latest_producer_id_block"
 KNOWN_BROKERS: Final = "/kavka/brokers"  # Kafka has nothing under /kavka
 STALE_REPLICAS: Final = "/kavka/stale_replicas"
 DELETED_TOPICS: Final = "/kavka/deleted_topics"
+DELETED_EPOCHS: Final = "/kavka/deleted_epochs"
 PINNED_COUNTS: Final = "/kavka/pinned_counts"
 LOG_DIRS: Final = "/kavka/log_dirs"
 LIVENESS: Final = "/kavka/liveness"

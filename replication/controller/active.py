@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
-from kavka.replication import znodes
+from kavka.replication import deleted_epochs, znodes
 from kavka.replication.controller.channels import BrokerChannel, ControlRequest, ControlResponse
 from kavka.replication.controller.context import NO_STATE, ControllerContext, ControllerPartition
 from kavka.replication.controller.elections import NO_LEADER, ElectionResult
@@ -236,6 +236,8 @@ class ActiveController:
         outcomes: dict[TopicPartition, Outcome] = {}
         remaining = list(partitions)
         minimum_of = await self._min_isrs({tp.topic for tp in remaining})
+        new_topics = {tp.topic for tp in remaining if self.cluster.get(tp).state is None}
+        namesakes = await deleted_epochs.read(self.store, new_topics)
         reread: set[TopicPartition] = set()
         while remaining:
             writes: list[_StateWrite] = []
@@ -250,7 +252,8 @@ class ActiveController:
                 if choice is not None:
                     state = _next_state(partition, choice, minimum_of[tp.topic], self.epoch)
                     if partition.state is None:
-                        state = state._replace(leader_epoch=self.cluster.first_leader_epoch(tp))
+                        first = self.cluster.first_leader_epoch(tp, namesakes.get(tp.topic, -1))
+                        state = state._replace(leader_epoch=first)
                     writes.append(_StateWrite(tp, partition, state))
                 elif tp not in reread:
                     again.append(tp)

@@ -91,6 +91,12 @@ class ControllerTopic:
         self.node_version = node_version
         self.partitions: dict[int, ControllerPartition] = {}
 
+    @property
+    def highest_leader_epoch(self) -> int:
+        """The highest leader epoch of any partition, or -1 if none has had a leader."""
+        states = (partition.state for partition in self.partitions.values())
+        return max((state.leader_epoch for state in states if state is not None), default=-1)
+
     def node(self) -> TopicNode:
         """Return the body of the topic's znode."""
         partitions = self.partitions.items()
@@ -134,17 +140,18 @@ class ControllerContext:
         node = None if topics is None else topics.get(partition.topic)
         return node is not None and partition.partition in node.partitions
 
-    def first_leader_epoch(self, partition: TopicPartition) -> int:
-        """Return the leader epoch of a new partition, which is 0 unless it has stale namesakes.
+    def first_leader_epoch(self, partition: TopicPartition, deleted_epoch: int = -1) -> int:
+        """Return the leader epoch of a new partition, which is 0 unless it has had a namesake.
 
-        Their brokers may still be running, and followers fetch by name. A higher epoch fences them.
+        For ``deleted_epoch``, see ``deleted_epochs.py``. The brokers of stale namesakes may still
+        be running, and followers fetch by name. A higher epoch fences them.
         """
         epochs = (
             topics[partition.topic].leader_epoch
             for broker, topics in self.stale.items()
             if self.is_stale(broker, partition)
         )
-        return max(epochs, default=-1) + 1
+        return max([deleted_epoch, *epochs]) + 1
 
     def is_offline(self, broker: int, partition: TopicPartition) -> bool:
         """Return whether a replica's broker is down, or its log cannot be used."""

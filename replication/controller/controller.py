@@ -359,15 +359,16 @@ class Controller:
     ) -> list[CreatedTopic]:
         """Create topics, and wait until each partition has a leader in the metadata cache.
 
-        This method works on any broker, although only the active controller serves CreateTopics
-        requests. If a topic still lacks leaders after ``timeout_ms``, its result has the error
-        REQUEST_TIMED_OUT, but the topic is created all the same. If ``timeout_ms`` is not positive,
-        REQUEST_TIMED_OUT is returned without waiting.
+        This method works on any broker. The active controller, which serves CreateTopics requests,
+        first waits for the deletion of any namesake. If a topic still lacks leaders after
+        ``timeout_ms``, its result has the error REQUEST_TIMED_OUT, but the topic is created all the
+        same. If ``timeout_ms`` is not positive, REQUEST_TIMED_OUT is returned without waiting.
         """
         results: dict[str, CreatedTopic] = {}
         planned: list[PlannedTopic] = []
         remaining = PARTITIONS_PER_TOPIC_MAX
         began = self._clock.monotonic()
+        await self._wait_for_deletions([topic.name for topic in topics], timeout_ms / 1000)
         try:
             brokers = await _from_store(self._admin.candidates(self._shutting_down()), timeout_ms)
         except KafkaError as error:
@@ -402,6 +403,12 @@ class Controller:
                 late = self._timeout_error(plan.name, plan.node.partitions, timeout_ms)
                 results[plan.name] = plan.created(outcomes[plan.name] or late)
         return [results[topic.name] for topic in topics]
+
+    async def _wait_for_deletions(self, names: Sequence[str], timeout: float) -> None:
+        def have_ended() -> bool:
+            return self._handlers is None or not any(map(self._handlers.may_soon_free, names))
+
+        await self._event_done.until(have_ended, timeout)
 
     async def create_partitions(
         self,

@@ -14,6 +14,7 @@ would only produce one more replica to delete.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import Final
 
 from kavka.config import limits
@@ -21,14 +22,14 @@ from kavka.protocol.errors import ErrorCode, error_name
 from kavka.protocol.messages.k05_stop_replica import StopReplicaRequest, StopReplicaResponse
 from kavka.protocol.messages.k06_update_metadata import UpdateMetadataRequest
 from kavka.protocol.topics import TopicPartition
-from kavka.replication import deleted_topics, znodes
+from kavka.replication import deleted_epochs, deleted_topics, znodes
 from kavka.replication.controller.active import ActiveController
 from kavka.replication.controller.context import Replica
 from kavka.replication.controller.event_queue import Backlog
 from kavka.replication.controller.request_batch import RequestBatch
 from kavka.replication.controller.stale_replicas import StaleReplicas
 from kavka.replication.metadata import LEADER_DURING_DELETE
-from kavka.replication.store.base import StoreError
+from kavka.replication.store.base import NoNode, StoreError
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 from kavka.runtime.time_slicing import iterate_timed, map_in_batches
@@ -229,12 +230,20 @@ class TopicDeletion:
         # This comes first: a half-deleted topic does not show which brokers still have its logs.
         await self._stale.add(left, along=map(deleted_topics.add_id, ids))
         self._cluster.deleted_ids.update(ids)
+        await self._remember_epochs({topic.name: topic.highest_leader_epoch for topic in topics})
         partitions = [(topic.name, index) for topic in topics for index in topic.partitions]
         async for part in self._controller.pacer.parts(partitions):
             parents = [znodes.partition_path(*tp) for tp in part]
             states = [znodes.state_path(*tp) for tp in part]
             await self._controller.delete_trees([*parents, *states])
         await map_in_batches(self._free_name, names)
+
+    async def _remember_epochs(self, epochs: Mapping[str, int]) -> None:
+        while True:
+            writes = await deleted_epochs.prepare_writes(self._controller.store, epochs)
+            with suppress(NoNode):  # a name was pruned meanwhile
+                await self._controller.write_in_parts(writes)
+                return
 
     async def _free_name(self, topic: str) -> None:
         """Delete a topic's last znodes atomically, so that a new topic inherits none of them."""
@@ -262,6 +271,7 @@ class TopicDeletion:
         store, ids = self._controller.store, self._cluster.deleted_ids
         try:
             while self._has_too_many_ids():
+                await deleted_epochs.remove_oldest(store, limits.DELETED_TOPIC_IDS_KEPT)
                 await deleted_topics.remove_oldest(store, ids, limits.DELETED_TOPIC_IDS_KEPT)
         except StoreError as error:  # the next deletion tries again
             logger.warning("Failed to remove the ids of deleted topics error=%s", error)

@@ -66,6 +66,7 @@ class EventHandlers:
         self._pacer = controller.pacer
         self.cluster = controller.cluster
         self.has_loaded = False  # ``cluster`` has all partitions and their states
+        self._has_loaded_deletions = False
         self.leadership = LeaderElector(controller)
         self._stale = StaleReplicas(controller)
         self.deletion = TopicDeletion(controller, self._stale, self._send)
@@ -111,6 +112,7 @@ class EventHandlers:
         await self._isolated.load()
         await self._read_lost_heads()
         await self._mark_deletions()
+        self._has_loaded_deletions = True
         batch = self._controller.batch()
         # Full metadata goes first. Followers need their leaders' addresses, and a broker that has
         # just started must not report that there are no topics.
@@ -410,6 +412,12 @@ class EventHandlers:
         return added
 
     # -- deletion -----------------------------------------------------------------------------
+
+    def may_soon_free(self, name: str) -> bool:
+        """Return whether a topic's name may be held by a deletion that is making progress."""
+        if not self._has_loaded_deletions:
+            return True
+        return name in self.cluster.deleting and not self.deletion.blocked(name)
 
     def _on_deletions(self, event: WatchEvent) -> None:
         self._controller.enqueue(self.deletions_changed)

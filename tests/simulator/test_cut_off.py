@@ -222,6 +222,7 @@ def test_a_leader_without_peers_gives_way_once_and_keeps_what_only_it_can_serve(
     assert cluster.produce(b"second", to=2) is ErrorCode.NONE
     assert cluster.produce(b"second", tp=TopicPartition("followed", 0), to=3) is ErrorCode.NONE
     assert cluster.produce(b"second", tp=TopicPartition("single", 0)) is ErrorCode.NONE
+    cluster.wait(lambda: cluster.controller() in (2, 3), 1)
     state, controller = cluster.zookeeper.state(TP), cluster.controller()
     cluster.zookeeper.elect([TP])
     create(cluster, "later", [1, 3])
