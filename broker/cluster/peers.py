@@ -4,6 +4,7 @@ import re
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from kavka.broker.cluster.controller_client import ControllerClient
 from kavka.replication.controller.network_channel import (
     NetworkChannel,
     NullChannel,
@@ -33,6 +34,7 @@ class Peers:
         self, config: "BrokerConfig", node_id: int, security: ClientSecurity = PLAINTEXT
     ) -> None:
         self.security = security
+        self.controller = ControllerClient(node_id, self)
         self.listener = config.inter_broker_listener
         control_plane = config.get_optional_str("control.plane.listener.name")
         self.control_listener = control_plane.upper() if control_plane else self.listener

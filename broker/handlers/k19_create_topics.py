@@ -21,6 +21,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from kavka.audit.log import audit_in_steps
+from kavka.broker.handlers.forwarding import served_by_controller
 from kavka.broker.security.authorization import (
     CLUSTER_NAME,
     Operation,
@@ -47,11 +48,10 @@ _CONFIGS_SINCE: Final = 5
 _THROTTLING_ERROR_SINCE: Final = 6
 
 
+@served_by_controller
 async def handle(
     broker: "Broker", request: "Request", body: CreateTopicsRequest
 ) -> CreateTopicsResponse:
-    if not broker.controller.active:
-        return error_response(ErrorCode.NOT_CONTROLLER, body)
     occurrences = Counter(topic.name for topic in body.topics)
     denied = _denied(broker, request, occurrences)
     results: dict[str, CreatableTopicResult] = {}

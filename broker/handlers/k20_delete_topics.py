@@ -18,6 +18,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 from kavka.audit.log import audit_in_steps
+from kavka.broker.handlers.forwarding import served_by_controller
 from kavka.broker.security.authorization import (
     CLUSTER_NAME,
     Operation,
@@ -42,11 +43,10 @@ _DISABLED_SINCE: Final = 3
 _THROTTLING_ERROR_SINCE: Final = 5
 
 
+@served_by_controller
 async def handle(
     broker: "Broker", request: "Request", body: DeleteTopicsRequest
 ) -> DeleteTopicsResponse:
-    if not broker.controller.active:
-        return error_response(ErrorCode.NOT_CONTROLLER, body)
     if not broker.config.get_bool("delete.topic.enable"):
         known = request.version >= _DISABLED_SINCE
         code = ErrorCode.TOPIC_DELETION_DISABLED if known else ErrorCode.INVALID_REQUEST

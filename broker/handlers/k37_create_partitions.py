@@ -14,6 +14,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from kavka.audit.log import audit_each
+from kavka.broker.handlers.forwarding import served_by_controller
 from kavka.broker.security.authorization import Operation, Resource, denied_among
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k37_create_partitions import (
@@ -30,11 +31,10 @@ if TYPE_CHECKING:
 _THROTTLING_ERROR_SINCE: Final = 3
 
 
+@served_by_controller
 async def handle(
     broker: "Broker", request: "Request", body: CreatePartitionsRequest
 ) -> CreatePartitionsResponse:
-    if not broker.controller.active:
-        return error_response(ErrorCode.NOT_CONTROLLER, body)
     occurrences = Counter(topic.name for topic in body.topics)
     denied = denied_among(broker, request, Operation.ALTER, Resource.TOPIC, occurrences)
     new_partitions = [

@@ -13,6 +13,7 @@ Versions:
 from typing import TYPE_CHECKING, Final
 
 from kavka.audit.log import audit_each
+from kavka.broker.handlers.forwarding import served_by_controller
 from kavka.broker.security.authorization import Operation, require_cluster
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k43_elect_leaders import (
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 _TYPES_SINCE: Final = 1
 
 
+@served_by_controller
 async def handle(
     broker: "Broker", request: "Request", body: ElectLeadersRequest
 ) -> ElectLeadersResponse:

@@ -11,6 +11,7 @@ Versions:
 from typing import TYPE_CHECKING
 
 from kavka.audit.log import audit_each
+from kavka.broker.handlers.forwarding import served_by_controller
 from kavka.broker.security.authorization import Operation, require_cluster
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k45_alter_partition_reassignments import (
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from kavka.broker.requests.request import Request
 
 
+@served_by_controller
 async def handle(
     broker: "Broker", request: "Request", body: AlterPartitionReassignmentsRequest
 ) -> AlterPartitionReassignmentsResponse:

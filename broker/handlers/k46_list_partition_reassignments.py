@@ -6,6 +6,7 @@ names them.
 
 from typing import TYPE_CHECKING
 
+from kavka.broker.handlers.forwarding import served_by_controller
 from kavka.broker.security.authorization import Operation, require_cluster
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k46_list_partition_reassignments import (
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from kavka.broker.requests.request import Request
 
 
+@served_by_controller
 async def handle(
     broker: "Broker", request: "Request", body: ListPartitionReassignmentsRequest
 ) -> ListPartitionReassignmentsResponse:

@@ -6,6 +6,7 @@ Served by the controller. The client salts the passwords, and each user has its 
 from typing import TYPE_CHECKING
 
 from kavka.audit.log import audit_each
+from kavka.broker.handlers.forwarding import served_by_controller
 from kavka.broker.security import user_admin
 from kavka.broker.security.authorization import Operation, require_cluster
 from kavka.protocol.errors import ErrorCode
@@ -20,11 +21,10 @@ if TYPE_CHECKING:
     from kavka.broker.requests.request import Request
 
 
+@served_by_controller
 async def handle(
     broker: "Broker", request: "Request", body: AlterUserScramCredentialsRequest
 ) -> AlterUserScramCredentialsResponse:
-    if not broker.controller.active:
-        return error_response(ErrorCode.NOT_CONTROLLER, body)
     require_cluster(broker, request, Operation.ALTER)
     results = await user_admin.alter(broker.override_store, _changes(body))
     audit_each(

@@ -4,9 +4,11 @@ The management process uses it to send requests for its users, so that ACLs, quo
 log see the user's principal and address. Kafka uses envelopes only to forward mutating requests to
 the controller. Kavka accepts any inner request except another envelope.
 
+Brokers use it to forward their clients' admin requests to the controller (``forwarding.py``).
+
 Only the cluster's own processes may forward requests: the management process that this broker
-started, and those of other brokers if they connect through the inter-broker listener and their
-principal has ClusterAction.
+started, and other brokers and their management processes if they connect through the inter-broker
+listener and their principal has ClusterAction.
 """
 
 import socket
@@ -14,10 +16,11 @@ from typing import TYPE_CHECKING, Final
 
 from kavka.broker.console_host.trust import is_from_cluster, metadata_listener
 from kavka.broker.requests.dispatch import console_versions
-from kavka.broker.requests.forwarded import ForwardedConnection
+from kavka.broker.requests.forwarded import AdminClientConnection, ForwardedConnection
 from kavka.broker.requests.request import Disconnect, Raw
+from kavka.broker.security.authorization import checks_acls
 from kavka.protocol import codec, headers
-from kavka.protocol.errors import ErrorCode, MalformedFrame
+from kavka.protocol.errors import ErrorCode, KafkaError, MalformedFrame
 from kavka.protocol.keys import CONSOLE_CLIENT_ID
 from kavka.protocol.messages.k58_envelope import EnvelopeRequest, EnvelopeResponse, PrincipalData
 
@@ -38,22 +41,11 @@ def handle(
     """Handle the inner request as if the original client had sent it directly."""
     if not is_from_cluster(broker, request):
         return EnvelopeResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
-    sender = _principal(body.request_principal)
-    if sender is None:
-        return EnvelopeResponse(error_code=ErrorCode.PRINCIPAL_DESERIALIZATION_FAILURE)
-    family = _FAMILIES.get(len(body.client_host_address))
-    if family is None:
-        return EnvelopeResponse(error_code=ErrorCode.INVALID_REQUEST)
-    host = socket.inet_ntop(family, body.client_host_address)
+    try:
+        connection = _stand_in(broker, request, body)
+    except KafkaError as error:
+        return EnvelopeResponse(error_code=error.code)
     frame = memoryview(bytearray(body.request_data))  # records are validated in place
-    connection = ForwardedConnection(
-        broker.dispatcher,
-        f"{sender.type}:{sender.name}",
-        sender.token_authenticated,
-        host,
-        metadata_listener(broker.config, broker.advertised_endpoints),
-        request.connection.response_budget,
-    )
     try:
         header, _ = headers.parse_request_header(frame)
         if header.api_key == _ENVELOPE:
@@ -66,6 +58,28 @@ def handle(
         return connection.serve(frame, broker.loop)
     except (MalformedFrame, Disconnect):
         return EnvelopeResponse(error_code=ErrorCode.INVALID_REQUEST)
+
+
+def _stand_in(broker: "Broker", request: "Request", body: EnvelopeRequest) -> ForwardedConnection:
+    """Return the stand-in for the original client's connection. Raises KafkaError."""
+    listener = metadata_listener(broker.config, broker.advertised_endpoints)
+    budget = request.connection.response_budget
+    if (client := body.admin_client) is not None:
+        would_skip_acls = client.needs_acls and not checks_acls(broker)
+        if not broker.controller.active or would_skip_acls:
+            raise KafkaError(ErrorCode.NOT_CONTROLLER)
+        return AdminClientConnection(broker.dispatcher, client, listener, budget)
+    sender = _principal(body.request_principal)
+    if sender is None:
+        raise KafkaError(ErrorCode.PRINCIPAL_DESERIALIZATION_FAILURE)
+    family = _FAMILIES.get(len(body.client_host_address))
+    if family is None:
+        raise KafkaError(ErrorCode.INVALID_REQUEST)
+    host = socket.inet_ntop(family, body.client_host_address)
+    principal = f"{sender.type}:{sender.name}"
+    return ForwardedConnection(
+        broker.dispatcher, principal, sender.token_authenticated, host, listener, budget
+    )
 
 
 def _principal(data: bytes | None) -> PrincipalData | None:

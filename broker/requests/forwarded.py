@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from kavka.broker.network.response_budget import ResponseBudget
     from kavka.broker.network.writer import EncodedResponse
     from kavka.broker.requests.request import Part
+    from kavka.protocol.messages.k58_envelope import AdminClientData
 
 _ENDPOINT: Final = Endpoint(MANAGEMENT, "PLAINTEXT", "", 0)
 _NO_RESPONSE: Final = b"\0"  # null compact bytes
@@ -123,6 +124,39 @@ class ForwardedConnection:
             loop.call_later(self.muted_for, _complete, outer, response)
         else:
             outer.complete(wrap_in_envelope(response))
+
+
+class AdminClientConnection(ForwardedConnection):
+    """The stand-in for another broker's client, whose admin request that broker has forwarded.
+
+    The other broker owns the listener. It has already found that the listener admits the client,
+    and it also mutes the client.
+    """
+
+    def __init__(
+        self,
+        service: "Service",
+        client: "AdminClientData",
+        listener: str,
+        response_budget: "ResponseBudget[Connection]",
+    ) -> None:
+        super().__init__(
+            service, client.principal, client.by_token, client.host, listener, response_budget
+        )
+        self.endpoint = Endpoint(client.listener, client.security_protocol, "", 0)
+
+    def _deliver(
+        self, outer: Pending, response: "EncodedResponse", loop: "asyncio.AbstractEventLoop"
+    ) -> None:
+        # Imported late, because every broker imports this module, but few get an envelope.
+        from kavka.protocol.messages.k58_envelope import EnvelopeResponse
+
+        parts: Any = [response] if isinstance(response, bytes) else response
+        frame = b"".join(parts)
+        throttle_ms = round(self.muted_for * 1000)
+        outer.complete(
+            EnvelopeResponse(response_data=frame[_SIZE:], client_throttle_ms=throttle_ms)
+        )
 
 
 class _Awaiter:

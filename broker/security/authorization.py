@@ -8,6 +8,7 @@ written to the audit log.
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final, Protocol
 
+from kavka.broker.requests.forwarded import AdminClientConnection
 from kavka.broker.security.acl.model import CLUSTER_NAME, Operation, Resource
 from kavka.protocol import keys
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -24,8 +25,10 @@ __all__ = [
     "Operation",
     "Resource",
     "authorized_operations",
+    "checks_acls",
     "cluster_operations",
     "denied_among",
+    "is_admitted",
     "is_allowed",
     "may_write_any_topic",
     "require",
@@ -82,6 +85,11 @@ class AuthorizerProvider(Protocol):
     authorizer: "Authorizer | None"  # None allows everything
 
 
+def checks_acls(broker: "AuthorizerProvider") -> bool:
+    """Return whether the broker enforces ACLs, and not only its listeners' allowed users."""
+    return broker.authorizer is not None and broker.authorizer.acls is not None
+
+
 def would_allow(
     broker: "AuthorizerProvider",
     request: "Request",
@@ -107,16 +115,16 @@ def would_allow_connection(
     name: str,
 ) -> bool:
     """Work like :func:`would_allow`, but for a connection instead of a request."""
-    return _admitted(authorizer, connection) and authorizer.allowed(
+    return is_admitted(authorizer, connection) and authorizer.allowed(
         connection.principal, connection.client_host, operation, resource, name
     )
 
 
-def _admitted(authorizer: "Authorizer", connection: "Connection") -> bool:
+def is_admitted(authorizer: "Authorizer", connection: "Connection | AdminClientConnection") -> bool:
     """Return whether the client's principal may use the listener that it connected to."""
-    return not authorizer.by_listener or authorizer.admits(
-        connection.endpoint.name, connection.principal
-    )
+    if not authorizer.by_listener or isinstance(connection, AdminClientConnection):
+        return True
+    return authorizer.admits(connection.endpoint.name, connection.principal)
 
 
 def is_allowed(
@@ -180,7 +188,7 @@ def may_write_any_topic(broker: "AuthorizerProvider", request: "Request") -> boo
     if authorizer is None:
         return True
     connection = request.connection
-    if not _admitted(authorizer, connection):
+    if not is_admitted(authorizer, connection):
         return False
     return authorizer.allowed_some(
         connection.principal, connection.client_host, Operation.WRITE, Resource.TOPIC

@@ -3,18 +3,34 @@
 All versions use the flexible encoding, with compact lengths and tagged fields.
 """
 
-from kavka.protocol.schema import Message, binary, boolean, int16, string
+from kavka.protocol.schema import Message, Struct, binary, boolean, int16, int32, nested, string
+
+
+class AdminClientData(Struct):
+    """The client whose admin request a broker forwards to the controller. Specific to Kavka.
+
+    It replaces ``request_principal``, so a controller that does not know it rejects the envelope.
+    """
+
+    principal: str = string()
+    by_token: bool = boolean()
+    host: str = string()
+    listener: str = string()
+    security_protocol: str = string()
+    needs_acls: bool = boolean()  # the forwarding broker checks ACLs
 
 
 class EnvelopeRequest(Message, key=58, versions=(0, 0), flexible=0):
     request_data: bytes = binary()
     request_principal: bytes | None = binary(nullable=True)
     client_host_address: bytes = binary()
+    admin_client: AdminClientData | None = nested(AdminClientData, tag=10_000)
 
 
 class EnvelopeResponse(Message, key=58, versions=(0, 0), flexible=0):
     response_data: bytes | None = binary(nullable=True, default=None)
     error_code: int = int16()
+    client_throttle_ms: int = int32(tag=10_000)  # how long the admin_client must be muted
 
 
 class PrincipalData(Message, versions=(0, 0), flexible=0):

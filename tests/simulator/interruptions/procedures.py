@@ -104,6 +104,6 @@ class Setup(NamedTuple):
 
 
 SETUPS = {
-    "default": Setup({}),
+    "default": Setup({}, avoids_controller=True),
     "protocol-2.3": Setup({"inter.broker.protocol.version": "2.3"}, has_rivals_at_requests=False),
 }

@@ -1,0 +1,69 @@
+"""The connections over which a broker forwards admin requests to the controller."""
+
+import asyncio
+from contextlib import AsyncExitStack, suppress
+from typing import TYPE_CHECKING, Final, Protocol
+
+from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages.k58_envelope import EnvelopeRequest, EnvelopeResponse
+from kavka.replication.controller.operations import STORE_TIMEOUT_S
+from kavka.wire_client import BrokerAddress, BrokerClient, BrokerUnavailable
+
+if TYPE_CHECKING:
+    from kavka.replication.metadata import MetadataCache
+
+CONNECTIONS_MAX: Final = 32
+
+_CONNECT_SECONDS: Final = 5.0  # includes the wait for a controller, and for a free connection
+_POLL_SECONDS: Final = 0.2
+
+
+class _Peers(Protocol):
+    def address(self, metadata: "MetadataCache", broker_id: int) -> BrokerAddress | None: ...
+
+    async def connect(self, address: BrokerAddress) -> BrokerClient: ...
+
+
+class ControllerClient:
+    """The sender of envelopes. Each has its own connection, because a request can wait for long."""
+
+    def __init__(self, node_id: int, peers: _Peers) -> None:
+        self._node_id = node_id
+        self._peers = peers
+        self._free_connections = asyncio.Semaphore(CONNECTIONS_MAX)
+
+    async def forward(
+        self, metadata: "MetadataCache", envelope: EnvelopeRequest, timeout_ms: int
+    ) -> EnvelopeResponse | None:
+        """Send an envelope at most once. Return None if it has not been sent.
+
+        Raises KafkaError NOT_CONTROLLER if the response is lost, so that the client decides whether
+        to repeat its request.
+        """
+        async with AsyncExitStack() as held:
+            try:
+                async with asyncio.timeout(_CONNECT_SECONDS):
+                    await held.enter_async_context(self._free_connections)
+                    client = await self._connect(metadata)
+            except TimeoutError:
+                return None
+            if client is None:
+                return None
+            held.callback(client.close)
+            seconds = max(timeout_ms / 1000, STORE_TIMEOUT_S) + _CONNECT_SECONDS
+            response = client.send(envelope, EnvelopeResponse, 0, seconds)
+            held.callback(response.cancel)
+            while not response.done() and metadata.is_alive(client.address.node_id):
+                await asyncio.wait([response], timeout=_POLL_SECONDS)
+            if response.done() and response.exception() is None:
+                return response.result()
+        raise KafkaError(ErrorCode.NOT_CONTROLLER)
+
+    async def _connect(self, metadata: "MetadataCache") -> BrokerClient | None:
+        """Connect to the controller or its successor. Return None if that is this broker."""
+        while metadata.controller_id != self._node_id:
+            if (address := self._peers.address(metadata, metadata.controller_id)) is not None:
+                with suppress(BrokerUnavailable):
+                    return await self._peers.connect(address)
+            await asyncio.sleep(_POLL_SECONDS)
+        return None
