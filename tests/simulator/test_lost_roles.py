@@ -78,6 +78,15 @@ def test_without_an_order_a_removed_leader_stops_but_keeps_its_log(reason, monke
     assert site.node("A").log(TP).log_end_offset == 1
 
 
+def test_without_topic_ids_a_recreated_topic_inherits_no_removed_log():
+    site, operator = start({"inter.broker.protocol.version": "2.3"})
+    remove_leader_as_the_controller_dies(site, operator)
+    settle(site)
+    site.run(operator.recreate("ABD"))
+    settle(site)
+    assert site.node("A").log(TP).log_end_offset == 0
+
+
 def test_a_replica_that_is_moved_back_deletes_its_old_log_before_it_follows():
     site, operator = start(NO_FAST_FAILOVER)
     old_log = site.node("A").log(TP)
