@@ -36,7 +36,7 @@ def served_by_controller(handle: _Handler[B, R]) -> _Handler[B, R | bytes]:
 
     @wraps(handle)
     async def forward_or_handle(broker: "Broker", request: "Request", body: B) -> R | bytes:
-        if broker.controller.active or _is_barred(broker, request):
+        if _is_handled_here(broker, request):
             return await handle(broker, request, body)
         if (response := await _forward(broker, request, body)) is not None:
             return response
@@ -47,8 +47,10 @@ def served_by_controller(handle: _Handler[B, R]) -> _Handler[B, R | bytes]:
     return forward_or_handle
 
 
-def _is_barred(broker: "Broker", request: "Request") -> bool:
-    return broker.authorizer is not None and not is_admitted(broker.authorizer, request.connection)
+def _is_handled_here(broker: "Broker", request: "Request") -> bool:
+    authorizer = broker.authorizer
+    is_barred = authorizer is not None and not is_admitted(authorizer, request.connection)
+    return broker.controller.active or is_barred
 
 
 async def _forward(broker: "Broker", request: "Request", body: Message) -> bytes | None:
