@@ -95,6 +95,7 @@ class MetadataCache:
         self.brokers: Mapping[int, BrokerInfo] = {}
         self.topics: Mapping[str, TopicMetadata] = {}
         self.pinned_counts: dict[str, int] = {}  # by internal topic; see pinned_counts.py
+        self.has_stable_ids = True  # or else Kafka 2.3 may drop a topic's id, which is replaced
         self.version = 0
         self.brokers_version = 0
         self.dropped_topics = 0  # how often a topic has left the cache
@@ -283,17 +284,18 @@ class MetadataCache:
     def supersedes(self, partition: "Partition") -> bool:
         """Return whether the cache proves that a local replica has missed the end of its epoch.
 
-        A leader that also leads the later epoch is not superseded.
+        A leader is not superseded if it also leads the later epoch, or if no other broker could.
         """
         topic = self.topics.get(partition.topic)
-        if topic is not None and not is_same_topic(topic.topic_id, partition.topic_id):
+        if topic is None:
+            return False
+        if self.has_stable_ids and not is_same_topic(topic.topic_id, partition.topic_id):
             return True
-        state = self.partition(partition.topic, partition.index)
-        return (
-            state is not None
-            and state.leader_epoch > partition.leader_epoch
-            and state.leader != partition.node_id
-        )
+        state = topic.partitions.get(partition.index)
+        if state is None or state.leader_epoch <= partition.leader_epoch:
+            return False
+        is_irreplaceable = state.leader == NO_LEADER and state.replicas == (partition.node_id,)
+        return state.leader != partition.node_id and not is_irreplaceable
 
     def retire_ids(
         self, stored: Iterable[TopicMetadata], deleted_ids: Collection[bytes] = ()

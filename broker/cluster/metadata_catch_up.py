@@ -14,17 +14,19 @@ busy to handle its new registration. That broker reads the cluster's state from 
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kavka.protocol.errors import ErrorCode, MalformedFrame
 from kavka.protocol.messages.k03_metadata import MetadataRequest, MetadataResponse
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
+from kavka.protocol.schema import ZERO_UUID
 from kavka.replication import deleted_topics, stored_metadata, znodes
 from kavka.replication.metadata import BrokerInfo, PartitionState, TopicMetadata, is_same_topic
 from kavka.replication.store.base import StoreError
 from kavka.replication.store.sync import sync
+from kavka.replication.znodes import TopicNode
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 from kavka.wire_client import BrokerClient, BrokerUnavailable
@@ -101,9 +103,14 @@ class MetadataCatchUp:
         deleted_ids = await deleted_topics.read_ids(store)
         brokers = await stored_metadata.read_brokers(store)
         controller_id = await stored_metadata.read_controller_id(store)
-        if version == self._metadata.version:  # otherwise the controller may have sent newer state
-            self._metadata.retire_ids(topics.values(), deleted_ids)
-            self._metadata.catch_up(brokers, controller_id, topics)
+        if version != self._metadata.version:
+            return  # the controller may have sent newer state
+        self._metadata.retire_ids(topics.values(), deleted_ids)
+        if not self._metadata.has_stable_ids:
+            # Cached ids are added to the controller's requests, and would contradict intact logs.
+            self._metadata.remove(_recreated(self._metadata.topics, topics))
+            topics = {name: topic._replace(topic_id=ZERO_UUID) for name, topic in topics.items()}
+        self._metadata.catch_up(brokers, controller_id, topics)
 
     async def drop_recreated_topics(self) -> None:
         """Drop cached topics that have another id in ZooKeeper, if the controller may not send ids.
@@ -116,11 +123,7 @@ class MetadataCatchUp:
         cached = self._metadata.topics
         await sync(self._store, znodes.TOPICS)
         stored = await stored_metadata.read_topic_nodes(self._store)
-        self._metadata.remove(
-            topic
-            for name, topic in cached.items()
-            if (node := stored.get(name)) and not is_same_topic(topic.topic_id, node.topic_id)
-        )
+        self._metadata.remove(_recreated(cached, stored))
 
     async def _poll_peer(self, peer: int) -> None:
         while True:
@@ -182,6 +185,17 @@ class MetadataCatchUp:
         self._metadata.catch_up(
             brokers, response.controller_id, {**self._metadata.topics, **topics}
         )
+
+
+def _recreated(
+    cached: Mapping[str, TopicMetadata], stored: Mapping[str, TopicMetadata | TopicNode | None]
+) -> list[TopicMetadata]:
+    """Return the cached topics that are stored with another id."""
+    return [
+        topic
+        for name, topic in cached.items()
+        if (other := stored.get(name)) and not is_same_topic(topic.topic_id, other.topic_id)
+    ]
 
 
 def _topics_of(response: MetadataResponse) -> dict[str, TopicMetadata]:

@@ -87,6 +87,7 @@ def create_replica_manager(
         leader_throttle=ReplicationThrottle("leader", config, node_id, clock),
         rack_aware=config.get_str("replica.selector.class").endswith(".RackAwareReplicaSelector"),
     )
+    metadata.has_stable_ids = not config.has_fixed_protocol
     metadata.on_states_learned(replicas.resign_superseded)
     if logs.cleaner is not None:
         logs.cleaner.is_copied = replicas.is_copied

@@ -456,6 +456,9 @@ class ActiveController:
             known = Counter(path.rpartition("/")[0] for path in found)
             parents = [path for path, stat in level.items() if stat.num_children > known[path]]
             listings = await gather_in_batches(self.store.children, parents)
+            for error in listings:
+                if isinstance(error, BaseException) and not isinstance(error, NoNode):
+                    raise error
             children = {
                 f"{parent}/{name}"
                 for parent, names in zip(parents, listings, strict=True)

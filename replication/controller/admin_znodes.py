@@ -206,7 +206,10 @@ class AdminZNodes:
         path = znodes.PREFERRED_ELECTION
         if await self._store.exists(path, self._on_election) is None:
             return
-        data, _ = await self._store.get(path)
+        try:
+            data, _ = await self._store.get(path)
+        except NoNode:
+            return  # the tool has withdrawn its request
         partitions: Sequence[TopicPartition] = ()
         try:
             partitions = znodes.decode_partitions(path, data)

@@ -100,14 +100,8 @@ class EventHandlers:
         cluster = self.cluster
         for broker in (await self._read_brokers()).values():
             self._add_broker(broker)
-        names = await self._store.children(znodes.TOPICS, self._on_topics)
-        # Each watch takes a request of its own, so a later event sets them.
-        await self._add_topics(names, watch=None)
-        for name in cluster.topics:
-            self._changed_topics.add(name)
-        await self._controller.read_states([tp for tp, _ in cluster.partitions()])
-        self.has_loaded = True
-        await self._stale.load()
+        # Together, because a large reassignment can leave as many orders as there are topics.
+        await asyncio.gather(self._load_partitions(), self._stale.load())
         await self.deletion.load()
         await self._isolated.load()
         await self._read_lost_heads()
@@ -146,6 +140,15 @@ class EventHandlers:
             len(cluster.brokers),
             len(cluster.topics),
         )
+
+    async def _load_partitions(self) -> None:
+        names = await self._store.children(znodes.TOPICS, self._on_topics)
+        # Each watch takes a request of its own, so a later event sets them.
+        await self._add_topics(names, watch=None)
+        for name in self.cluster.topics:
+            self._changed_topics.add(name)
+        await self._controller.read_states([tp for tp, _ in self.cluster.partitions()])
+        self.has_loaded = True
 
     # -- brokers ------------------------------------------------------------------------------
 

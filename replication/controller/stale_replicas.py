@@ -46,7 +46,7 @@ class StaleReplicas:
         store = self._controller.store
         names = sorted(await store.children(znodes.STALE_REPLICAS))
         paths = [f"{znodes.STALE_REPLICAS}/{name}" for name in names]
-        for path, node in zip(paths, await gather_in_batches(store.get, paths), strict=True):
+        for path, node in zip(paths, await gather_in_batches(store.get, paths, 250), strict=True):
             if isinstance(node, BaseException):
                 raise node
             listed = znodes.decode_stale_replicas(path, node[0])

@@ -110,7 +110,11 @@ class StoreIsrWriter:
         while True:
             try:
                 if await self._is_stale(topic_partition, leader):
-                    return IsrWriteResult(None)
+                    # Only another leader counts, because the state may be a new namesake's.
+                    found = (
+                        await self._resolve_conflict(path, state, change.partition_epoch)
+                    ).found
+                    return IsrWriteResult(None, found if found and found.leader != leader else None)
                 try:
                     await deleted_topics.write_to_topic(
                         self._store, topic_partition.topic, topic_id, [update]
@@ -137,7 +141,7 @@ class StoreIsrWriter:
             return outcome
 
     async def _is_stale(self, topic_partition: TopicPartition, broker_id: int) -> bool:
-        """Return whether the controller deleted this replica while the broker was not registered.
+        """Return whether the controller has ordered this replica to be deleted.
 
         This is the only sign of a deletion by a controller that does not list deleted topics' ids.
         """

@@ -381,9 +381,11 @@ class ReplicaManager:
         found = None if topic_id == ZERO_UUID else self._logs.get(TopicPartition(topic, index))
         if found is None or found.topic_id in (topic_id, ZERO_UUID):
             return
-        if self.find(topic, index) is not None:
+        may_start_empty = state.is_new or self.node_id not in state.isr
+        is_open = self.find(topic, index) is not None
+        if is_open and (may_start_empty or self._metadata.has_stable_ids):
             self._stop(topic, index, delete=False)
-        if state.is_new or self.node_id not in state.isr:
+        if may_start_empty:
             self._logs.set_aside(found, "its topic was deleted and created again")
 
     def _apply_state(

@@ -114,10 +114,47 @@ def test_a_returning_broker_follows_the_store_while_the_controller_is_busy():
     assert site.node("A").process.membership._rejoining.done()
 
 
-def test_a_leader_resigns_when_its_isr_write_meets_a_successor():
+def return_while_the_controller_is_busy(site, operator, name):
+    """Wait until a paused broker has followed the store, but the controller has not reached it."""
+    site.wait(lambda: epoch_of(site, site.ids[name]) is None)
+    site.spawn(operator.create_slowly(*["BD"] * 4))
+    site.wait(lambda: epoch_of(site, site.ids[name]))
+    site.wait(lambda: "wide" in site.node(name).process.broker.metadata.topics, 1)
+
+
+def test_a_returning_broker_keeps_leading_what_no_other_broker_can():
+    site, operator = start()
+    site.run(operator.move("A"))
+    site.pause(site.node("A"))
+    return_while_the_controller_is_busy(site, operator, "A")
+    assert write(site) is ErrorCode.NONE
+    site.wait(lambda: all(task.done() for task in site.tasks))
+    settle(site)
+    assert site.node("A").log(TP).log_end_offset == 2
+
+
+def test_a_topic_id_that_kafka_has_dropped_ends_no_role():
+    site, operator = start({"inter.broker.protocol.version": "2.3"})
+    site.run(operator.move("C"))
+    settle(site)
+    site.pause(site.node("C"))
+    without_id = b'{"version":1,"partitions":{"0":[%d]}}' % site.ids["C"]
+    site.zookeeper.tree.set(SetData(znodes.topic_path(TOPIC), without_id), 0)
+    site.wait(lambda: site.controller() is not None)  # which gives the topic a new id
+    return_while_the_controller_is_busy(site, operator, "C")
+    pass_time(site, 15)
+    assert site.produce(b"record", tp=TP, to=site.ids["C"]) is ErrorCode.NONE
+    for name in "ABD":  # as the controller, C sends itself the new id
+        site.kill(site.node(name))
+    pass_time(site, 5)
+    assert site.produce(b"record", tp=TP, to=site.ids["C"]) is ErrorCode.NONE
+
+
+@pytest.mark.parametrize("target", ["BAD", "BD"])
+def test_a_leader_resigns_when_its_isr_write_meets_a_successor(target):
     site, operator = start(NO_FAST_FAILOVER)
     site.network.block(site.ids["C"], site.ids["A"])
-    site.run(operator.move("BAD"))
+    site.run(operator.move(target))
     site.run(operator.elect())
     assert write(site, acks=1) is ErrorCode.NONE  # its followers now seem to lag
     site.wait(lambda: not site.leads(site.ids["A"], TP), 30)
@@ -131,6 +168,9 @@ def test_a_leader_that_stays_the_leader_fails_no_write():
     partition = site.node("A").partition(TP)
     step_until(site, lambda: partition.leader_epoch > 0 or not partition.is_leader)
     assert partition.is_leader
+    site.spawn(operator.move("AD"))
+    while site.assignment() != ["AD"]:
+        assert write(site) is ErrorCode.NONE
 
 
 @pytest.mark.parametrize("loses_response", [False, True])

@@ -75,8 +75,8 @@ def merge(one: Partition, other: Partition) -> Partition:
     return msgspec.structs.replace(one, isr=[each for each in one.isr if each in other.isr])
 
 
-def differing(views: Views) -> set[int]:
-    """Return the brokers whose leaders or ISRs differ from the controller's."""
+def differing(views: Views) -> set[tuple[int, tuple[object, ...]]]:
+    """Return each broker with each partition state that only it or only the controller has."""
 
     def states(view: MetadataResponse) -> set[tuple[object, ...]]:
         return {
@@ -89,4 +89,4 @@ def differing(views: Views) -> set[int]:
     if controller is None:
         return set()
     current = states(controller)
-    return {node for node, view in views.items() if states(view) != current}
+    return {(node, state) for node, view in views.items() for state in states(view) ^ current}

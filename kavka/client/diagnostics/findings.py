@@ -126,7 +126,7 @@ async def check_health(
             f"Broker {node} tells clients other leaders or ISRs than the controller does",
             "Check that the controller can reach this broker's inter-broker listener",
         )
-        for node in sorted(stale)
+        for node in sorted({node for node, _ in stale})
     ]
     findings += _replaced_leader_findings(replaced)
     return findings + [each for each in health_findings(facts) if not (findings and each.good)]
