@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Final
 
 from kavka.broker.security.tokens import DelegationToken, DelegationTokenCache, Principal, principal
-from kavka.protocol.errors import KafkaError
+from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication.controller.operations import store_failure, store_timeout
 from kavka.replication.store.base import (
     Create,
@@ -101,8 +101,10 @@ class DelegationTokenStore:
     async def put(self, token: DelegationToken) -> None:
         """Store a new or changed token. Raises KafkaError."""
         path, body = f"{TOKENS}/{token.token_id}", encode_token(token)
-        if not await self._write(SetData(path, body), token.token_id):
+        if token.token_id not in self.tokens:
             await self._write(Create(path, body), token.token_id)
+        elif not await self._write(SetData(path, body), token.token_id):
+            raise KafkaError(ErrorCode.DELEGATION_TOKEN_NOT_FOUND)  # it has just been revoked
         self.tokens.replace(token.token_id, token)
 
     async def remove(self, token: DelegationToken) -> None:

@@ -88,6 +88,9 @@ class DelegationTokenCache:
         self._by_hmac: dict[bytes, str] = {}
         self._credentials: dict[tuple[str, ScramMechanism], ScramCredential] = {}
 
+    def __contains__(self, token_id: str) -> bool:
+        return token_id in self._tokens
+
     def __iter__(self) -> Iterator[DelegationToken]:
         return iter(self._tokens.values())
 

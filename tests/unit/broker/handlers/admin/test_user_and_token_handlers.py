@@ -94,6 +94,28 @@ def test_token_requests_require_authentication_without_a_token(
     run(admin, scenario)
 
 
+def test_a_renewal_does_not_bring_a_revoked_token_back(tmp_path: Path) -> None:
+    admin = Admin(tmp_path, KEY)
+
+    async def scenario() -> None:
+        renewer = k38.CreatableRenewers(principal_type="User", principal_name="bob")
+        token = await create(admin, 3, renewers=[renewer])
+        store = admin.harness.store
+        revocation = store.delete(f"/delegation_token/tokens/{token.token_id}")  # by another broker
+        renewed = await admin.call(
+            2,
+            k39.RenewDelegationTokenRequest(hmac=token.hmac, renew_period_ms=7),
+            k39.RenewDelegationTokenResponse,
+            listener="SASL",
+            principal=BOB,
+        )
+        await revocation
+        assert renewed.error_code == ErrorCode.DELEGATION_TOKEN_NOT_FOUND
+        assert await store.children("/delegation_token/tokens") == []
+
+    admin.run(scenario)
+
+
 def test_a_token_is_created_renewed_and_expired(tmp_path: Path) -> None:
     admin = Admin(tmp_path, KEY)
 
