@@ -52,6 +52,8 @@ class LocalChannel:
                 on_response(self._replicas.apply_leader_and_isr(request))
             case UpdateMetadataRequest():
                 self._metadata.update(request)
+                if not self._metadata.has_stable_ids:
+                    self._replicas.set_aside_leftovers(request)
                 on_response(UpdateMetadataResponse())
             case StopReplicaRequest():
                 on_response(self._replicas.stop_replica(request))

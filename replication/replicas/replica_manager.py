@@ -10,6 +10,7 @@ import asyncio
 import logging
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import cache
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final, Protocol
@@ -36,6 +37,7 @@ from kavka.protocol.records.batch import (
 )
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
+from kavka.replication.metadata import LEADER_DURING_DELETE
 from kavka.replication.partitions.isr import isr_without_elr
 from kavka.replication.partitions.partition import (
     ACKS_ALL,
@@ -55,6 +57,7 @@ from kavka.storage.maintenance.truncated import TruncatedRecords
 from kavka.storage.manager import LogManager
 
 if TYPE_CHECKING:
+    from kavka.protocol.messages.k06_update_metadata import UpdateMetadataRequest
     from kavka.replication.fetching.manager import FetcherManager
     from kavka.replication.metadata import MetadataCache
     from kavka.replication.partitions.throttling import ReplicationThrottle
@@ -511,6 +514,23 @@ class ReplicaManager:
                     )
                 )
         return response
+
+    def set_aside_leftovers(self, request: "UpdateMetadataRequest") -> None:
+        """Set aside the logs of a topic that is being deleted, if they are not assigned here.
+
+        With a fixed protocol version, a move can leave such a log behind, and no topic id would
+        keep a new topic of the same name from serving it. Nor does an id prove that it belongs to
+        the deleted topic, so its files are kept.
+        """
+        for topic in request.topic_states:
+            for state in topic.partition_states:
+                if state.leader != LEADER_DURING_DELETE or self.node_id in state.replicas:
+                    continue
+                tp = TopicPartition(topic.topic_name, state.partition_index)
+                if (leftover := self._logs.get(tp)) is not None:
+                    self._stop(*tp, delete=False)
+                    with suppress(KafkaError):  # the disk has failed, which is reported elsewhere
+                        self._logs.set_aside(leftover, "a topic of its name was deleted")
 
     def _require_current(self, topic: str, index: int, leader_epoch: int) -> None:
         partition = self.find(topic, index)

@@ -156,6 +156,6 @@ def _disks(node, own):
     )
     may_keep_removed_logs = node.process.broker.config.has_fixed_protocol  # as on Kafka 2.3
     for name in found - Counter(map(str, own)):
-        is_removed_log = name[-1].isdecimal() and found[name] == 1
+        is_removed_log = found[name] == 1 and not name.endswith("-future")
         if not (is_removed_log and may_keep_removed_logs):
             yield f"has the leftover directory {name}"

@@ -9,7 +9,7 @@ from kavka.replication.controller import stale_replicas
 from kavka.replication.store.base import SetData
 from tests.simulator.agreement import differences
 from tests.simulator.interruptions.operator import Operator
-from tests.simulator.interruptions.site import TOPIC, Site
+from tests.simulator.interruptions.site import DISKS, TOPIC, Site
 from tests.simulator.steps import epoch_of, pass_time
 
 pytestmark = pytest.mark.simulator
@@ -85,6 +85,8 @@ def test_without_topic_ids_a_recreated_topic_inherits_no_removed_log():
     site.run(operator.recreate("ABD"))
     settle(site)
     assert site.node("A").log(TP).log_end_offset == 0
+    kept = [name for disk in DISKS for name in site.node("A").fs.listdir(disk) if "-stray" in name]
+    assert len(kept) == 1
 
 
 def test_a_replica_that_is_moved_back_deletes_its_old_log_before_it_follows():
