@@ -383,6 +383,7 @@ class Assembly:
             open_channel=open_channel,
             id_on_disk=partial(_topic_id_on_disk, logs),
             ignore_case=logs.directories.ignore_case(),
+            remembers_deleted_epochs=self.world.remembers_deleted_epochs,
         )
         self._teardown.push_async_callback(controller.stop)
         return controller

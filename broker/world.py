@@ -93,3 +93,8 @@ class World(NamedTuple):
 
     Listeners without a configured validator then accept every token. No setting leads here.
     """
+    remembers_deleted_epochs: bool = True
+    """Whether a recreated topic starts above the leader epoch of its deleted namesake.
+
+    Test fixtures start at 0, as Kafka does, or a reset would lower the epochs of running clients.
+    """

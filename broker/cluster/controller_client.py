@@ -4,7 +4,7 @@ import asyncio
 from contextlib import AsyncExitStack, suppress
 from typing import TYPE_CHECKING, Final, Protocol
 
-from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.broker.requests.request import Disconnect
 from kavka.protocol.messages.k58_envelope import EnvelopeRequest, EnvelopeResponse
 from kavka.replication.controller.operations import STORE_TIMEOUT_S
 from kavka.wire_client import BrokerAddress, BrokerClient, BrokerUnavailable
@@ -37,8 +37,8 @@ class ControllerClient:
     ) -> EnvelopeResponse | None:
         """Send an envelope at most once. Return None if it has not been sent.
 
-        Raises KafkaError NOT_CONTROLLER if the response is lost, so that the client decides whether
-        to repeat its request.
+        Raises Disconnect if the response is lost. An error code would tell the client that its
+        request has had no effect.
         """
         async with AsyncExitStack() as held:
             try:
@@ -57,7 +57,7 @@ class ControllerClient:
                 await asyncio.wait([response], timeout=_POLL_SECONDS)
             if response.done() and response.exception() is None:
                 return response.result()
-        raise KafkaError(ErrorCode.NOT_CONTROLLER)
+        raise Disconnect("the controller has not responded to the forwarded request")
 
     async def _connect(self, metadata: "MetadataCache") -> BrokerClient | None:
         """Connect to the controller or its successor. Return None if that is this broker."""

@@ -7,22 +7,27 @@ for the original client. A single broker thus enforces the cluster's limits.
 
 from collections.abc import Callable, Coroutine
 from functools import wraps
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from kavka.broker.requests.forwarded import ForwardedConnection
+from kavka.broker.requests.forwarded import AdminClientConnection, ForwardedConnection
 from kavka.broker.requests.request import THROTTLE_EXEMPT
 from kavka.broker.security.authorization import checks_acls, is_admitted
 from kavka.protocol import headers
-from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.errors import ErrorCode, KafkaError, error_name
 from kavka.protocol.schema import Message
+from kavka.runtime.loggers import get_logger
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.requests.request import Request
     from kavka.protocol.messages.k58_envelope import EnvelopeRequest
 
+log = get_logger("kavka.cluster")
+
 B = TypeVar("B", bound=Message)
 R = TypeVar("R")
+
+_INFORM_SECONDS: Final = 1.0
 
 _Handler = Callable[["Broker", "Request", B], Coroutine[Any, Any, R]]
 
@@ -37,7 +42,9 @@ def served_by_controller(handle: _Handler[B, R]) -> _Handler[B, R | bytes]:
     @wraps(handle)
     async def forward_or_handle(broker: "Broker", request: "Request", body: B) -> R | bytes:
         if _is_handled_here(broker, request):
-            return await handle(broker, request, body)
+            result = await handle(broker, request, body)
+            await _inform_forwarder(broker, request.connection)
+            return result
         if (response := await _forward(broker, request, body)) is not None:
             return response
         if broker.controller.active:  # it has been elected meanwhile
@@ -53,6 +60,12 @@ def _is_handled_here(broker: "Broker", request: "Request") -> bool:
     return broker.controller.active or is_barred
 
 
+async def _inform_forwarder(broker: "Broker", connection: object) -> None:
+    """Let a forwarding broker learn of a change before it confirms the change to its client."""
+    if isinstance(connection, AdminClientConnection):
+        await broker.controller.wait_for_broker(connection.broker_id, _INFORM_SECONDS)
+
+
 async def _forward(broker: "Broker", request: "Request", body: Message) -> bytes | None:
     """Return the body of the controller's response, or None if it has not handled the request."""
     connection: object = request.connection
@@ -63,7 +76,11 @@ async def _forward(broker: "Broker", request: "Request", body: Message) -> bytes
     response = await broker.peers.controller.forward(
         broker.metadata, _envelope(broker, request, body), getattr(body, "timeout_ms", 0)
     )
-    if response is None or response.response_data is None:
+    if response is None:
+        return None
+    if response.response_data is None:
+        error = error_name(response.error_code)
+        log.info("The controller rejected a forwarded request error=%s", error)
         return None
     request.throttle = THROTTLE_EXEMPT
     request.connection.mute(response.client_throttle_ms / 1000)
@@ -77,6 +94,7 @@ def _envelope(broker: "Broker", request: "Request", body: Message) -> "EnvelopeR
 
     connection = request.connection
     client = AdminClientData(
+        broker_id=broker.node_id,
         principal=connection.principal,
         by_token=connection.by_token,
         host=connection.address[0],

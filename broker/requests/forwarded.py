@@ -143,6 +143,7 @@ class AdminClientConnection(ForwardedConnection):
         super().__init__(
             service, client.principal, client.by_token, client.host, listener, response_budget
         )
+        self.broker_id = client.broker_id
         self.endpoint = Endpoint(client.listener, client.security_protocol, "", 0)
 
     def _deliver(

@@ -293,7 +293,6 @@ class LocalControl:
             self.run(operations.close_share_sessions)
             self.run(self._interceptor.sequences.save)
             self.run(operations.delete_all_topics)
-            self.run(operations.forget_deleted_epochs)
             self._clock.reset()
         RATE_LIMIT.reset()  # log lines of one test must not suppress those of the next
 

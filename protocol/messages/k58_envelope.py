@@ -12,6 +12,7 @@ class AdminClientData(Struct):
     It replaces ``request_principal``, so a controller that does not know it rejects the envelope.
     """
 
+    broker_id: int = int32()  # of the forwarding broker
     principal: str = string()
     by_token: bool = boolean()
     host: str = string()

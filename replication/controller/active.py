@@ -89,6 +89,7 @@ class ActiveController:
         open_channel: OpenChannel,
         events: EventQueue,
         known_topic_id: Callable[[str], bytes | None],
+        remembers_deleted_epochs: bool,
     ) -> None:
         self.node_id = node_id
         self.epoch = epoch
@@ -102,6 +103,7 @@ class ActiveController:
 
         It is needed when the topic's znode was written without an id, as old tools do.
         """
+        self.remembers_deleted_epochs = remembers_deleted_epochs
         self.cluster = ControllerContext()
         self.channels: dict[int, BrokerChannel] = {}
         self.pacer = Pacer(events, self.channels)

@@ -37,7 +37,7 @@ from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.controller.partition_cap import PartitionCap
 from kavka.replication.controller.topic_admin import PlannedTopic, TopicAdmin, too_many_partitions
 from kavka.replication.membership import known_brokers
-from kavka.replication.metadata import MetadataCache
+from kavka.replication.metadata import MetadataCache, is_same_topic
 from kavka.replication.store.base import (
     BadVersion,
     Check,
@@ -66,6 +66,7 @@ logger = get_logger("kavka.controller")
 T = TypeVar("T")
 
 _EVENTS_AT_ONCE: Final = 20
+_DELETION_SHARE: Final = 0.8  # of a creation's timeout; the rest is left for creating its topics
 
 RETRY_S: Final = 1.0  # delay before a new controller election after a store failure
 
@@ -85,12 +86,13 @@ class Controller:
         open_channel: OpenChannel,
         id_on_disk: Callable[[str], bytes | None] = lambda topic: None,
         ignore_case: bool = False,
+        remembers_deleted_epochs: bool = True,
     ) -> None:
         """Create the controller.
 
         ``open_channel(broker_id, registration)`` opens a channel to a broker. ``id_on_disk``
         returns the topic id stored in this broker's logs. For ``ignore_case``, see
-        :class:`TopicAdmin`.
+        :class:`TopicAdmin`, and for ``remembers_deleted_epochs``, ``deleted_epochs.py``.
         """
         self._node_id = node_id
         self._store = store
@@ -101,6 +103,7 @@ class Controller:
         self._random = random
         self._open_channel = open_channel
         self._id_on_disk = id_on_disk
+        self._remembers_deleted_epochs = remembers_deleted_epochs
         self._admin = TopicAdmin(store, metadata, config, random, ignore_case)
         self._active: ActiveController | None = None
         self._handlers: EventHandlers | None = None
@@ -165,6 +168,13 @@ class Controller:
         """Wait until all brokers have responded to the requests sent so far."""
         if self._active is not None:
             await self._active.wait_for_responses()
+
+    async def wait_for_broker(self, broker_id: int, seconds: float) -> None:
+        """Wait until a broker has responded to the requests sent so far, or time is up."""
+        if self._active is not None and broker_id in self._active.channels:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(seconds):
+                    await self._active.channels[broker_id].settled()
 
     async def stop(self) -> None:
         """Resign as controller and stop processing events.
@@ -258,6 +268,7 @@ class Controller:
                 self._open_channel,
                 self._events,
                 self._known_topic_id,
+                self._remembers_deleted_epochs,
             )
             self._handlers = EventHandlers(self._active)
             await self._handlers.on_elected()
@@ -368,7 +379,8 @@ class Controller:
         planned: list[PlannedTopic] = []
         remaining = PARTITIONS_PER_TOPIC_MAX
         began = self._clock.monotonic()
-        await self._wait_for_deletions([topic.name for topic in topics], timeout_ms / 1000)
+        deletion_seconds = _DELETION_SHARE * timeout_ms / 1000
+        await self._wait_for_deletions([topic.name for topic in topics], deletion_seconds)
         try:
             brokers = await _from_store(self._admin.candidates(self._shutting_down()), timeout_ms)
         except KafkaError as error:
@@ -463,19 +475,22 @@ class Controller:
         positive, REQUEST_TIMED_OUT is returned without waiting.
         """
         began = self._clock.monotonic()
+        ids = {name: self._metadata.topic_id(name) for name in names}
         outcomes = await _write_outcomes(self._admin.mark_for_deletion(names), names, timeout_ms)
         marked = [name for name in names if outcomes[name] is None]
         await self._event_done.until(
-            lambda: all(map(self._is_gone, marked)), self._time_left(began, timeout_ms)
+            lambda: all(self._is_gone(name, ids[name]) for name in marked),
+            self._time_left(began, timeout_ms),
         )
         for name in marked:
-            if timeout_ms <= 0 or not self._is_gone(name):
+            if timeout_ms <= 0 or not self._is_gone(name, ids[name]):
                 outcomes[name] = KafkaError(ErrorCode.REQUEST_TIMED_OUT, "The request timed out.")
         return outcomes
 
-    def _is_gone(self, topic: str) -> bool:
-        if topic in self._metadata.topics:
-            return False
+    def _is_gone(self, topic: str, topic_id: bytes | None) -> bool:
+        if (listed := self._metadata.topic_id(topic)) is not None:
+            # Another client may have created the topic again already.
+            return topic_id is not None and not is_same_topic(listed, topic_id)
         handlers = self._handlers
         return (
             handlers is None

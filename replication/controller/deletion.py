@@ -97,7 +97,6 @@ class TopicDeletion:
                     if partition.state is not None or replica in self._cluster.brokers
                 }
                 batch.add_metadata(TopicPartition(topic, index) for index in partitions)
-                self._delete_unlisted_logs(topic, batch)
                 topic_id = self._cluster.topics[topic].topic_id
                 self._unaware[topic_id] = self._cluster.brokers.keys() - self._cluster.isolated
                 begun[topic_id] = topic
@@ -114,19 +113,6 @@ class TopicDeletion:
         async for part in self._controller.pacer.parts(sorted(brokers_of)):
             alive = self._cluster.brokers
             await self._delete_logs([(b, tp) for tp in part for b in brokers_of[tp] if b in alive])
-
-    def _delete_unlisted_logs(self, topic: str, batch: RequestBatch) -> None:
-        """Have brokers delete any logs of a deleted topic that earlier moves have left with them.
-
-        With a fixed protocol version, such logs are not listed, and no topic id would keep a new
-        topic of the same name from using them.
-        """
-        if not self._controller.config.has_fixed_protocol:
-            return
-        for index, partition in self._cluster.topics[topic].partitions.items():
-            others = [each for each in self._cluster.brokers if each not in partition.replicas]
-            tp = TopicPartition(topic, index)
-            batch.add_stop_replica(others, tp, delete=True, in_any_epoch=True)
 
     async def _delete_logs(self, replicas: Sequence[Replica]) -> None:
         self._in_flight.update(replicas)
@@ -244,7 +230,8 @@ class TopicDeletion:
         # This comes first: a half-deleted topic does not show which brokers still have its logs.
         await self._stale.add(left, along=map(deleted_topics.add_id, ids))
         self._cluster.deleted_ids.update(ids)
-        await self._remember_epochs({topic.name: topic.highest_leader_epoch for topic in topics})
+        if self._controller.remembers_deleted_epochs:
+            await self._remember_epochs({each.name: each.highest_leader_epoch for each in topics})
         partitions = [(topic.name, index) for topic in topics for index in topic.partitions]
         async for part in self._controller.pacer.parts(partitions):
             parents = [znodes.partition_path(*tp) for tp in part]

@@ -12,6 +12,7 @@ from kavka.protocol.messages import k46_list_partition_reassignments as k46
 from kavka.protocol.messages import k49_alter_client_quotas as k49
 from kavka.protocol.messages.k58_envelope import EnvelopeRequest
 from kavka.replication.controller import partition_cap
+from kavka.wire_client import BrokerUnavailable
 from tests.simulator.interruptions.operator import Operator
 from tests.simulator.interruptions.site import Site
 from tests.simulator.steps import pass_time
@@ -64,8 +65,20 @@ def test_a_request_waits_for_the_next_controller(site, through):
 
 def test_a_request_is_not_repeated_when_the_controller_freezes(site):
     site.node("C").process.loop.pause()
-    assert create(site, "orders") is ErrorCode.NOT_CONTROLLER
+
+    async def is_disconnected():
+        with pytest.raises(BrokerUnavailable, match="closed"):
+            await send(site, "B", creation("orders"), 7)
+
+    site.run(is_disconnected())
     assert site.assignment("orders") == []
+
+
+def test_the_forwarding_broker_lists_the_topic_that_it_confirms(site):
+    site.network.block(site.ids["C"], site.ids["B"])
+    site.outside.call_later(0.5, site.network.heal_all)
+    assert create(site, "orders") is ErrorCode.NONE
+    assert "orders" in broker(site, "B").metadata.topics
 
 
 def test_a_request_is_forwarded_only_once(site):

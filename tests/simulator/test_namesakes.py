@@ -59,3 +59,17 @@ def test_a_creation_waits_for_the_deletion_within_its_timeout(site, operator, en
         site.outside.call_later(1, site.network.heal_all)
     expected = ErrorCode.NONE if ends_in_time else ErrorCode.TOPIC_ALREADY_EXISTS
     assert admin.create(site, TOPIC, site.ids_of("BD")) == expected
+
+
+def test_a_deletion_succeeds_although_one_of_its_topics_exists_again(site, operator):
+    site.run(operator.create("B"))
+    site.run(operator.create("A", name="slow"))
+    site.network.block(site.ids["C"], site.ids["A"])
+    process = site.node("C").process
+    deleting = process.broker.controller.delete_topics([TOPIC, "slow"], timeout_ms=15_000)
+    deletion = process.loop.start(deleting)
+    pass_time(site, 5)
+    site.run(operator.create("B"))
+    site.network.heal_all()
+    site.wait(deletion.done)
+    assert (deletion.result(), operator.errors) == ({TOPIC: None, "slow": None}, [])

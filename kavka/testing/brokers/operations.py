@@ -392,13 +392,6 @@ async def delete_all_topics(brokers: Sequence["Broker"]) -> None:
             return
 
 
-async def forget_deleted_epochs(brokers: Sequence["Broker"]) -> None:
-    """Let every topic that is created from now on start with leader epoch 0."""
-    from kavka.replication import deleted_epochs
-
-    await deleted_epochs.remove_oldest(brokers[0].store, keep=0)
-
-
 async def delete_group_configs(brokers: Sequence["Broker"]) -> None:
     """Remove the configs of all groups."""
     for group in {name for broker in brokers for name in broker.config_admin.configured_groups()}:

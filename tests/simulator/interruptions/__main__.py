@@ -96,7 +96,7 @@ def main():
     warm_up()
     total = Counter()
     for setup, procedure in product(SETUPS, PROCEDURES):
-        if matches(options.patterns, setup, procedure):
+        if procedure not in SETUPS[setup].skipped and matches(options.patterns, setup, procedure):
             outcomes = run_cases(setup, procedure, options)
             print(f"{setup}/{procedure} ran {outcomes.total()} cases", flush=True)
             total += outcomes

@@ -101,9 +101,17 @@ class Setup(NamedTuple):
     settings: dict[str, str]
     avoids_controller: bool = False  # admin requests go to another broker
     has_rivals_at_requests: bool = True  # or else only at store writes, where writers meet
+    skipped: tuple[str, ...] = ()  # procedures whose steps other procedures or setups cover
 
 
 SETUPS = {
     "default": Setup({}, avoids_controller=True),
-    "protocol-2.3": Setup({"inter.broker.protocol.version": "2.3"}, has_rivals_at_requests=False),
+    "protocol-2.3": Setup(
+        {"inter.broker.protocol.version": "2.3"},
+        has_rivals_at_requests=False,
+        skipped=(
+            *("user", "grant", "revoke", "disk"),
+            *("grow", "shrink", "create-slowly", "shutdown-coordinator"),
+        ),
+    ),
 }

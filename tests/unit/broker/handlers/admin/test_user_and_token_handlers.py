@@ -113,7 +113,7 @@ def test_a_renewal_does_not_bring_a_revoked_token_back(tmp_path: Path) -> None:
         assert renewed.error_code == ErrorCode.DELEGATION_TOKEN_NOT_FOUND
         assert await store.children("/delegation_token/tokens") == []
 
-    admin.run(scenario)
+    run(admin, scenario)
 
 
 def test_a_token_is_created_renewed_and_expired(tmp_path: Path) -> None:
