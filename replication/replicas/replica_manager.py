@@ -37,7 +37,7 @@ from kavka.protocol.records.batch import (
 )
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
-from kavka.replication.metadata import LEADER_DURING_DELETE
+from kavka.replication.metadata import LEADER_DURING_DELETE, is_same_topic
 from kavka.replication.partitions.isr import isr_without_elr
 from kavka.replication.partitions.partition import (
     ACKS_ALL,
@@ -381,12 +381,22 @@ class ReplicaManager:
         empty one. It goes offline, and the controller retries once it has left the ISR.
         """
         index = state.partition_index
-        found = None if topic_id == ZERO_UUID else self._logs.get(TopicPartition(topic, index))
-        if found is None or found.topic_id in (topic_id, ZERO_UUID):
+        may_follow_namesake = state.is_new and state.partition_epoch == 0 and state.leader_epoch > 0
+        if topic_id == ZERO_UUID and not may_follow_namesake:
+            return
+        found = self._logs.get(TopicPartition(topic, index))
+        if found is None:
+            return
+        has_other_id = not is_same_topic(found.topic_id, topic_id)
+        has_stable_ids = self._metadata.has_stable_ids
+        # Without ids, the evidence is that a recreated topic starts above its namesake's epochs.
+        has_earlier_epoch = 0 <= found.leader_epochs.latest_epoch < state.leader_epoch
+        predates_topic = may_follow_namesake and has_earlier_epoch and not has_stable_ids
+        if not (has_other_id or predates_topic):
             return
         may_start_empty = state.is_new or self.node_id not in state.isr
-        is_open = self.find(topic, index) is not None
-        if is_open and (may_start_empty or self._metadata.has_stable_ids):
+        is_certain = has_stable_ids or self._metadata.is_deleted(found.topic_id)
+        if self.find(topic, index) is not None and (may_start_empty or is_certain):
             self._stop(topic, index, delete=False)
         if may_start_empty:
             self._logs.set_aside(found, "its topic was deleted and created again")
@@ -529,7 +539,7 @@ class ReplicaManager:
                 tp = TopicPartition(topic.topic_name, state.partition_index)
                 if (leftover := self._logs.get(tp)) is not None:
                     self._stop(*tp, delete=False)
-                    with suppress(KafkaError):  # the disk has failed, which is reported elsewhere
+                    with suppress(KafkaError):  # the new topic's LeaderAndIsr tries again
                         self._logs.set_aside(leftover, "a topic of its name was deleted")
 
     def _require_current(self, topic: str, index: int, leader_epoch: int) -> None:

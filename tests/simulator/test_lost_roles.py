@@ -89,6 +89,21 @@ def test_without_topic_ids_a_recreated_topic_inherits_no_removed_log():
     assert len(kept) == 1
 
 
+@pytest.mark.parametrize("returns_first", [True, False])
+def test_without_topic_ids_a_broker_that_missed_the_deletion_serves_no_old_record(returns_first):
+    site, operator = start({"inter.broker.protocol.version": "2.3"})
+    site.kill(site.node("A"))
+    site.run(operator.move("BD"))
+    site.run(operator.delete())
+    if returns_first:
+        site.node("A").start()
+        settle(site)
+    site.run(operator.create("ABD"))
+    site.node("A").start_unless_up()
+    settle(site)
+    assert site.node("A").log(TP).log_end_offset == 0
+
+
 def test_a_replica_that_is_moved_back_deletes_its_old_log_before_it_follows():
     site, operator = start(NO_FAST_FAILOVER)
     old_log = site.node("A").log(TP)
