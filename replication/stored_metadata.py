@@ -67,6 +67,8 @@ async def read_topics(store: MetadataStore, cache: MetadataCache) -> dict[str, T
 
     The store does not say which replicas are offline, so those are taken from ``cache``.
     """
+    # Read first too, because a deletion that ends meanwhile removes its marker.
+    deleting = await store.children(znodes.DELETE_TOPICS)
     topics: dict[str, TopicMetadata] = {}
     assigned: list[tuple[str, int, tuple[int, ...]]] = []
     partitions: dict[str, dict[int, PartitionState]] = {}
@@ -98,6 +100,6 @@ async def read_topics(store: MetadataStore, cache: MetadataCache) -> dict[str, T
     for error in await gather_in_batches(read_state, sorted(assigned)):
         if error is not None:
             raise error
-    for name in await store.children(znodes.DELETE_TOPICS):
+    for name in (*deleting, *await store.children(znodes.DELETE_TOPICS)):
         topics.pop(name, None)
     return topics

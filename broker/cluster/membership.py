@@ -16,6 +16,7 @@ alive recovers in the same way as after a session expiry.
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.cluster.controlled_shutdown import ControlledShutdown
@@ -29,6 +30,7 @@ from kavka.replication.membership import registration
 from kavka.replication.membership.registration import RegistrationError
 from kavka.replication.store.base import SessionEvent, StoreError
 from kavka.replication.store.retrying import across_sessions
+from kavka.replication.store.sync import sync
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 
@@ -252,6 +254,9 @@ class Membership:
         self._controller.rejoin_election()
         log.info("Rejoined the cluster broker=%d", self._node_id)
         await self._catch_up.follow_store(lambda: self._fence.awaits_metadata)
+        if not self._metadata.has_stable_ids:  # the controller cannot name what it has just deleted
+            with suppress(StoreError):  # the next session rejoins again
+                await self._drop_deleted_topics()
 
     async def _drop_deleted_topics(self) -> None:
         """Drop the topics that were deleted while this broker was not registered.
@@ -259,6 +264,7 @@ class Membership:
         The controller will not notify this broker of those deletions.
         """
         cached = self._metadata.topics
+        await sync(self._store, znodes.TOPICS)  # the server may lag behind what the cache shows
         existing = set(await self._store.children(znodes.TOPICS))
         self._metadata.remove(topic for name, topic in cached.items() if name not in existing)
 
