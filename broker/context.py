@@ -17,6 +17,7 @@ from kavka.broker.statistics.counters import ApiCounter
 from kavka.broker.transactions.verification import TransactionVerifier
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC
 from kavka.replication.membership import registration
+from kavka.runtime.standing_problems import StandingProblems
 from kavka.runtime.supervision import start_restarting
 
 if TYPE_CHECKING:
@@ -98,6 +99,7 @@ class Broker:
         "offered_versions",
         "override_store",
         "peers",
+        "problems",
         "producer_ids",
         "purgatory",
         "quota_manager",
@@ -181,6 +183,7 @@ class Broker:
         slots = config.get_int("max.incremental.fetch.session.cache.slots")
         self.fetch_sessions = FetchSessions(slots, clock, rng)
         self.repeated_fetches = RepeatedFetches(self.fetch_sessions, clock)
+        self.problems = StandingProblems(clock.monotonic)
         self.conversions = Conversions()
         self.apis: defaultdict[int, ApiCounter] = defaultdict(ApiCounter)  # by API key
         self.api_versions_bodies: dict[int, bytes] = {}  # by version; see k18_api_versions

@@ -20,6 +20,7 @@ from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route as Path
 from starlette.routing import Router
 
+from kavka.management.alarms.cluster_name import instance_name
 from kavka.management.api.models import Results
 from kavka.management.api.resources import BASE, all_routes, path_of
 from kavka.management.forwarding import ANONYMOUS, ConsoleUser
@@ -32,7 +33,6 @@ from kavka.management.http.signature import DRY_RUN, arguments
 from kavka.management.http.state import AppState
 from kavka.management.http.streams import guard
 from kavka.management.problems import Problem, problem_of, problem_response
-from kavka.management.web.cluster_name import instance_name
 from kavka.management.web.page import problem_page
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.texts import plain, tr
@@ -218,6 +218,8 @@ async def _authenticate(app: AppState, request: Request, *, needs_login: bool) -
     if scheme.lower() == "bearer":
         is_scrape = request.scope["path"] == "/metrics"
         login = await app.logins.find(secret.strip(), "token", is_scrape=is_scrape)
+        if is_scrape:
+            app.token_watch.on_scrape(secret.strip(), None if login is None else login[1])
         if login is None:
             raise Problem(401, "WRONG_TOKEN", tr("The API token is invalid, expired or revoked"))
         return Call(request, app, login[1].user_at(address), login[0])

@@ -36,6 +36,7 @@ from kavka.management.startup import StartupParams, wait_for_broker
 from kavka.runtime import platform
 from kavka.runtime.log_output import flush_log
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.standing_problems import Kind
 from kavka.runtime.supervision import start_restarting
 
 if TYPE_CHECKING:
@@ -419,6 +420,9 @@ async def _console(app: "AppState") -> "ASGIApp":
     app.alarms = AlarmMonitor(
         AnyBroker(app.brokers), app.cluster_id, config.get_str("management.alarm.command")
     )
+    app.alarms.problems.sources[Kind.TOKEN_EXPIRING] = app.token_watch.expiring
+    app.alarms.problems.sources[Kind.SCRAPE_REJECTED] = app.token_watch.rejected
+    await app.alarms.restore(main_directory(config.log_dirs))
     app.metrics.sampler.on_minute(app.alarms.on_minute)
     if not app.secure and not is_on_loopback(config):
         log.warning(

@@ -29,6 +29,7 @@ from kavka.config.limits import FRAME_BYTES_MAX_BEFORE_AUTHENTICATION
 from kavka.config.listeners import MANAGEMENT, Endpoint
 from kavka.runtime import children
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.standing_problems import Kind
 from kavka.runtime.supervision import start_restarting
 
 if TYPE_CHECKING:
@@ -46,6 +47,7 @@ _MESSAGE_BYTES: Final = (
 _RECEIVED: Final = b"."
 _EXIT_SECONDS: Final = 3.0  # time for the process to exit before it is killed
 _DRAIN_SECONDS: Final = 20.0  # the same, if it first finishes its requests
+_FAILURE_SECONDS: Final = 45.0  # longer than any restart delay, and too short for an alarm
 _DRAIN: Final = b"."
 _ENDPOINT: Final = Endpoint(MANAGEMENT, "PLAINTEXT", "", 0)
 
@@ -146,6 +148,8 @@ class ManagementProcess:
     async def _wait(self, timeout: float) -> None:
         status = await self._loop.run_in_executor(_threads, _reap, self._process, timeout)
         self.request_exit()
+        if self._broker is not None and self._process.returncode:
+            self._broker.problems.set(Kind.CONSOLE_FAILED, [status], seconds=_FAILURE_SECONDS)
         self._on_end(status)
 
     # -- control messages -----------------------------------------------------------------------

@@ -208,6 +208,10 @@ class GroupCoordinator:
         self._unloaded.clear()
         self._deadlines.close()
 
+    def failed_partitions(self) -> list[int]:
+        """Return the partitions of the coordinator's topic that could not be loaded."""
+        return [owned.index for owned in self._owned if owned.failed]
+
     async def loaded(self) -> None:
         """Wait until no partition is loading."""
         idle = asyncio.Event()

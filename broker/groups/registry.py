@@ -130,10 +130,15 @@ class GroupRegistry:
         self._deadlines.forget(group_id)
         self.history.forget(group_id)
 
+    @property
+    def is_full(self) -> bool:
+        """Whether the number of groups has reached ``group.max.count``."""
+        count = sum(len(owned.groups) + len(owned.share_groups) for owned in self._owned)
+        return count >= self.settings.max_count
+
     def check_group_limit(self, group_id: str) -> None:
         """Raise POLICY_VIOLATION if creating ``group_id`` would exceed ``group.max.count``."""
-        count = sum(len(owned.groups) + len(owned.share_groups) for owned in self._owned)
-        if count >= self.settings.max_count:
+        if self.is_full:
             log.warning(
                 "Group rejected: limit reached group.max.count=%d group=%.128s",
                 self.settings.max_count,

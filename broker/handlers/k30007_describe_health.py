@@ -13,6 +13,7 @@ from kavka import __version__
 from kavka.audit.log import audit
 from kavka.broker.console_host.data import can_evaluate_alarms
 from kavka.broker.handlers.broker_rules import describe_rules
+from kavka.broker.health.inspections import inspect
 from kavka.broker.security.authorization import (
     CLUSTER_NAME,
     Operation,
@@ -30,6 +31,7 @@ from kavka.protocol.messages.k30007_describe_health import (
     ReplicaRange,
     ScrubStatus,
     ShortIsr,
+    StandingProblem,
     ZooKeeperState,
 )
 from kavka.protocol.topics import FACTOR_SETTINGS
@@ -67,8 +69,10 @@ async def handle(
     if body.skip_disks:
         zookeeper = await _zookeeper_state(broker)
     else:
-        zookeeper, slow = await asyncio.gather(
-            _zookeeper_state(broker), broker.logs.directories.slow_paths()
+        zookeeper, slow, _ = await asyncio.gather(
+            _zookeeper_state(broker),
+            broker.logs.directories.slow_paths(),
+            broker.logs.key_manager.audit.refresh(),
         )
     failures = [each.offline for each in broker.logs.directories if each.offline is not None]
     response = DescribeHealthResponse(
@@ -94,6 +98,7 @@ async def handle(
     _add_saturation(broker, response)
     _add_settings(broker, request, response)
     _add_dead_letters(broker, request, response)
+    _add_standing_problems(broker, request, response)
     if body.with_capacity:
         response.capacity = await broker.capacity.report(broker.clock.wall_ms())
     if broker.rollback is not None:
@@ -108,6 +113,20 @@ async def handle(
         response.wall_ms = broker.clock.wall_ms()
         response.clock_jump_ms = broker.clock.jump_ms()
     return response
+
+
+def _add_standing_problems(
+    broker: "Broker", request: "Request", report: DescribeHealthResponse
+) -> None:
+    inspect(broker)
+    may_see_details = any(  # which can name any topic, user or setting
+        would_allow(broker, request, operation, Resource.CLUSTER, CLUSTER_NAME)
+        for operation in (Operation.ALTER, Operation.CLUSTER_ACTION)
+    )
+    report.problems = [
+        StandingProblem(kind=kind.value, details=details if may_see_details else [])
+        for kind, details in broker.problems
+    ]
 
 
 async def _add_security(broker: "Broker", report: DescribeHealthResponse) -> None:

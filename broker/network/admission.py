@@ -140,6 +140,13 @@ class Admission:
             return f"the listener has reached {MAX_CONNECTIONS}={maximum}"
         return None
 
+    def exhaustion(self, listener: str) -> str | None:
+        """Describe the limit that keeps every new client from ``listener``, or return None."""
+        if 0 in (self._limits.maximum, self._limits.by_listener.get(listener)):
+            return None  # an operator has closed the listener
+        rejection = self._check_flavour(listener)
+        return self.limit_reached(listener) if rejection is None else rejection.reason
+
     def call_when_freed(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` once, when a connection closes or the limits change."""
         self._waiters.append(callback)

@@ -93,6 +93,7 @@ class Listener:
         self._sockets: list[socket.socket] = []
         self._accepting = False
         self._account = Account(lanes.CONNECT)
+        self._shortage: str | None = None  # why accepting is paused, if for lack of resources
         self._queued: set[socket.socket] = set()  # listening sockets that wait for a turn
         self._held: set[socket.socket] = set()  # rejected, and closed after a delay
 
@@ -111,6 +112,11 @@ class Listener:
     def is_bound(self) -> bool:
         """Whether the address is bound."""
         return bool(self._sockets)
+
+    @property
+    def exhaustion(self) -> str | None:
+        """Why no new client can connect, or None."""
+        return self._shortage or self._admission.exhaustion(self.name)
 
     def bind(self) -> None:
         """Bind the address. Raises ListenError."""
@@ -293,9 +299,11 @@ class Listener:
             self.endpoint.name,
         )
         self._unwatch()
+        self._shortage = error.strerror
         self._manager.loop.call_later(_RETRY_ACCEPT_SECONDS, self._resume_accepting)
 
     def _resume_accepting(self) -> None:
+        self._shortage = None
         if self._sockets:
             self._watch()
 

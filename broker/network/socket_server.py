@@ -199,6 +199,22 @@ class SocketServer:
         config.on_replaced(self._on_dynamic_settings)
         config.on_change(LISTENER_SETTINGS, self._on_address_settings)
 
+    def exhausted_listeners(self) -> list[str]:
+        """Describe each listener to which no new client can connect."""
+        return [
+            f"listener {name}: {reason}"
+            for name, listener in self._listeners.items()
+            if (reason := listener.exhaustion)
+        ]
+
+    def failed_listeners(self) -> list[str]:
+        """Describe each configured listener that is not open."""
+        is_changing = self._rebinding is not None and self._rebinding.pending
+        if is_changing or self._stopped:
+            return []
+        bound = {name for name, listener in self._listeners.items() if listener.is_bound}
+        return [f"{each} is not open" for each in self._config.listeners if each.name not in bound]
+
     # -- lifecycle ------------------------------------------------------------------------
 
     def bind(self) -> None:

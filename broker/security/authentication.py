@@ -88,6 +88,11 @@ class Authentication:
         """Load and validate the settings of a SASL listener. Raises ConfigError."""
         self._get_factory().prepare(endpoint)
 
+    def invalid_credentials(self) -> list[str]:
+        """Name the users who have a stored credential that cannot be parsed."""
+        names = () if self._users is None else self._users.invalid
+        return [f"user {name}" for name in sorted(names)]
+
     async def problems(self) -> list[str]:
         """Return a message for each fault that makes valid logins fail."""
         return [] if self._factory is None else await self._factory.problems()

@@ -47,6 +47,7 @@ class CredentialCache:
         self._users: dict[str, dict[ScramMechanism, ScramCredential]] = {}
         self._iterations: Counter[int] = Counter()
         self._remembered: dict[str, tuple[ScramCredential, bytes]] = {}
+        self.invalid: set[str] = set()  # the users with a stored credential that is ignored
         self.on_change: Callable[[str], None] | None = None  # gets each changed user's name
 
     def __iter__(self) -> Iterator[str]:
@@ -63,6 +64,7 @@ class CredentialCache:
         if name is None or "/" in node:
             return  # the default user and (user, client id) entities have only quotas
         credentials: dict[ScramMechanism, ScramCredential] = {}
+        self.invalid.discard(name)
         for key, mechanism in MECHANISMS.items():
             if key not in overrides:
                 continue
@@ -70,6 +72,7 @@ class CredentialCache:
                 credentials[mechanism] = scram.parse_credential(mechanism, overrides[key])
             except ScramError as error:
                 log.error("Ignored an invalid credential: %s user=%s key=%s", error, name, key)
+                self.invalid.add(name)
         before = self._users.pop(name, {})
         if credentials:
             self._users[name] = credentials

@@ -178,6 +178,10 @@ class TransactionCoordinator:
         for owned in self._owned:
             self.on_resigned(owned.index)
 
+    def failed_partitions(self) -> list[int]:
+        """Return the partitions of the coordinator's topic that could not be loaded."""
+        return [owned.index for owned in self._owned if owned.failed]
+
     async def loaded(self) -> None:
         """Wait until no partition is loading."""
         idle = asyncio.Event()

@@ -127,7 +127,8 @@ class Channel(msgspec.Struct, frozen=True, kw_only=True):
 
     Notifications are sent only during ``hours`` and on ``days``, if those are set. ``hours`` is a
     range such as ``08:00-18:00`` in the broker's time zone. ``days`` lists weekdays, from 1
-    (Monday) to 7 (Sunday).
+    (Monday) to 7 (Sunday). An alarm that is open when the hours begin is sent then. Unless
+    ``remind_hours`` is 0, an alarm is sent again at that interval until it is acknowledged.
     """
 
     name: Annotated[str, msgspec.Meta(min_length=1, max_length=100)]
@@ -138,6 +139,7 @@ class Channel(msgspec.Struct, frozen=True, kw_only=True):
     hours: Annotated[str, msgspec.Meta(pattern=_HOURS)] = ""
     days: list[Annotated[int, msgspec.Meta(ge=1, le=7)]] = []
     enabled: bool = True
+    remind_hours: Annotated[int, msgspec.Meta(ge=0, le=8_760)] = 0
 
     def validation_error(self) -> tuple[str, str] | None:
         """Return the invalid field and an error message, or None if the channel is valid."""
@@ -205,3 +207,11 @@ class Notification(msgspec.Struct):
     advice: str
     raised_ms: int | None
     cleared_ms: int | None
+    cluster_name: str = ""  # as the console shows it
+    reminder: bool = False  # the channel has had this alarm before
+
+    @property
+    def signature(self) -> str:
+        """The last line of a message for people."""
+        name = f" ({self.cluster_name})" if self.cluster_name else ""
+        return f"Cluster {self.cluster}{name}"

@@ -6,7 +6,7 @@ leaves a value *unknown*, the alarm keeps its state. A value that is *missing* w
 """
 
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 import msgspec
@@ -23,6 +23,7 @@ OPEN_MAX: Final = 300
 _RESERVED_PER_LEVEL: Final = 25  # so that a flood of minor alarms cannot hide a critical one
 PAST_MAX: Final = 100
 _MISSING_MAX: Final = 10  # periods without a value after which a series is considered deleted
+_EXCUSED_MS_MAX: Final = 30 * 60_000  # ends the grace of a broker that is restarted over and over
 _MINUTE: Final = 60
 
 
@@ -51,6 +52,8 @@ class Alarm(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     raise_due: dict[str, int] = {}
     raised_value: float | None = None
     cause: str = ""  # as the broker reported it
+    # When each channel was last notified that the alarm is raised. Releases up to 0.9.0 store None.
+    notified_ms: dict[str, int] | None = None
 
     @property
     def series(self) -> tuple[str, tuple[str, ...]]:
@@ -143,6 +146,7 @@ class _Moment(NamedTuple):
     minute: int  # its start, in Unix seconds
     now_ms: int
     is_early: bool  # the minute has not ended
+    excused: "Container[tuple[str, Key]]"
 
 
 def evaluate(
@@ -153,15 +157,17 @@ def evaluate(
     *,
     early_ms: int | None = None,
     cause_of: "Callable[[str, Key], str]" = lambda metric, key: "",
+    excused: "Container[tuple[str, Key]]" = (),
 ) -> Evaluation:
     """Evaluate the rules for one minute and return the new state of the alarms.
 
     Pass the current time as ``early_ms`` to run an extra evaluation before the minute has ended. An
     extra evaluation does not count as a period. It therefore covers only the rules that raise an
-    alarm as soon as their threshold is crossed.
+    alarm as soon as their threshold is crossed. Alarms on the ``excused`` metrics and series stay
+    pending.
     """
     now_ms = (minute + _MINUTE) * 1000 if early_ms is None else early_ms
-    moment = _Moment(minute, now_ms, is_early=early_ms is not None)
+    moment = _Moment(minute, now_ms, is_early=early_ms is not None, excused=excused)
     enabled = {name: rule for name, rule in rules.items() if rule.enabled}
     after: list[Alarm] = []
     changed: list[Alarm] = []
@@ -172,7 +178,8 @@ def evaluate(
             continue
         for key, alarm in _evaluate_rule(name, rule, previous, window, moment):
             if alarm.state != "cleared":
-                alarm = msgspec.structs.replace(alarm, cause=cause_of(rule.figure, key))
+                cause = cause_of(rule.figure, key) or alarm.cause  # its broker may be down
+                alarm = msgspec.structs.replace(alarm, cause=cause)
                 after.append(alarm)
             if _is_news(alarm, previous.get(key)):
                 changed.append(alarm)
@@ -200,7 +207,7 @@ def _evaluate_rule(
         is_incomplete = window.is_uncertain(rule, key, moment.minute)
         is_undecided = may_still_arrive or (is_incomplete and not _proves_breach(rule, value))
         if not is_undecided:
-            alarm = _transition(name, rule, key, value, alarm, moment.now_ms)
+            alarm = _transition(name, rule, key, value, alarm, moment)
         if alarm is not None:
             yield key, alarm
 
@@ -238,8 +245,9 @@ def _proves_breach(rule: Rule, lower_bound: float | None) -> bool:
 
 
 def _transition(
-    name: str, rule: Rule, key: "Key", value: float | None, old: Alarm | None, now_ms: int
+    name: str, rule: Rule, key: "Key", value: float | None, old: Alarm | None, moment: _Moment
 ) -> Alarm | None:
+    now_ms = moment.now_ms
     if value is None:
         assert old is not None
         if old.missing + 1 < _MISSING_MAX:
@@ -248,15 +256,16 @@ def _transition(
     if not rule.is_breached(value):
         if old is None or old.state == "pending":
             return None
-        return _cleared(msgspec.structs.replace(old, value=value), now_ms)
+        return _cleared(msgspec.structs.replace(old, value=value, missing=0), now_ms)
     if old is None:
         old = Alarm(
             rule=name, key=tuple(key), name=rule.name, figure=rule.figure, level=rule.level,
             value=value, since_ms=now_ms,
         )  # fmt: skip
     alarm = msgspec.structs.replace(old, value=value, periods=old.periods + 1, missing=0)
-    if alarm.state == "pending" and alarm.periods >= rule.periods:
-        return msgspec.structs.replace(alarm, state="raised", raised_ms=now_ms)
+    is_excused = (rule.figure, key) in moment.excused and now_ms - alarm.since_ms < _EXCUSED_MS_MAX
+    if alarm.state == "pending" and alarm.periods >= rule.periods and not is_excused:
+        return msgspec.structs.replace(alarm, state="raised", raised_ms=now_ms, notified_ms={})
     return alarm
 
 

@@ -9,7 +9,7 @@ from kavka.client.diagnostics.health import (
     DefaultAlarm,
     assess_conditions,
 )
-from kavka.client.diagnostics.health_checks import Cluster, Reported, current_reports
+from kavka.client.diagnostics.health_checks import Facts, Reported, current_reports
 from kavka.management.metrics.health import facts_of
 from kavka.management.metrics.names import (
     BROKER,
@@ -27,7 +27,7 @@ from kavka.management.metrics.values import (
     unreported_partitions,
     volume_usage,
 )
-from kavka.runtime.texts import plain, tr
+from kavka.runtime.texts import tr
 
 if TYPE_CHECKING:
     from kavka.client.admin.statistics import Reading
@@ -129,7 +129,6 @@ ALARM_METRICS: Final[Mapping[str, Metric]] = {
 _CLIENT_RATES: Final = ("broker_bytes_in_rate", "broker_bytes_out_rate")
 _MS_PER_DAY: Final = 86_400_000
 _MS: Final = 1000
-_CAUSE_CHARACTERS: Final = 500  # all alarms are stored in one value
 
 
 class Gaps(NamedTuple):
@@ -146,17 +145,17 @@ class Gaps(NamedTuple):
 
 
 def alarm_values(
-    before: "Reading | None", now: "Reading", metrics: "Values"
+    before: "Reading | None", now: "Reading", metrics: "Values", facts: Facts | None = None
 ) -> "tuple[Values, Gaps]":
     """Return the values of all metrics that alarm rules can use, and the gaps in those values.
 
     ``now`` holds the current broker statistics, and ``metrics`` the regular metrics computed from
     them. This function adds the health metrics. ``before`` holds the previous minute's statistics,
-    which are needed to detect changes such as ISR shrinks.
+    which are needed to detect changes such as ISR shrinks. ``facts`` default to those of ``now``.
     """
     result: Values = {name: {} for name in HEALTH_METRICS}
     bounds = lower_bounds(now)
-    facts = facts_of(now)
+    facts = facts or facts_of(now)
     checks = assess_conditions(facts)
     for name, check in (
         ("zookeeper_disconnected_brokers", checks["zookeeper_unreachable"]),
@@ -181,23 +180,10 @@ def alarm_values(
         elif checks[name].state != "unknown":
             result[name] = {(): float(checks[name].is_problem)}
     if before is not None:
-        result["in_sync_set_shrinks"][()] = _isr_shrinks(before, now)
+        result["in_sync_set_shrinks"][()] = len(shrunk_isrs(before, now))
     for node in now.brokers:
         add_known(result, (str(node),), _broker_metrics(before, now, node, metrics))
     return {**metrics, **result}, _gaps(now, bounds)
-
-
-def cause_of(metric: str, key: "Key", now: "Reading") -> str:
-    """Return what a broker reports as the cause of a metric's value, or an empty string."""
-    if metric not in (*DEFAULT_ALARMS, "saturation"):
-        return ""
-    check = CONDITIONS["broker_saturated" if metric == "saturation" else metric].assess
-    if not isinstance(check, Reported):
-        return plain(check(Cluster(facts_of(now))).summary)
-    broker = now.brokers.get(int(key[0]))
-    if broker is None or broker.report is None:
-        return ""
-    return "; ".join(check.reasons(broker.report))[:_CAUSE_CHARACTERS]
 
 
 def _gaps(now: "Reading", bounds: "Values") -> Gaps:
@@ -219,18 +205,20 @@ def _gaps(now: "Reading", bounds: "Values") -> Gaps:
     return Gaps(is_unknown, bounds)
 
 
-def _isr_shrinks(before: "Reading", now: "Reading") -> int:
+def shrunk_isrs(before: "Reading", now: "Reading") -> dict[str, set[int]]:
+    """Return the brokers that have left an ISR between two readings, by partition name."""
     partitions = {
         (topic.name, each.index): each for topic in now.topics.values() for each in topic.partitions
     }
-    return sum(
-        not set(each.isr) <= set(partitions[topic.name, each.index].isr)
-        for topic in before.topics.values()
-        for each in topic.partitions
-        # A replica removed by a reassignment is not an ISR shrink.
-        if (topic.name, each.index) in partitions
-        and partitions[topic.name, each.index].replicas == each.replicas
-    )
+    shrunk = {}
+    for topic in before.topics.values():
+        for earlier in topic.partitions:
+            later = partitions.get((topic.name, earlier.index))
+            if later is None or later.replicas != earlier.replicas:
+                continue  # a replica that a reassignment removed is no ISR shrink
+            if left := set(earlier.isr).difference(later.isr):
+                shrunk[f"{topic.name}-{earlier.index}"] = left
+    return shrunk
 
 
 def _broker_metrics(

@@ -9,25 +9,33 @@ a crash.
 Without ZooKeeper, every console evaluates the rules for its own pages, and the running console with
 the lowest broker ID sends the notifications. The others keep theirs, and send them if that console
 stops, or has not reported them as sent after the outage. In doubt, a notification is sent twice.
+
+The console that sends the notifications also calls the heartbeat URL.
 """
 
+import asyncio
 import hashlib
 import time
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from datetime import datetime
-from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 
 from kavka.client.diagnostics.health_checks import current_reports
-from kavka.management.alarms import outbox
+from kavka.management.alarms import heartbeat, outbox
+from kavka.management.alarms.causes import Causes
 from kavka.management.alarms.channels import Channel, Notification
+from kavka.management.alarms.cluster_name import ClusterName
+from kavka.management.alarms.console_problems import ConsoleProblems
 from kavka.management.alarms.evaluation import Alarm, Evaluation, MetricWindow, evaluate
-from kavka.management.alarms.facts import alarm_values, cause_of
+from kavka.management.alarms.facts import Gaps, alarm_values
+from kavka.management.alarms.grace import PlannedStop, excused_series, removed_brokers
 from kavka.management.alarms.notifier import Notifier
 from kavka.management.alarms.rules import BUILT_IN_RULES, Rule, with_built_in_texts
-from kavka.management.alarms.sending import send
+from kavka.management.alarms.sending import DeliveryError, ping, send
+from kavka.management.alarms.spare_file import SpareFile
 from kavka.management.alarms.state import AlarmSnapshot, AlarmState
 from kavka.management.alarms.wording import series_of, summary_of
 from kavka.management.metrics.health import facts_of
@@ -35,12 +43,14 @@ from kavka.management.store import Store
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k30007_describe_health import ZooKeeperState
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.supervision import start_logged
+from kavka.runtime.texts import tr
 from kavka.wire_client import BrokerUnavailable
 
 if TYPE_CHECKING:
     from kavka.client.admin.statistics import Reading
     from kavka.management.any_broker import AnyBroker
-    from kavka.management.metrics.values import Values
+    from kavka.management.metrics.values import Key, Values
 
 log = get_logger("kavka.alarms")
 
@@ -48,6 +58,15 @@ _MINUTE: Final = 60
 _TAKEOVER_SECONDS: Final = 150.0
 _ID_CHARACTERS: Final = 16
 _MS: Final = 1000
+
+
+class _Observation(NamedTuple):
+    """The input of one evaluation."""
+
+    values: "Values"
+    gaps: Gaps
+    causes: Causes
+    excused: "set[tuple[str, Key]]"
 
 
 class AlarmMonitor:
@@ -58,9 +77,13 @@ class AlarmMonitor:
         self.rule_store = Store(brokers, "alarm-rules", Rule)
         """Custom rules and modified built-in rules."""
         self.channels = Store(brokers, "channels", Channel)
+        self.heartbeats = Store(brokers, "heartbeat", heartbeat.Heartbeat)
+        self.problems = ConsoleProblems(brokers)
+        self._stops = Store(brokers, "planned-stops", PlannedStop)
         self._state = AlarmState(brokers)
         self._brokers = brokers
         self._cluster_id = cluster_id
+        self._name = ClusterName(cluster_id)
         self._command = command
         self._window = MetricWindow()
         self._reading: Reading | None = None
@@ -68,6 +91,18 @@ class AlarmMonitor:
         self.notifier = Notifier(self._state, self.channels, self._notification, command)
         # The notifications that were last left to another console, and when that was.
         self._delegated: tuple[set[object], float] = set(), 0.0
+        self._undertaken: set[object] = set()  # what this console began to send without ZooKeeper
+        self._saving: asyncio.Task[None] | None = None
+
+    async def restore(self, directory: str) -> None:
+        """Take up the alarms that an earlier process kept in the log ``directory``."""
+
+        async def save() -> None:  # before another console raises the same alarms again
+            with suppress(KafkaError, BrokerUnavailable):
+                await self._state.update(lambda snapshot: snapshot)
+
+        if await self._state.restore(SpareFile(directory)):
+            self._saving = start_logged(save())
 
     async def rules(self) -> dict[str, Rule]:
         """Return all rules by ID, including the built-in ones."""
@@ -103,7 +138,7 @@ class AlarmMonitor:
         message = Notification(
             event="test", text=text, cluster=self._cluster_id, rule="", name="Test", level="info",
             figure="", series={}, value=0, threshold=None, description="", advice="",
-            raised_ms=None, cleared_ms=None,
+            raised_ms=None, cleared_ms=None, cluster_name=await self._name.current(),
         )  # fmt: skip
         await send(channel, message, self._command)
 
@@ -127,14 +162,19 @@ class AlarmMonitor:
         rules = await self.rules()
         now = time.time()
         minute = int(now // _MINUTE * _MINUTE)
-        current, gaps = alarm_values(None, reading, values)
-        causes = partial(cause_of, now=reading)
+        seen = await self._observe(None, reading, values)
         window = MetricWindow()
-        window.add(minute, current, rules.values(), gaps)
+        window.add(minute, seen.values, rules.values(), seen.gaps)
 
         def step(snapshot: AlarmSnapshot) -> tuple[Evaluation, int, int]:
             evaluation = evaluate(
-                rules, snapshot.open, window, minute, early_ms=int(now * _MS), cause_of=causes
+                rules,
+                snapshot.open,
+                window,
+                minute,
+                early_ms=int(now * _MS),
+                cause_of=seen.causes,
+                excused=seen.excused,
             )
             if not snapshot.minute:
                 return evaluation, self._brokers.own.broker_id, minute - _MINUTE
@@ -144,10 +184,11 @@ class AlarmMonitor:
 
     async def _process_minute(self, minute: int, values: "Values", reading: "Reading") -> None:
         rules = await self.rules()
-        current, gaps = alarm_values(self._reading, reading, values)
+        before = self._reading
         self._reading = reading
-        causes = partial(cause_of, now=reading)
-        self._window.add(minute, current, (rule for rule in rules.values() if rule.enabled), gaps)
+        seen = await self._observe(before, reading, values)
+        enabled = (rule for rule in rules.values() if rule.enabled)
+        self._window.add(minute, seen.values, enabled, seen.gaps)
         if not self._is_evaluator(await self._state.read(), reading):
             return
 
@@ -156,22 +197,48 @@ class AlarmMonitor:
             # anyway.
             if 0 <= snapshot.minute - minute < _TAKEOVER_SECONDS:
                 return None  # another console has evaluated this minute
-            evaluation = evaluate(rules, snapshot.open, self._window, minute, cause_of=causes)
+            evaluation = evaluate(
+                rules,
+                snapshot.open,
+                self._window,
+                minute,
+                cause_of=seen.causes,
+                excused=seen.excused,
+            )
             return evaluation, self._brokers.own.broker_id, minute
 
-        await self._evaluate(step, reading)
+        if await self._evaluate(step, reading):
+            await self._send_heartbeat()
+
+    async def _observe(
+        self, before: "Reading | None", reading: "Reading", values: "Values"
+    ) -> _Observation:
+        snapshot, channels, stops = await asyncio.gather(
+            self._state.read(), self.channels.all(), self._stops.all()
+        )
+        errors = {channels[name].name: error for name, error in snapshot.failing(channels).items()}
+        await self.problems.search(before, reading, errors)
+        facts = facts_of(reading)._replace(console_problems=self.problems.current())
+        current, gaps = alarm_values(before, reading, values, facts)
+        removed = removed_brokers(stops, reading)  # which do not count as down
+        current["broker_alive"] = {
+            key: 1.0 if key in removed else value
+            for key, value in current.get("broker_alive", {}).items()
+        }
+        causes = Causes(before, reading, facts, stops)
+        return _Observation(current, gaps, causes, excused_series(stops, reading))
 
     async def _evaluate(
         self,
         step: Callable[[AlarmSnapshot], tuple[Evaluation, int, int] | None],
         reading: "Reading",
-    ) -> None:
+    ) -> bool:
         """Evaluate the rules, store the new alarm snapshot, and start sending notifications.
 
         The function ``step`` does the evaluation. It takes the current snapshot and returns the
         result, with the broker ID and minute to store in the new snapshot. It returns None to leave
         the snapshot unchanged. If another console updates the snapshot concurrently, ``step`` is
-        called again.
+        called again. Return whether this console has evaluated the rules and is the one to send.
         """
         channels = await self.channels.all()
         given_up: list[outbox.Unsent] = []
@@ -184,22 +251,30 @@ class AlarmMonitor:
             evaluation, broker, minute = result
             before = {alarm.series: alarm for alarm in snapshot.open}
             now = datetime.now().astimezone()
-            changed = {
-                each.series: outbox.enqueue(each, before.get(each.series), channels, now)
+            now_ms = (minute + _MINUTE) * _MS
+            failures = {name: each for name, each in snapshot.failures.items() if name in channels}
+            cleared = [
+                outbox.enqueue_cleared(each, before[each.series], channels, now)
                 for each in evaluation.changed
-            }
-            cleared = [alarm for alarm in changed.values() if alarm.state == "cleared"]
-            open_ = [changed.get(alarm.series, alarm) for alarm in evaluation.open]
+                if each.state == "cleared"
+            ]
+            open_ = [
+                outbox.enqueue_open(each, channels, failures, now, now_ms)
+                for each in evaluation.open
+            ]
             past, given_up = outbox.trim([*cleared, *snapshot.past], minute * _MS)
-            return AlarmSnapshot(broker, minute, open_, past)
+            return AlarmSnapshot(broker, minute, open_, past, failures)
 
         was_shared = self._state.is_shared
         after = await self._state.update(change)
         for each in given_up:
             summary = summary_of(each.alarm, None)
             log.error("Gave up on an alarm notification: %r channel=%r", summary, each.channel)
-        if after is not None or not was_shared:
-            self._notify(after or await self._state.read(), reading)
+        if after is not None:
+            return self._notify(after, reading)
+        if not was_shared:
+            self._resume_sending(await self._state.read(), reading)
+        return False
 
     def _is_evaluator(self, snapshot: AlarmSnapshot, reading: "Reading") -> bool:
         local_id = self._brokers.own.broker_id
@@ -226,27 +301,56 @@ class AlarmMonitor:
 
     # -- notifications --------------------------------------------------------------------------
 
-    def _notify(self, snapshot: AlarmSnapshot, reading: "Reading") -> None:
-        """Start sending the unsent notifications, unless they are another console's to send."""
+    def _notify(self, snapshot: AlarmSnapshot, reading: "Reading") -> bool:
+        """Start sending the unsent notifications. Return False if they are another console's."""
         others = self._other_consoles(reading)
         lower = [state for node, state in others.items() if node < self._brokers.own.broker_id]
+        self._undertaken = set()
         if not self._state.is_reachable:
             if ZooKeeperState.CONNECTED in others.values():
-                return  # that console takes over, or this one sends after it has reconnected
+                return False  # that console takes over, or this one sends after it has reconnected
             if ZooKeeperState.DISCONNECTED in lower:
-                ids: set[object] = {each.id for each in outbox.unsent(snapshot.alarms)}
-                self._delegated = ids, time.monotonic()
-                return
+                self._delegated = _unsent_ids(snapshot), time.monotonic()
+                return False
+            self._undertaken = _unsent_ids(snapshot)
         # The other console needs until its next evaluation to store what it has sent.
         ids, delegated_at = self._delegated
         is_awaited = bool(lower) and time.monotonic() - delegated_at < _TAKEOVER_SECONDS
         self.notifier.start(snapshot, ids if is_awaited else ())
+        return True
 
-    async def _notification(self, alarm: Alarm) -> Notification:
+    def _resume_sending(self, snapshot: AlarmSnapshot, reading: "Reading") -> None:
+        """Send what is left from an outage. The console that has evaluated sends the rest."""
+        if snapshot.broker == self._brokers.own.broker_id:
+            self._notify(snapshot, reading)
+        else:
+            self.notifier.start(snapshot, _unsent_ids(snapshot) - self._undertaken)
+
+    async def _send_heartbeat(self) -> None:
+        """Call the heartbeat URL, unless there are channels and all of them keep failing."""
+        if (target := await self.heartbeats.get(heartbeat.KEY)) is None:
+            return
+        channels = await self.channels.all()
+        enabled = {name for name, each in channels.items() if each.enabled}
+        if enabled and enabled.issubset((await self._state.read()).failing(channels)):
+            log.warning("Withheld the heartbeat because all notification channels are failing")
+            return
+        try:
+            await ping(target.url)
+        except DeliveryError as error:
+            log.warning("Heartbeat failed: %s", error)
+
+    async def _notification(self, unsent: outbox.Unsent) -> Notification:
+        alarm = unsent.alarm
         rule = (await self.rules()).get(alarm.rule)
+        cluster_name = await self._name.current()
+        is_reminder = unsent.repeats_ms is not None
+        summary = summary_of(alarm, rule)
+        if is_reminder:
+            summary = tr("Still open: %(alarm)s", alarm=summary)
         return Notification(
             event=alarm.state,
-            text=summary_of(alarm, rule),
+            text=f"{summary} [{cluster_name}]",
             cluster=self._cluster_id,
             rule=alarm.rule,
             name=alarm.name,
@@ -259,7 +363,13 @@ class AlarmMonitor:
             advice="" if rule is None else rule.advice,
             raised_ms=alarm.raised_ms,
             cleared_ms=alarm.cleared_ms,
+            cluster_name=cluster_name,
+            reminder=is_reminder,
         )
+
+
+def _unsent_ids(snapshot: AlarmSnapshot) -> set[object]:
+    return {each.id for each in outbox.unsent(snapshot.alarms)}
 
 
 def id_of(alarm: Alarm) -> str:

@@ -9,13 +9,14 @@ from collections.abc import Awaitable, Callable, Collection
 from datetime import datetime
 from typing import Final
 
+from msgspec.structs import replace
+
 from kavka.management.alarms import outbox
 from kavka.management.alarms.channels import Channel, Mail, Notification
-from kavka.management.alarms.evaluation import Alarm
-from kavka.management.alarms.outbox import Unsent
+from kavka.management.alarms.outbox import Outcome, Unsent
 from kavka.management.alarms.rules import urgency
 from kavka.management.alarms.sending import DeliveryError, send
-from kavka.management.alarms.state import AlarmSnapshot, AlarmState
+from kavka.management.alarms.state import AlarmSnapshot, AlarmState, ChannelFailure
 from kavka.management.store import Store
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.loggers import get_logger
@@ -24,6 +25,7 @@ from kavka.wire_client import BrokerUnavailable
 log = get_logger("kavka.alarms")
 
 _FAILURES_MAX: Final = 5  # in one round, after which a channel waits for the next evaluation
+_ERROR_CHARACTERS: Final = 200
 
 
 class Notifier:
@@ -33,7 +35,7 @@ class Notifier:
         self,
         state: AlarmState,
         channels: Store[Channel],
-        describe: Callable[[Alarm], Awaitable[Notification]],
+        describe: Callable[[Unsent], Awaitable[Notification]],
         command: str,
     ) -> None:
         self._state = state
@@ -61,6 +63,18 @@ class Notifier:
         """Wait until the attempts that have been started are over."""
         await asyncio.gather(*self._tasks.values())
 
+    async def record_result(self, name: str, error: str | None) -> None:
+        """Record that a channel has reached somebody, or else the ``error`` that prevented it."""
+
+        def change(snapshot: AlarmSnapshot) -> AlarmSnapshot:
+            failures = dict(snapshot.failures)
+            earlier = failures.pop(name, ChannelFailure(0, ""))
+            if error is not None:
+                failures[name] = ChannelFailure(earlier.rounds + 1, error[:_ERROR_CHARACTERS])
+            return replace(snapshot, failures=failures)
+
+        await self._state.update(change)
+
     async def _run(self, name: str) -> None:
         try:
             while name in self._requested:
@@ -79,49 +93,60 @@ class Notifier:
         for each in outbox.unsent((await self._state.read()).alarms):
             if each.channel == name:
                 queues.setdefault(each.alarm.series, []).append(each)
-        failures = 0
+        errors: list[str | None] = []  # of each attempt; None if it reached somebody
         # Notifications that keep failing go last, so that they cannot block new ones.
         for queue in sorted(
             queues.values(), key=lambda q: (q[0].attempts, urgency(q[0].alarm.level))
         ):
             if channel is None or not channel.enabled:
                 for each in queue:
-                    await self._record(each, is_done=True)
-            elif failures < _FAILURES_MAX and channel.is_active(datetime.now().astimezone()):
-                failures += not await self._send_in_order(channel, queue)
+                    await self._record(each, "dropped")
+            elif channel.is_active(datetime.now().astimezone()):
+                errors += await self._send_in_order(channel, queue)
+            if len(errors) - errors.count(None) >= _FAILURES_MAX:
+                break
+        if errors:
+            await self.record_result(name, None if None in errors else errors[-1])
 
-    async def _send_in_order(self, channel: Channel, queue: list[Unsent]) -> bool:
-        """Send the notifications about one series. Return False if one of them reached nobody."""
+    async def _send_in_order(self, channel: Channel, queue: list[Unsent]) -> list[str | None]:
+        """Send the notifications about one series. Return why each reached nobody, or None."""
         target = channel.target
         everyone = frozenset(target.recipients if isinstance(target, Mail) else [channel.name])
         behind: frozenset[str] = frozenset()  # recipients who still lack an earlier notification
-        reached_anyone = True
+        errors: list[str | None] = []
         for each in queue:
             if each.id in self._skipped:
                 break
             finished = self._finished.get(each.id, frozenset())
             if recipients := everyone - finished - behind:
-                finished |= await self._attempt(channel, each, recipients)
+                error = await self._attempt(channel, each, recipients)
+                finished |= recipients if error is None else error.finished
                 self._finished[each.id] = finished
-                reached_anyone &= bool(finished)
+                errors.append(None if finished else str(error))
             if recipients or finished >= everyone:
-                await self._record(each, is_done=finished >= everyone)
+                await self._record(each, "sent" if finished >= everyone else "failed")
             behind |= everyone - finished
-        return reached_anyone
+        return errors
 
     async def _attempt(
         self, channel: Channel, unsent: Unsent, recipients: frozenset[str]
-    ) -> frozenset[str]:
-        """Send a notification, and return the recipients who need no further attempt."""
-        message = await self._describe(unsent.alarm)
+    ) -> DeliveryError | None:
+        """Send a notification, and return the error if it did not reach all ``recipients``."""
+        message = await self._describe(unsent)
         try:
             await send(channel, message, self._command, recipients=recipients)
         except DeliveryError as error:
             log.warning("Alarm notification failed: %s channel=%r", error, channel.name)
-            return error.finished
-        return recipients
+            return error
+        except Exception as error:  # a channel that fails in this way must stop the heartbeat too
+            log.exception("Alarm notification failed channel=%r", channel.name)
+            return DeliveryError(type(error).__name__)
+        return None
 
-    async def _record(self, attempt: Unsent, *, is_done: bool) -> None:
-        await self._state.update_alarms(
-            lambda alarm: outbox.record_attempt(alarm, attempt, is_done=is_done)
-        )
+    async def _record(self, attempt: Unsent, outcome: Outcome) -> None:
+        def change(snapshot: AlarmSnapshot) -> AlarmSnapshot:
+            now_ms = snapshot.checked_ms
+            return snapshot.map(lambda each: outbox.record_attempt(each, attempt, outcome, now_ms))
+
+        await self._state.update(change)
+        self._state.keep_unsaved()

@@ -3,20 +3,27 @@
 They are kept in the alarms themselves, so an alarm and its notifications are stored in one write.
 ``Alarm.due`` lists the channels that have not been told of the alarm's current state. In a cleared
 alarm, ``Alarm.raise_due`` lists those that have not even been told that it was raised.
+``Alarm.notified_ms`` has the channels that know of the alarm. Each evaluation compares it with the
+channels that should know, so an alarm also reaches a channel that is added or opens later.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from datetime import datetime
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
 from kavka.management.alarms.channels import Channel
 from kavka.management.alarms.evaluation import OPEN_MAX, PAST_MAX, Alarm
+from kavka.runtime.standing_problems import Kind
 
 RETRY_HOURS: Final = 24
 """How long after an alarm has cleared its notifications are still sent."""
-_RETRY_MS: Final = RETRY_HOURS * 3_600_000
+_HOUR_MS: Final = 3_600_000
+_RETRY_MS: Final = RETRY_HOURS * _HOUR_MS
+_RESOLUTION_MS: Final = 8 * 24 * _HOUR_MS  # a channel may be active on only one day of the week
+
+Outcome = Literal["sent", "failed", "dropped"]
 
 
 class Unsent(NamedTuple):
@@ -29,7 +36,15 @@ class Unsent(NamedTuple):
     @property
     def id(self) -> tuple[object, ...]:
         """The notification's identity, which stays the same when its alarm clears."""
-        return self.alarm.series, self.alarm.raised_ms, self.alarm.state, self.channel
+        alarm = self.alarm
+        return alarm.series, alarm.raised_ms, alarm.state, self.channel, self.repeats_ms
+
+    @property
+    def repeats_ms(self) -> int | None:
+        """The time of the notification that this reminder repeats, or None if it is no reminder."""
+        if self.alarm.state != "raised":
+            return None
+        return (self.alarm.notified_ms or {}).get(self.channel)
 
 
 def unsent(alarms: Iterable[Alarm]) -> list[Unsent]:
@@ -44,27 +59,80 @@ def unsent(alarms: Iterable[Alarm]) -> list[Unsent]:
     return found
 
 
-def enqueue(
-    alarm: Alarm, before: Alarm | None, channels: Mapping[str, Channel], now: datetime
+def enqueue_open(
+    alarm: Alarm,
+    channels: Mapping[str, Channel],
+    failing: Container[str],
+    now: datetime,
+    now_ms: int,
 ) -> Alarm:
-    """Add the notifications to an alarm that has just been raised or cleared.
+    """Add a notification for each channel that should know of an open alarm, or be reminded.
 
-    ``before`` is the alarm before that change.
+    ``now`` is the local time, for the channels' hours. ``now_ms`` is the time of the evaluation.
     """
-    names = (n for n, each in channels.items() if each.should_notify(alarm.state, alarm.level, now))
-    alarm = replace(alarm, due=dict.fromkeys(names, 0))
-    if alarm.state == "cleared" and before is not None and before.due:
-        return replace(alarm, raise_due=before.due, raised_value=before.value)
-    return alarm
+    if alarm.state != "raised":
+        return alarm
+    notified = _notified(alarm, channels)
+    due = dict(alarm.due)
+    for name, channel in channels.items():
+        if name in notified:
+            interval_ms = channel.remind_hours * _HOUR_MS
+            is_due = alarm.acknowledged_by is None and 0 < interval_ms <= now_ms - notified[name]
+        else:
+            is_due = not (alarm.figure == Kind.CHANNEL_FAILING and name in failing)
+        if is_due and channel.should_notify("raised", alarm.level, now):
+            due.setdefault(name, 0)
+    return replace(alarm, due=due, notified_ms=notified)
 
 
-def record_attempt(alarm: Alarm, attempt: Unsent, *, is_done: bool) -> Alarm:
+def enqueue_cleared(
+    alarm: Alarm, before: Alarm, channels: Mapping[str, Channel], now: datetime
+) -> Alarm:
+    """Add the notifications to an alarm that has just cleared. ``before`` is the raised alarm.
+
+    A channel that knows of the alarm gets its end even if that must wait for the channel's hours.
+    """
+    notified = _notified(before, channels)
+    raise_due = {name: count for name, count in before.due.items() if name not in notified}
+
+    def is_due(name: str, channel: Channel) -> bool:
+        if name in notified or name in raise_due:
+            return channel.enabled and channel.on_clear
+        is_about_channels = alarm.figure == Kind.CHANNEL_FAILING
+        return channel.should_notify("cleared", alarm.level, now) and not is_about_channels
+
+    return replace(
+        alarm,
+        due={name: 0 for name, channel in channels.items() if is_due(name, channel)},
+        raise_due=raise_due,
+        raised_value=before.value if raise_due else None,
+        notified_ms=notified,
+    )
+
+
+def _notified(alarm: Alarm, channels: Mapping[str, Channel]) -> dict[str, int]:
+    """Return when each of the ``channels`` last heard of a raised alarm."""
+    if alarm.notified_ms is not None:
+        return {name: ms for name, ms in alarm.notified_ms.items() if name in channels}
+    # An older console has notified the channels that were active when it raised the alarm.
+    raised_ms = alarm.raised_ms or 0
+    then = datetime.fromtimestamp(raised_ms / 1000).astimezone()
+    return {
+        name: raised_ms
+        for name, channel in channels.items()
+        if name not in alarm.due and channel.should_notify("raised", alarm.level, then)
+    }
+
+
+def record_attempt(alarm: Alarm, attempt: Unsent, outcome: Outcome, now_ms: int) -> Alarm:
     """Remove a notification from ``alarm``, or count a failed attempt to send it."""
     if (alarm.series, alarm.raised_ms) != (attempt.alarm.series, attempt.alarm.raised_ms):
         return alarm
+    if outcome == "sent" and alarm.notified_ms is not None:
+        alarm = replace(alarm, notified_ms={**alarm.notified_ms, attempt.channel: now_ms})
 
     def updated(due: Mapping[str, int]) -> dict[str, int]:
-        if is_done:
+        if outcome != "failed":
             return {name: count for name, count in due.items() if name != attempt.channel}
         return {name: count + (name == attempt.channel) for name, count in due.items()}
 
@@ -83,14 +151,19 @@ def trim(past: Iterable[Alarm], now_ms: int) -> tuple[list[Alarm], list[Unsent]]
     given_up: list[Unsent] = []
     waiting = 0
     for index, alarm in enumerate(sorted(past, key=lambda each: -(each.cleared_ms or 0))):
-        is_recent = now_ms - (alarm.cleared_ms or 0) < _RETRY_MS
-        if (alarm.due or alarm.raise_due) and is_recent and waiting < OPEN_MAX:
-            waiting += 1
-            kept.append(alarm)
-            continue
-        given_up += unsent([alarm])
-        if index < PAST_MAX:
-            kept.append(replace(alarm, due={}, raise_due={}))
+        age_ms = now_ms - (alarm.cleared_ms or 0)
+        if waiting >= OPEN_MAX or age_ms >= _RESOLUTION_MS:
+            rest = replace(alarm, due={}, raise_due={}, notified_ms=None)
+        elif age_ms >= _RETRY_MS:  # a channel that knows of the alarm still needs its end
+            due = {name: n for name, n in alarm.due.items() if name in (alarm.notified_ms or ())}
+            rest = replace(alarm, due=due, raise_due={})
+        else:
+            rest = alarm
+        remaining = rest.due.keys() | rest.raise_due.keys()
+        given_up += (each for each in unsent([alarm]) if each.channel not in remaining)
+        waiting += bool(remaining)
+        if remaining or index < PAST_MAX:
+            kept.append(rest)
     return kept, given_up
 
 
@@ -132,6 +205,9 @@ def _without_sent(stored: Alarm, own: Alarm) -> Alarm:
     def common(due: Mapping[str, int], own_due: Mapping[str, int]) -> dict[str, int]:
         return {name: count for name, count in due.items() if name in own_due}
 
+    if stored.notified_ms is not None:
+        times = [*stored.notified_ms.items(), *(own.notified_ms or {}).items()]
+        stored = replace(stored, notified_ms=dict(sorted(times)))  # keeps each channel's latest
     own_raise_due = own.due if own.state == "raised" else own.raise_due
     if stored.state == "raised":
         return replace(stored, due=common(stored.due, own_raise_due))

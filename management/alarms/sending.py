@@ -1,7 +1,8 @@
 """Delivery of alarm notifications by webhook, email, command or log."""
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 from functools import partial
 from http.client import responses
 from typing import Final
@@ -61,11 +62,10 @@ async def send(
     some of the channel's recipients.
     """
     target = channel.target
-    try:
+    with _delivering():
         match target:
             case Webhook():
-                async with asyncio.timeout(_WEBHOOK_SECONDS):
-                    await _post(target, webhook_body(target, message))
+                await _request("POST", target, webhook_body(target, message))
             case Mail():
                 await _mail(target, message, recipients or target.recipients)
             case Command():
@@ -73,6 +73,18 @@ async def send(
             case Log():
                 log.warning("%s", message.text)
                 await asyncio.sleep(1 / LINES_PER_SECOND)  # faster lines would be suppressed
+
+
+async def ping(url: str) -> None:
+    """Send a GET request to ``url``. Raises DeliveryError."""
+    with _delivering():
+        await _request("GET", Webhook(url), None)
+
+
+@contextmanager
+def _delivering() -> Iterator[None]:
+    try:
+        yield
     except TimeoutError:
         raise DeliveryError(tr("timed out")) from None
     except InvalidResponse:
@@ -81,17 +93,18 @@ async def send(
         raise DeliveryError(str(error) or type(error).__name__) from None
 
 
-async def _post(target: Webhook, body: bytes) -> None:
-    """POST ``body`` on a new connection, and check only the response status."""
+async def _request(method: str, target: Webhook, body: bytes | None) -> None:
+    """Send a request on a new connection, and check only the response status."""
     url = target.url or ""
     origin = Origin.of(url)
-    proxy = await in_own_thread(partial(proxy_for, origin))  # on macOS, this may resolve the host
-    client = HttpClient(
-        origin, timeout=_WEBHOOK_SECONDS, connect_timeout=_CONNECT_SECONDS, proxy=proxy
-    )
     custom = {name: value or "" for name, value in target.headers.items()}
     headers = with_defaults(custom, _DEFAULT_HEADERS)
-    code = await client.run(lambda: client.send("POST", target_of(url), body, headers).status)
+    async with asyncio.timeout(_WEBHOOK_SECONDS):
+        proxy = await in_own_thread(partial(proxy_for, origin))  # macOS may resolve the host
+        client = HttpClient(
+            origin, timeout=_WEBHOOK_SECONDS, connect_timeout=_CONNECT_SECONDS, proxy=proxy
+        )
+        code = await client.run(lambda: client.send(method, target_of(url), body, headers).status)
     if not 200 <= code < 300:
         # The server's own reason phrase could quote the URL, which may be a secret.
         status = f"{code} {responses.get(code, '')}".strip()
@@ -101,7 +114,7 @@ async def _post(target: Webhook, body: bytes) -> None:
 
 
 async def _mail(target: Mail, message: Notification, only: Collection[str]) -> None:
-    parts = (message.text, message.description, message.advice, f"Cluster {message.cluster}")
+    parts = (message.text, message.description, message.advice, message.signature)
     text = "\n\n".join(filter(None, parts)) + "\n"
     email = mail.compose(target, f"[{message.level}] {message.text}", text)
     recipients = [each for each in dict.fromkeys(target.recipients) if each in only]

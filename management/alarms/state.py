@@ -2,21 +2,26 @@
 
 The state is a single value in the metadata store. While a console cannot write to the store, it
 keeps its changes in memory, and writes them when the store is available again. An alarm that was
-raised during the outage is therefore not lost, and neither are its unsent notifications.
+raised during the outage is therefore not lost, and neither are its unsent notifications. Once
+the console has sent such an alarm, a spare file also keeps it, so that it clears after a restart.
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 
 from kavka.management.alarms import outbox
+from kavka.management.alarms.channels import Channel
 from kavka.management.alarms.evaluation import Alarm, within_limit
+from kavka.management.alarms.spare_file import SpareFile
 from kavka.management.store import Store
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30003_write_management_data import NEW
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.texts import plain
 
 if TYPE_CHECKING:
     from kavka.management.any_broker import AnyBroker
@@ -24,6 +29,14 @@ if TYPE_CHECKING:
 log = get_logger("kavka.alarms")
 
 _KEY: Final = "now"
+_FAILING_ROUNDS: Final = 2
+
+
+class ChannelFailure(msgspec.Struct, frozen=True):
+    """The rounds of delivery in which a channel reached nobody, since it last did."""
+
+    rounds: int
+    error: str
 
 
 class AlarmSnapshot(msgspec.Struct, frozen=True):
@@ -33,11 +46,31 @@ class AlarmSnapshot(msgspec.Struct, frozen=True):
     minute: int
     open: list[Alarm] = []
     past: list[Alarm] = []
+    failures: dict[str, ChannelFailure] = {}  # by channel
+
+    @property
+    def checked_ms(self) -> int:
+        """The end of the minute that was last evaluated."""
+        return (self.minute + 60) * 1000
+
+    def failing(self, channels: Mapping[str, Channel]) -> dict[str, str]:
+        """Return the last error of each enabled channel that keeps failing."""
+        return {
+            name: each.error
+            for name, each in self.failures.items()
+            if each.rounds >= _FAILING_ROUNDS and name in channels and channels[name].enabled
+        }
 
     @property
     def alarms(self) -> list[Alarm]:
         """The cleared alarms, oldest first, and then the open ones."""
         return [*reversed(self.past), *self.open]
+
+    def map(self, change: Callable[[Alarm], Alarm]) -> "AlarmSnapshot":
+        """Return a copy in which each alarm is replaced with ``change(alarm)``."""
+        return msgspec.structs.replace(
+            self, open=list(map(change, self.open)), past=list(map(change, self.past))
+        )
 
 
 class _Versioned(NamedTuple):
@@ -55,6 +88,21 @@ class AlarmState:
         self._store = Store(brokers, "alarms", AlarmSnapshot)
         self._unsaved: _Versioned | None = None
         self._updating = asyncio.Lock()
+        self._spare: SpareFile | None = None
+
+    async def restore(self, spare: SpareFile) -> bool:
+        """Use ``spare`` from now on, and return whether an earlier process left changes in it."""
+        self._spare = spare
+        content = await asyncio.to_thread(spare.read)
+        with suppress(msgspec.DecodeError):
+            self._unsaved = msgspec.json.decode(content, type=_Versioned)
+        self.keep_unsaved()
+        return self._unsaved is not None
+
+    def keep_unsaved(self) -> None:
+        """Copy the changes that the metadata store lacks, if any, to the spare file."""
+        if self._spare is not None:
+            self._spare.replace(msgspec.json.encode(self._unsaved, enc_hook=plain))
 
     @property
     def is_reachable(self) -> bool:
@@ -90,13 +138,7 @@ class AlarmState:
 
     async def update_alarms(self, change: Callable[[Alarm], Alarm]) -> None:
         """Replace each alarm with ``change(alarm)``, retrying after a concurrent update."""
-        await self.update(
-            lambda snapshot: msgspec.structs.replace(
-                snapshot,
-                open=list(map(change, snapshot.open)),
-                past=list(map(change, snapshot.past)),
-            )
-        )
+        await self.update(lambda snapshot: snapshot.map(change))
 
     async def _current(self) -> _Versioned:
         stored = _Versioned(
@@ -123,6 +165,7 @@ class AlarmState:
                 log.warning("Failed to store the alarms, keeping them in memory: %s", error)
             else:
                 self._unsaved = None
+                self.keep_unsaved()
                 return True
         self._unsaved = new
         return True

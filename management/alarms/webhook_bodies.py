@@ -42,7 +42,7 @@ def webhook_body(target: "Webhook", message: "Notification") -> bytes:
 def _paragraphs(message: "Notification") -> list[str]:
     advice = "" if message.event == "cleared" else message.advice
     title = f"[{message.level}] {message.text}"
-    parts = (title, message.description, advice, f"Cluster {message.cluster}")
+    parts = (title, message.description, advice, message.signature)
     return [part[:_PARAGRAPH_CHARACTERS_MAX] for part in parts if part]
 
 

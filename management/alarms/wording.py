@@ -87,8 +87,20 @@ def summary_of(alarm: Alarm, rule: Rule | None) -> str:
     if value := value_of(alarm, rule):
         text = tr("%(name)s: %(reading)s", name=text, reading=_in_context(value, alarm, rule))
     if alarm.state == "cleared":
-        return tr("Cleared: %(alarm)s", alarm=text)
-    return join((text, alarm.cause)) if alarm.cause else text
+        text = tr("Cleared: %(alarm)s", alarm=text)
+    reason = _ending_of(alarm, rule) if alarm.state == "cleared" else alarm.cause
+    return join((text, reason)) if reason else text
+
+
+def _ending_of(alarm: Alarm, rule: Rule | None) -> str:
+    """Explain why an alarm cleared although its value did not recover, or return nothing."""
+    if alarm.missing and "group" in series_of(alarm):
+        return tr("the group has not caught up: its offsets expired or were deleted")
+    if alarm.missing:
+        return tr("the metric is no longer reported")
+    if rule is None or not rule.enabled:
+        return tr("the rule is disabled or deleted")
+    return ""
 
 
 def value_of(alarm: Alarm, rule: Rule | None) -> str:

@@ -2,10 +2,13 @@
 
 from collections.abc import Collection, Iterable
 from typing import Final
+from urllib.parse import urlsplit
 
 import msgspec
 
 from kavka.client.admin.roles import cluster_operations, infer_role
+from kavka.management.alarms import heartbeat
+from kavka.management.alarms.causes import METRICS_WITH_NAMES
 from kavka.management.alarms.channels import Channel
 from kavka.management.alarms.evaluation import Alarm
 from kavka.management.alarms.evaluation import State as AlarmState
@@ -15,14 +18,14 @@ from kavka.management.alarms.sending import DeliveryError
 from kavka.management.alarms.state import AlarmSnapshot
 from kavka.management.alarms.wording import series_of, summary_of
 from kavka.management.http import auditing
-from kavka.management.http.permissions import require_role, sees_everything
+from kavka.management.http.permissions import has_role, require_role, sees_everything
 from kavka.management.http.routes import Call, delete, get, post, put
 from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode
+from kavka.runtime.standing_problems import Kind
 from kavka.runtime.texts import tr
 
 _ID_MAX: Final = 100
-_CAUSES_WITH_NAMES: Final = ("dead_letters_waiting", "damaged_records")  # of topics and groups
 _CAUSE_WITH_SETTINGS: Final = "setting_not_applied"
 
 
@@ -98,7 +101,7 @@ async def alarms(call: Call) -> AlarmList:
         [info(each) for each in by_urgency(snapshot.open)],
         [info(each) for each in snapshot.past],
         snapshot.broker if evaluated else None,
-        (snapshot.minute + 60) * 1000 if evaluated else None,
+        snapshot.checked_ms if evaluated else None,
     )
 
 
@@ -121,9 +124,12 @@ async def visible_snapshot(call: Call) -> AlarmSnapshot:
 async def _hidden_causes(call: Call, metrics: set[str]) -> set[str]:
     """Return those of the alarms' metrics whose causes the user may not read."""
     hidden: set[str] = set()
-    with_names = metrics.intersection(_CAUSES_WITH_NAMES)
+    with_names = metrics.intersection(METRICS_WITH_NAMES)
     if with_names and not await sees_everything(call):
         hidden |= with_names
+    standing = metrics.intersection(Kind)
+    if standing and not await has_role(call, "admin"):
+        hidden |= standing
     if _CAUSE_WITH_SETTINGS in metrics:
         operations = await cluster_operations(call.cluster)
         is_admin = infer_role(operations) == "admin"
@@ -275,6 +281,49 @@ async def try_channel(call: Call, channel: str) -> None:
         raise Problem(
             400, "NOT_SENT", tr("The notification could not be delivered: %(error)s", error=error)
         ) from None
+    await call.app.alarms.notifier.record_result(channel, None)
+
+
+# -- heartbeat ------------------------------------------------------------------------------
+
+
+class NewHeartbeat(heartbeat.Heartbeat, frozen=True, forbid_unknown_fields=True):
+    __doc__ = heartbeat.Heartbeat.__doc__
+
+
+class HeartbeatInfo(msgspec.Struct):
+    """Host of the heartbeat URL, or null if there is no heartbeat."""
+
+    host: str | None
+
+
+@get("/heartbeat")
+async def show_heartbeat(call: Call) -> HeartbeatInfo:
+    """Get the host that receives the heartbeat."""
+    await require_role(call, "admin")
+    stored = await call.app.alarms.heartbeats.get(heartbeat.KEY)
+    return HeartbeatInfo(None if stored is None else urlsplit(stored.url).hostname)
+
+
+@put("/heartbeat")
+async def save_heartbeat(call: Call, body: NewHeartbeat, *, dry_run: bool = False) -> None:
+    """Set the URL that is called every minute while alarms work."""
+    await require_role(call, "admin")
+    _check(heartbeat.KEY, body.validation_error())
+    if dry_run:
+        return
+    await call.app.alarms.heartbeats.put(heartbeat.KEY, body)
+    auditing.log("SaveHeartbeat", f"Heartbeat:{urlsplit(body.url).hostname}")
+
+
+@delete("/heartbeat")
+async def delete_heartbeat(call: Call, *, dry_run: bool = False) -> None:
+    """Stop the heartbeat."""
+    host = (await show_heartbeat(call)).host
+    if dry_run or host is None:
+        return
+    await call.app.alarms.heartbeats.remove(heartbeat.KEY)
+    auditing.log("DeleteHeartbeat", f"Heartbeat:{host}")
 
 
 def _check(name: str, problem: tuple[str, str] | None) -> None:

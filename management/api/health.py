@@ -13,7 +13,7 @@ from kavka.client.diagnostics.health_checks import Facts
 from kavka.management.http.permissions import require_role
 from kavka.management.http.routes import Call, get, post
 from kavka.management.metrics.health import observe
-from kavka.protocol.messages.k30007_describe_health import DescribeHealthResponse
+from kavka.protocol.messages.k30007_describe_health import DescribeHealthResponse, StandingProblem
 
 
 @get("/health")
@@ -34,13 +34,17 @@ async def current_facts(call: Call, cluster: ClusterDescription, topics: list[To
     """
     sample = await call.app.metrics.sampler.recent()
     facts = await observe(call.app.brokers, cluster, topics, sample.reading)
+    facts = facts._replace(console_problems=call.app.alarms.problems.current())
     operations = await cluster_operations(call.cluster)
     if infer_role(operations) == "admin":  # who can grant any permission
         return facts
     visible = await asyncio.gather(
         *(_visible_part(call, operations, node, each) for node, each in facts.reports.items())
     )
-    return facts._replace(reports=dict(zip(facts.reports, visible, strict=True)))
+    return facts._replace(
+        reports=dict(zip(facts.reports, visible, strict=True)),
+        console_problems={kind: [] for kind in facts.console_problems},
+    )
 
 
 async def _visible_part(
@@ -53,6 +57,7 @@ async def _visible_part(
     if report is None:
         return None
     visible = copy.copy(report)
+    visible.problems = [StandingProblem(kind=each.kind) for each in report.problems]
     if "DESCRIBE_CONFIGS" not in operations:
         visible.rules = []
         visible.setting_problems = []

@@ -47,7 +47,15 @@ async def metrics(call: Call, query: SchemeQuery) -> Response:
     if query.groups is not None or query.exclude_groups:
         sample = sample._replace(values=_with_groups(sample.values, query))
     siblings = broker_ids(app.config, app.broker_id)[1:]
-    text = exposition(sample, app.cluster_id, app.broker_id, time.time(), query.names, siblings)
+    text = exposition(
+        sample,
+        app.cluster_id,
+        app.broker_id,
+        time.time(),
+        query.names,
+        siblings,
+        app.alarms.problems.current(),
+    )
     return Response(text, media_type=None, headers={"content-type": CONTENT_TYPE})
 
 

@@ -11,12 +11,12 @@ controller's console reports cluster-wide metrics such as consumer lag, so sums 
 correct. Topic and group names appear as label values, escaped but otherwise unchanged.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from kavka.client.admin.statistics import Reading
 from kavka.client.admin.topics import Partition
-from kavka.client.diagnostics.health import assess_conditions
+from kavka.client.diagnostics.health import CONDITIONS, assess_conditions
 from kavka.management.metrics import jmx
 from kavka.management.metrics.health import facts_of
 from kavka.management.metrics.names import BROKER, DIMENSIONS, METRICS
@@ -24,6 +24,7 @@ from kavka.management.metrics.sampler import Sample
 from kavka.management.metrics.text_format import PrometheusWriter
 from kavka.management.metrics.values import Values, high_watermarks, leader_statistics
 from kavka.protocol.messages.k30007_describe_health import DescribeHealthResponse, ZooKeeperState
+from kavka.runtime.standing_problems import Kind
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -40,6 +41,7 @@ def exposition(
     now: float,
     schemes: Iterable[str] | None = None,
     siblings: Sequence[int] = (),
+    console_problems: Mapping[Kind, list[str]] | None = None,
 ) -> str:
     """Render ``sample`` in the Prometheus text format, for the endpoint of broker ``local_id``.
 
@@ -55,7 +57,7 @@ def exposition(
         (),
         [((), now - reading.at)],
     )
-    _health(writer, sample)
+    _health(writer, sample, console_problems or {})
     selected = set(schemes or NAMING_SCHEMES)
     if DMS in selected:
         _dms(writer, sample, cluster_id, local_ids, is_controller=is_controller)
@@ -74,7 +76,9 @@ def exposition(
     return writer.render()
 
 
-def _health(writer: PrometheusWriter, sample: Sample) -> None:
+def _health(
+    writer: PrometheusWriter, sample: Sample, console_problems: Mapping[Kind, list[str]]
+) -> None:
     writer.metric(
         "kavka_figures_partial",
         "gauge",
@@ -82,13 +86,22 @@ def _health(writer: PrometheusWriter, sample: Sample) -> None:
         (),
         [((), float(bool(sample.lower_bounds)))],
     )
-    results = assess_conditions(facts_of(sample.reading)).items()
+    facts = facts_of(sample.reading)._replace(console_problems=console_problems)
+    results = assess_conditions(facts).items()
+    known = {name: float(each.is_problem) for name, each in results if each.state != "unknown"}
     writer.metric(  # on every broker, because the cluster may have no controller
         "kavka_health_condition",
         "gauge",
         "1 if the cluster has this problem, as seen from this broker",
         ("condition",),
-        [((name,), float(each.is_problem)) for name, each in results if each.state != "unknown"],
+        [((name,), value) for name, value in known.items() if CONDITIONS[name].check],
+    )
+    writer.metric(
+        "kavka_health_advice",
+        "gauge",
+        "1 if this deserves attention, although it fails no health check",
+        ("condition",),
+        [((name,), value) for name, value in known.items() if not CONDITIONS[name].check],
     )
 
 

@@ -24,16 +24,20 @@ from kavka.management.alarms.wording import (
 )
 from kavka.management.api.alarms import (
     NewChannel,
+    NewHeartbeat,
     NewRule,
     acknowledge_all,
     alarms,
     by_urgency,
     channels,
     delete_channel,
+    delete_heartbeat,
     delete_rule,
     rules,
     save_channel,
+    save_heartbeat,
     save_rule,
+    show_heartbeat,
     try_channel,
     visible_snapshot,
 )
@@ -194,7 +198,7 @@ async def _render_channels(
             fields = _as_fields(by_id[name])
     return page(
         call, "channels", channels=by_id, id=name, values=fields, error=error, levels=LEVELS,
-        place=_destination,
+        place=_destination, heartbeat=(await show_heartbeat(call)).host,
     )  # fmt: skip
 
 
@@ -236,12 +240,26 @@ async def change_channels(call: Call) -> Response:
                     return confirmation
                 await delete_channel(call, name)
                 return redirect("/alarms/channels", "deleted")
+            case "heartbeat":
+                await save_heartbeat(
+                    call,
+                    msgspec.convert({"url": fields.get("heartbeat", "").strip()}, NewHeartbeat),
+                )
+                return redirect("/alarms/channels", "changed")
+            case "stop-heartbeat":
+                effect = tr("The service that receives the heartbeat will report an outage.")
+                if confirmation := await confirmation_page(
+                    call, tr("Delete"), [tr("Heartbeat")], effect
+                ):
+                    return confirmation
+                await delete_heartbeat(call)
+                return redirect("/alarms/channels", "deleted")
             case "test":
                 await try_channel(call, name)
                 return redirect("/alarms/channels", "sent")
         await save_channel(call, name or secrets.token_hex(4), _parse_channel(fields))
     except Exception as failure:
-        submitted = None if fields.get("do") == "test" else dict(fields)
+        submitted = None if fields.get("do") in ("test", "heartbeat") else dict(fields)
         return await _render_channels(call, name, submitted, form_error(failure))
     return redirect("/alarms/channels", "changed")
 
@@ -265,6 +283,7 @@ def _parse_channel(fields: dict[str, str]) -> NewChannel:
         "target": target,
         "level": inputs.get("level", "info"),
         "hours": inputs.get("hours", "").replace(" ", ""),
+        "remind_hours": inputs.get("remind_hours", 0),
         "days": re.findall(r"[^\s,;]+", inputs.get("days", "")),
         **{each: each in fields for each in ("on_raise", "on_clear", "enabled")},
     }

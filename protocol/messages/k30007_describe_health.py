@@ -114,6 +114,11 @@ class Rule(Struct):
     value: str = string()
 
 
+class StandingProblem(Struct):
+    kind: str = string()  # see kavka.runtime.standing_problems
+    details: list[str] = array(string)  # empty if the user may not read them
+
+
 class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
     throttle_time_ms: int = int32()
     error_code: int = int16()
@@ -157,3 +162,4 @@ class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
     dead_letter_problems: list[str] = array(string, tag=51)  # the reasons of the first of them
     capacity: CapacityReport | None = nested(CapacityReport, tag=70)  # only on request
     unused_listeners: list[str] = array(string, tag=71)  # no request since the broker started
+    problems: list[StandingProblem] = array(StandingProblem, tag=80)

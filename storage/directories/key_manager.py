@@ -6,25 +6,22 @@ listed key is no longer configured are all segments scanned, to check whether it
 """
 
 import asyncio
-import os
 import random
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kavka.config.broker import BrokerConfig
 from kavka.config.option import ConfigError
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_logged
+from kavka.storage.directories.key_audit import KeyAudit
 from kavka.storage.directories.log_directories import LogDirectories
 from kavka.storage.directories.log_directory import LogDirectory
 from kavka.storage.directories.meta import LogDirectoryError
 from kavka.storage.encryption.keys import COMMAND, LOCATION, Key, Keyring
 from kavka.storage.fs import FileSystem, is_transient
-
-if TYPE_CHECKING:
-    from kavka.storage.directories.key_use import KeyUse
 
 log = get_logger("kavka.storage.encryption")
 
@@ -51,6 +48,7 @@ class KeyManager:
         In production, ``rng`` must be cryptographically secure, like ``random.SystemRandom``.
         """
         self.keys = Keyring(random_bytes=rng.randbytes)
+        self.audit = KeyAudit(config, directories, fs, clock)
         self.on_rotated: list[Callable[[], None]] = []
         """Callbacks that are called after new keys have been loaded."""
         self._config = config
@@ -127,17 +125,17 @@ class KeyManager:
         given = [key.id.hex() for key in keys]
         needed = [each for each in _listed_key_ids(directory) if each in given]
         if len(needed) < len(_listed_key_ids(directory)):
-            from kavka.storage.directories.key_use import keys_in_use
+            from kavka.storage.directories.key_use import describe_missing
 
-            for use in keys_in_use(self._fs, directory.path):
-                if use.key_id and use.key_id not in given:
-                    raise _missing(use)
+            if missing := describe_missing(self._fs, [directory.path], given):
+                raise LogDirectoryError(missing[0])
         self._store_key_ids(directory, [*needed, *given[-1:]])
 
     def _add_to_keyring(self, keys: list[Key]) -> None:
         self._loaded_ids = [key.id for key in keys]
         self.keys.add(keys)
         ids = [key_id.hex() for key_id in self._loaded_ids]
+        self.audit.on_loaded(ids)
         log.info("Encryption keys loaded keys=%s newest=%s", ",".join(ids), "".join(ids[-1:]))
 
     def _store_key_ids(self, directory: LogDirectory, key_ids: list[str]) -> None:
@@ -161,7 +159,10 @@ class KeyManager:
             keys = await loop.run_in_executor(None, _load, self._config)
             if [key.id for key in keys] != self._loaded_ids:
                 await self._activate(keys)
+            self.audit.on_loaded([key.id.hex() for key in keys])
         except (ConfigError, OSError) as error:
+            if isinstance(error, ConfigError):
+                self.audit.on_load_failed(error)
             log.error("Encryption key reload failed, keeping the previous keys: %s", error)
         finally:
             self._reloading = None
@@ -179,21 +180,7 @@ class KeyManager:
         for callback in self.on_rotated:
             callback()
         if len(self._loaded_ids) < len(self.keys):
-            given = {key_id.hex() for key_id in self._loaded_ids}
-            await self._in_each_directory(partial(_warn_of_missing, self._fs, given))
-
-
-def _warn_of_missing(fs: FileSystem, given: set[str], directory: LogDirectory) -> None:
-    """Log an error for each key that records in ``directory`` need, but that is not in ``given``.
-
-    ``given`` holds the ids of the keys that are configured now. The broker still has the other keys
-    in memory, but will lack them after a restart.
-    """
-    from kavka.storage.directories.key_use import keys_in_use
-
-    for use in keys_in_use(fs, directory.path):
-        if use.key_id and use.key_id not in given:
-            log.error("%s", _missing(use))
+            await self.audit.check()
 
 
 def _is_set(config: BrokerConfig) -> bool:
@@ -214,13 +201,3 @@ def _needs_a_key() -> ConfigError:
 
 def _listed_key_ids(directory: LogDirectory) -> tuple[str, ...]:
     return () if directory.meta is None else directory.meta.key_ids
-
-
-def _missing(use: "KeyUse") -> LogDirectoryError:
-    log_dir, example = os.path.split(os.path.dirname(use.example))
-    others = f" and {use.segments - 1} more segments" if use.segments > 1 else ""
-    return LogDirectoryError(
-        f"records in {log_dir} are encrypted with key {use.key_id}, which is missing: add the "
-        f"key to the file named by {LOCATION}, and keep the key until those records are deleted "
-        f"({os.path.join(example, os.path.basename(use.example))}{others})"
-    )

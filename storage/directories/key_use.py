@@ -1,11 +1,12 @@
 """A scan of a log directory's segments for the encryption keys that they use."""
 
 import os
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import closing
 from typing import NamedTuple
 
 from kavka.storage.encryption.batches import FRONT_SIZE, key_id_of
+from kavka.storage.encryption.keys import LOCATION
 from kavka.storage.fs import File, FileSystem
 from kavka.storage.integrity.survey import BatchReader, Damage
 from kavka.storage.log.truncated_files import files_of, parse_tail
@@ -44,6 +45,22 @@ def keys_in_use(fs: FileSystem, log_dir: str) -> list[KeyUse]:
             known = found.get(key_id, KeyUse(key_id, 0, path))
             found[key_id] = known._replace(segments=known.segments + 1)
     return list(found.values())
+
+
+def describe_missing(fs: FileSystem, log_dirs: Iterable[str], given: Collection[str]) -> list[str]:
+    """Describe each key that records need and ``given`` lacks. *Blocks.* Raises OSError."""
+    uses = (use for log_dir in log_dirs for use in keys_in_use(fs, log_dir))
+    return [_missing(use) for use in uses if use.key_id and use.key_id not in given]
+
+
+def _missing(use: KeyUse) -> str:
+    log_dir, example = os.path.split(os.path.dirname(use.example))
+    others = f" and {use.segments - 1} more segments" if use.segments > 1 else ""
+    return (
+        f"records in {log_dir} are encrypted with key {use.key_id}, which is missing: add the "
+        f"key to the file named by {LOCATION}, and keep the key until those records are deleted "
+        f"({os.path.join(example, os.path.basename(use.example))}{others})"
+    )
 
 
 def _first_intact(fs: FileSystem, file: File) -> bytes:

@@ -8,6 +8,7 @@ message or log.
 import binascii
 import os
 from contextlib import suppress
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from kavka.config.broker import BrokerConfig
@@ -40,6 +41,19 @@ def source_of(config: BrokerConfig) -> KeySource | None:
     if len(found) > 1:
         raise ConfigError(LOCATION, f"Only one of {LOCATION} and {COMMAND} can be set", (COMMAND,))
     return found[0] if found else None
+
+
+def is_repeatable(source: KeySource) -> bool:
+    """Return whether loading has no side effects. *Blocks.*
+
+    A pipe can be read only once, and a command may ask a person or a paid service.
+    """
+    if source.name == COMMAND:
+        return False
+    with suppress(OSError):  # which loading reports
+        path = Path(source.value)
+        return not (path.is_fifo() or path.is_char_device())
+    return True
 
 
 def load(source: KeySource) -> list[Key]:

@@ -36,6 +36,7 @@ WITHOUT_DRY_RUN = {
 """Routes that neither delete nor overwrite. All others must support dry runs."""
 READABLE_STATE = (
     "session", "users", "acls", "quotas", "tokens", "alarm-rules", "channels", "listeners",
+    "heartbeat",
     "topics:export", "topics/a/records", "brokers/1/configs", "groups/g/configs",
     "groups/g/lag", "groups/g",
 )  # fmt: skip
@@ -148,6 +149,8 @@ def alarm_changes(get) -> Iterator[Change]:
     yield Change("PUT /channels/{channel}", {"name": "Log", "target": {"kind": "log"}}, names)
     yield Change("POST /channels/{channel}:test", None, names)
     yield Change("DELETE /channels/{channel}", None, names)
+    yield Change("PUT /heartbeat", {"url": f"http://127.0.0.1:{free_port()}/ping"}, names)
+    yield Change("DELETE /heartbeat", None, names)
     yield Change("DELETE /alarm-rules/{rule}", None, names)
     wait_for("the alarm to clear", lambda: not any(
         each["acknowledged_by"] for each in get("alarms").json["open"]

@@ -17,8 +17,8 @@ from tests.support.broker_process import BrokerProcess
 from tests.support.scale import scaled
 
 EXAMPLES = int(os.environ.get("KAVKA_API_EXAMPLES", scaled(5, default=1)))
-EXCLUDED = ("records:follow", "/channels", "console:restart")
-"""The live tail never ends, and channels would send notifications to generated addresses."""
+EXCLUDED = ("records:follow", "/channels", "/heartbeat", "console:restart")
+"""The live tail never ends, and channels and the heartbeat would call generated addresses."""
 
 
 def test_every_response_matches_the_schema(broker: BrokerProcess) -> None:

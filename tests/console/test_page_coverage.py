@@ -11,6 +11,7 @@ PAGE_OF = {
     "/alarms/{alarm}:acknowledge": "/alarms",
     "/brokers/{broker}/configs": "/brokers/{broker}/settings",
     "/certificates": "/access/certificates:replace",
+    "/heartbeat": "/alarms/channels",
     "/channels/{channel}(:test)?": "/alarms/channels",
     "/console:restart|/exports|/tasks(/{task}(:cancel)?)?": "/tasks",
     "/elections": "/elections",

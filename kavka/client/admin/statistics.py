@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from kavka.client.admin.groups import SHARE, GroupListing, committed_offsets, list_groups
 from kavka.client.admin.share_offsets import share_offsets
 from kavka.client.admin.topics import Topic, list_topics
+from kavka.client.errors import raise_on_error
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30000_describe_statistics import (
     BrokerStatistics,
@@ -143,11 +144,17 @@ async def _try_read_broker(brokers: "RequestSender", node: int) -> BrokerReading
 async def read_report(brokers: "RequestSender", node: int | None) -> DescribeHealthResponse | None:
     """Return a broker's health report, or None if the broker does not provide it in time."""
     try:
-        async with asyncio.timeout(_SECONDS):
-            report = await brokers.send(DescribeHealthRequest(), DescribeHealthResponse, node)
+        return await request_report(brokers, node)
     except (BrokerUnavailable, KafkaError, TimeoutError):
         return None
-    return report if report.error_code == ErrorCode.NONE else None
+
+
+async def request_report(brokers: "RequestSender", node: int | None) -> DescribeHealthResponse:
+    """Return a broker's health report. Raises BrokerUnavailable, KafkaError and TimeoutError."""
+    async with asyncio.timeout(_SECONDS):
+        report = await brokers.send(DescribeHealthRequest(), DescribeHealthResponse, node)
+    raise_on_error(report.error_code)
+    return report
 
 
 async def read_broker(brokers: "RequestSender", node: int) -> BrokerReading:

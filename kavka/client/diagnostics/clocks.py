@@ -14,7 +14,7 @@ def check_clocks(identities: Iterable[Identity]) -> Iterator[Finding]:
     """Yield a finding for each problem with the clocks of the brokers that report their time."""
     ahead: dict[int, int] = {}
     jumps: dict[int, int] = {}
-    for node, report, ahead_ms in identities:
+    for node, report, ahead_ms, _ in identities:
         if node is None or report is None or ahead_ms is None or node in ahead:
             continue
         ahead[node] = ahead_ms

@@ -26,6 +26,7 @@ from kavka.client.diagnostics.findings import (
     Step,
     broker_ids,
     check_health,
+    check_health_requests,
     identify,
 )
 from kavka.client.diagnostics.health_checks import Reports
@@ -158,6 +159,7 @@ async def _check_cluster(
     visited = [address for address, visit in visits.items() if not visit.failure]
     racks = {each.node_id: each.rack for each in metadata.brokers}
     others = [
+        *check_health_requests(identities),
         *check_clocks(identities),
         *check_certificates(reports, await _certificates(settings, reports, visited)),
         *check_differences(reports),

@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final, Literal, NamedTuple
 
 import msgspec
@@ -15,11 +15,11 @@ from kavka.client.admin.metadata_views import (
     read_views,
     reconcile,
 )
-from kavka.client.admin.statistics import read_report
+from kavka.client.admin.statistics import request_report
 from kavka.client.connection import ClusterClient
 from kavka.client.diagnostics.checks import format_list
 from kavka.client.diagnostics.health import assess
-from kavka.client.diagnostics.health_checks import Facts, Reports, with_leader_reports
+from kavka.client.diagnostics.health_checks import Facts, HealthCheck, Reports, with_leader_reports
 from kavka.client.diagnostics.replaced_leaders import ReplacedLeader, find_replaced_leaders
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k03_metadata import MetadataResponse
@@ -31,7 +31,8 @@ from kavka.protocol.messages.k32_describe_configs import (
 from kavka.protocol.messages.k30007_describe_health import DescribeHealthResponse
 from kavka.wire_client import BrokerUnavailable
 
-_KAVKA_SETTING: Final = "capacity.policy"
+_KAVKA_SETTING: Final = "management.alarm.command"  # every release with health reports has it
+_NO_FAILURES: Final = (ErrorCode.CLUSTER_AUTHORIZATION_FAILED, ErrorCode.UNSUPPORTED_VERSION)
 _MIN_ISR: Final = "min.insync.replicas"
 _PROPAGATION_SECONDS: Final = 2.0
 # risks.py and clocks.py run these checks with this machine's certificates and clock included, and
@@ -61,6 +62,7 @@ class Identity(NamedTuple):
     broker_id: int | None = None
     report: DescribeHealthResponse | None = None
     clock_ahead_ms: int | None = None  # relative to this machine
+    failure: str | None = None  # why the health request failed, unless it was denied
 
 
 def broker_ids(metadata: MetadataResponse) -> list[int]:
@@ -96,12 +98,30 @@ async def identify(cluster: ClusterClient, candidates: list[int]) -> Identity:
         return Identity()
     for each in results:
         if each.error_code == ErrorCode.NONE:
-            report = await read_report(cluster, None) if each.configs else None
-            ahead_ms = None
-            if report is not None and report.wall_ms >= 0:
-                ahead_ms = report.wall_ms - time.time_ns() // 1_000_000
-            return Identity(int(each.resource_name), report, ahead_ms)
+            node = int(each.resource_name)
+            return await _with_report(cluster, node) if each.configs else Identity(node)
     return Identity()
+
+
+async def _with_report(cluster: ClusterClient, node: int) -> Identity:
+    try:
+        report = await request_report(cluster, None)
+    except (KafkaError, BrokerUnavailable, TimeoutError) as error:
+        if isinstance(error, KafkaError) and error.code in _NO_FAILURES:
+            return Identity(node)
+        return Identity(node, failure=str(error) or "timed out")
+    ahead_ms = report.wall_ms - time.time_ns() // 1_000_000 if report.wall_ms >= 0 else None
+    return Identity(node, report, ahead_ms)
+
+
+def check_health_requests(identities: Iterable[Identity]) -> list[Finding]:
+    """Report each broker that responds, but fails to report its health."""
+    failures = {each.broker_id: each.failure for each in identities if each.failure}
+    advice = "Check the broker's log for the cause, then restart it"
+    return [
+        Finding("health", f"broker {node}", False, f"the health request failed: {failure}", advice)
+        for node, failure in failures.items()
+    ]
 
 
 async def check_health(
@@ -181,15 +201,16 @@ def health_findings(facts: Facts) -> Iterator[Finding]:
 
     Checks that could not be decided for lack of data are reported together in one more finding.
     """
-    by_name = assess(facts).checks.by_name()
+    health = assess(facts)
+    by_name = health.checks.by_name()
     checks = [each for name, each in by_name.items() if name not in _EXTENDED]
     if all(each.state == "ok" for each in checks):
         yield Finding("health", "cluster", True, f"all {len(by_name)} checks passed")
     for each in checks:
         if each.is_problem:
-            more = "; ".join(each.details) or format_list(each.partitions, 5)
-            detail = f"{each.summary} [{more}]" if more else each.summary
-            yield Finding("health", each.title, False, detail, each.advice)
+            yield Finding("health", each.title, False, _detail_of(each), each.advice)
+    for each in health.advice:
+        yield Finding("health", "advice", True, _detail_of(each), each.advice, conclusive=False)
     if unknown := [each.title for each in checks if each.state == "unknown"]:
         advice = None
         if None in facts.reports.values():
@@ -199,3 +220,8 @@ def health_findings(facts: Facts) -> Iterator[Finding]:
             )
         detail = f"could not be checked: {', '.join(unknown)}"
         yield Finding("health", "cluster", True, detail, advice, conclusive=False)
+
+
+def _detail_of(check: HealthCheck) -> str:
+    more = "; ".join(check.details) or format_list(check.partitions, 5)
+    return f"{check.summary} [{more}]" if more else check.summary

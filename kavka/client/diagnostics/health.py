@@ -2,10 +2,12 @@
 
 ``kavka doctor``, the console's health, the metric ``kavka_health_condition`` and the built-in
 alarms all derive from :data:`CONDITIONS`. A new condition needs a row there, and a field in
-:class:`HealthChecks` unless it belongs to an existing check.
+:class:`HealthChecks` unless it belongs to an existing check. Each standing problem of
+:mod:`.standing` is a condition of the check ``other_problems``, or is only advice.
 """
 
-from collections.abc import Callable, Mapping
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final, Literal, NamedTuple
 
 import msgspec
@@ -14,8 +16,9 @@ from kavka.client.diagnostics import damage
 from kavka.client.diagnostics import health_checks as checks
 from kavka.client.diagnostics.checks import SLOW_DISK_ADVICE
 from kavka.client.diagnostics.health_checks import Cluster, Facts, HealthCheck, Reported, State
+from kavka.client.diagnostics.standing import MEANINGS, check_of
 from kavka.protocol.messages.k30007_describe_health import DescribeHealthResponse
-from kavka.runtime.texts import tr
+from kavka.runtime.texts import join, tr
 from kavka.security.tls.expiry import validities
 
 _SEVERITY: Final[tuple[State, ...]] = ("ok", "unknown", "warning", "critical")
@@ -54,6 +57,7 @@ class HealthChecks(msgspec.Struct, frozen=True):
     dead_letters: HealthCheck
     settings: HealthCheck
     listeners: HealthCheck
+    other_problems: HealthCheck
 
     def by_name(self) -> dict[str, HealthCheck]:
         """Return the checks in order, by field name."""
@@ -61,10 +65,14 @@ class HealthChecks(msgspec.Struct, frozen=True):
 
 
 class Health(msgspec.Struct, frozen=True):
-    """The health of a cluster. ``state`` is the worst state of any check."""
+    """The health of a cluster. ``state`` is the worst state of any check.
+
+    ``advice`` lists what deserves attention but changes no state, such as a past crash.
+    """
 
     state: State
     checks: HealthChecks
+    advice: list[HealthCheck] = []
 
 
 class DefaultAlarm(NamedTuple):
@@ -72,14 +80,14 @@ class DefaultAlarm(NamedTuple):
 
     name: str
     advice: str
-    level: Literal["critical", "major"] = "major"
+    level: Literal["critical", "major", "info"] = "major"
     minutes: int = 3
 
 
 class Condition(NamedTuple):
     """One way in which a cluster can be unhealthy."""
 
-    check: str  # the field of HealthChecks that shows it
+    check: str | None  # the field of HealthChecks that shows it; None for advice
     assess: Callable[[Cluster], HealthCheck]
     alarm: DefaultAlarm | str  # or the ID of the built-in threshold rule that covers it
 
@@ -268,6 +276,14 @@ CONDITIONS: Final[Mapping[str, Condition]] = {
     "listener_missing": Condition(
         "listeners", checks.listeners, DefaultAlarm(tr("Listener missing"), checks.LISTENER_ADVICE)
     ),
+    **{
+        kind.value: Condition(
+            None if each.is_advice else "other_problems",
+            check_of(kind),
+            DefaultAlarm(each.name, each.advice, each.level, each.minutes),
+        )
+        for kind, each in MEANINGS.items()
+    },
 }
 """All conditions, by the name that metrics and default alarms use."""
 
@@ -284,12 +300,34 @@ def assess(facts: Facts, *, for_scripts: bool = True) -> Health:
     With ``for_scripts``, damage also fails ``log_directories``, where existing scripts look for it.
     """
     results = assess_conditions(facts)
-    ranked = sorted(results, key=lambda name: -_SEVERITY.index(results[name].state))
-    worst = {CONDITIONS[name].check: results[name] for name in reversed(ranked)}
+    by_check: defaultdict[str | None, list[HealthCheck]] = defaultdict(list)
+    for name, result in results.items():
+        by_check[CONDITIONS[name].check].append(result)
+    worst = {check: _worst(found) for check, found in by_check.items() if check is not None}
+    worst["other_problems"] = _combined(by_check["other_problems"])
     if (
         for_scripts
         and worst["damaged_records"].is_problem
         and not results["failed_disk"].is_problem
     ):
         worst["log_directories"] = _DAMAGED_DIRECTORY(Cluster(facts))
-    return Health(results[ranked[0]].state, HealthChecks(**worst))
+    advice = [each for each in by_check[None] if each.is_problem]
+    return Health(_worst(worst.values()).state, HealthChecks(**worst), advice)
+
+
+def _worst(results: Iterable[HealthCheck]) -> HealthCheck:
+    return max(results, key=lambda each: _SEVERITY.index(each.state))
+
+
+def _combined(results: list[HealthCheck]) -> HealthCheck:
+    """Return one check that shows all standing problems, because they are unrelated."""
+    check = msgspec.structs.replace(_worst(results), title=tr("Other problems"))
+    if not (problems := [each for each in results if each.is_problem]):
+        return check
+    return msgspec.structs.replace(
+        check,
+        summary=join(each.summary for each in problems),
+        count=len(problems),
+        brokers=sorted({node for each in problems for node in each.brokers}),
+        details=[detail for each in problems for detail in each.details],
+    )

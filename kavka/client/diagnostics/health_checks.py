@@ -6,6 +6,7 @@ a leader or in an ISR. If the data for a check is missing, its state is ``unknow
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
+from types import MappingProxyType
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 import msgspec
@@ -21,6 +22,7 @@ from kavka.protocol.messages.k30007_describe_health import (
     ZooKeeperState,
 )
 from kavka.protocol.topics import FACTOR_SETTINGS, INTERNAL_TOPICS
+from kavka.runtime.standing_problems import Kind
 from kavka.runtime.texts import join, tr
 
 State = Literal["ok", "unknown", "warning", "critical"]
@@ -56,6 +58,7 @@ class Facts(NamedTuple):
     reports: Reports
     topics: Collection[Topic]
     min_isr: Mapping[str, int]  # by topic; needed only for topics with replicas outside the ISR
+    console_problems: Mapping[Kind, list[str]] = MappingProxyType({})  # with their details
 
 
 class HealthCheck(msgspec.Struct, frozen=True, kw_only=True):
@@ -89,6 +92,7 @@ class Cluster:
     def __init__(self, facts: Facts) -> None:
         self.controller, self.reports, self.topics = facts.controller, facts.reports, facts.topics
         self.known = current_reports(facts.reports)
+        self.console_problems = facts.console_problems
         replicas = {
             node for topic in facts.topics for each in topic.partitions for node in each.replicas
         }

@@ -1,0 +1,1 @@
+"""The sources of the broker's standing problems, which DescribeHealth reports."""

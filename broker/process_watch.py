@@ -1,0 +1,69 @@
+"""The watch over a ``kavka serve`` process, for what a single health request cannot see."""
+
+import asyncio
+import logging
+from contextlib import ExitStack
+from functools import partial
+from importlib import import_module
+from typing import Final
+
+from kavka.broker.context import Broker
+from kavka.broker.health.crashes import record_fatal_error, report_crash
+from kavka.broker.health.logged_errors import LoggedErrors
+from kavka.broker.health.package import PackageFiles
+from kavka.broker.health.transactions import OpenTransactions
+from kavka.broker.requests.deferred import run_in_background
+from kavka.broker.server import Server, WhileServing
+from kavka.runtime.standing_problems import Kind
+from kavka.runtime.supervision import start_restarting
+
+_CHECK_SECONDS: Final = 30.0
+_CLIENTS_FIRST_SECONDS: Final = 0.2  # lets the clients that waited for startup go first
+
+
+def watched(work: WhileServing | None = None) -> WhileServing:
+    """Return a task for :func:`kavka.broker.server.run` that watches the broker during ``work``."""
+    return partial(_watch, work)
+
+
+async def _watch(work: WhileServing | None, server: Server) -> None:
+    broker = server.broker
+    report_crash(broker)
+    with ExitStack() as stack:
+        errors = LoggedErrors(broker.problems)
+        logging.getLogger().addHandler(errors)
+        stack.callback(logging.getLogger().removeHandler, errors)
+        stack.callback(start_restarting(partial(_check_periodically, broker)).cancel)
+        if not broker.config.embedded:
+            from kavka.broker.console_host.planned_stops import record_start
+
+            stack.callback(start_restarting(partial(record_start, broker)).cancel)
+        try:
+            if work is not None:
+                await work(server)
+            await asyncio.Event().wait()
+        except asyncio.CancelledError:  # the broker is about to stop
+            _record_end(server)
+            raise
+
+
+def _record_end(server: Server) -> None:
+    broker = server.broker
+    if server.fatal_error is not None:
+        record_fatal_error(broker, server.fatal_error)
+    elif not server.failed.is_set() and not broker.config.embedded:
+        from kavka.broker.console_host.planned_stops import record_stop
+
+        run_in_background(broker, record_stop(broker))
+
+
+async def _check_periodically(broker: Broker) -> None:
+    await asyncio.sleep(_CLIENTS_FIRST_SECONDS)
+    # The code that reports a replaced package must not come from the replacement.
+    import_module("kavka.broker.handlers.k30007_describe_health")
+    package = PackageFiles()
+    transactions = OpenTransactions(broker)
+    while True:
+        transactions.check()
+        broker.problems.set(Kind.PACKAGE_REPLACED, await asyncio.to_thread(package.changes))
+        await asyncio.sleep(_CHECK_SECONDS)

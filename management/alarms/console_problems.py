@@ -1,0 +1,62 @@
+"""The standing problems that a console finds. Every console looks for them once a minute."""
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from kavka.client.admin.statistics import Reading
+from kavka.management.alarms.overtaken import describe_running, passed_offsets
+from kavka.protocol.errors import KafkaError
+from kavka.runtime.standing_problems import Kind, StandingProblems
+from kavka.runtime.texts import tr
+from kavka.wire_client import BrokerUnavailable
+
+if TYPE_CHECKING:
+    from kavka.management.any_broker import AnyBroker
+
+_SEARCH_SECONDS: Final = 5.0
+_OVERTAKEN_SECONDS: Final = 600.0  # two retention checks, so that a slow group is one incident
+
+
+class ConsoleProblems:
+    """The standing problems of the cluster as a whole."""
+
+    def __init__(self, brokers: "AnyBroker") -> None:
+        self.sources: dict[Kind, Callable[[], Awaitable[list[str]]]] = {}
+        """Functions of other parts of the console, which return the details of a problem."""
+        self._brokers = brokers
+        self._problems = StandingProblems(time.monotonic)
+
+    def current(self) -> dict[Kind, list[str]]:
+        """Return the details of each problem that the last search found."""
+        return dict(self._problems)
+
+    async def search(
+        self, before: Reading | None, now: Reading, channel_errors: Mapping[str, str]
+    ) -> None:
+        """Update the problems. If a search fails, its previous result stands."""
+        failing = (f"{name}: {error}" for name, error in channel_errors.items())
+        self._problems.set(Kind.CHANNEL_FAILING, failing)
+        readings = ((node, now.brokers[node]) for node in sorted(now.registered))
+        silent = (node for node, each in readings if each is not None and each.report is None)
+        self._problems.set(Kind.HEALTH_UNREPORTED, (tr("broker %(id)s", id=n) for n in silent))
+        searches = [self._find_overtaken(before, now), *map(self._query, self.sources)]
+        await asyncio.gather(*map(_attempt, searches))
+
+    async def _query(self, kind: Kind) -> None:
+        self._problems.set(kind, await self.sources[kind]())
+
+    async def _find_overtaken(self, before: Reading | None, now: Reading) -> None:
+        if not (passed := passed_offsets(before, now)):
+            return
+        async with self._brokers.cluster() as cluster:
+            if found := await describe_running(cluster, passed):
+                self._problems.set(Kind.GROUP_OVERTAKEN, found, seconds=_OVERTAKEN_SECONDS)
+
+
+async def _attempt(search: Awaitable[None]) -> None:
+    with suppress(KafkaError, BrokerUnavailable, TimeoutError):
+        async with asyncio.timeout(_SEARCH_SECONDS):
+            await search
