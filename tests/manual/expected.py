@@ -163,6 +163,8 @@ EXPECTED = {
         not_run={
             "curl -X PUT http://127.0.0.1:9999/api/v1/channels/on-call"
             " -H 'Content-Type: application/json'": "sends to a web server that is not there",
+            "curl -X PUT http://127.0.0.1:9999/api/v1/heartbeat"
+            " -H 'Content-Type: application/json'": "sends to a web server that is not there",
         },
     ),
     "README.md": Expected("touch .venv/bin/kavka"),  # keeps broker/run from reinstalling offline

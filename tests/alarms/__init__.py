@@ -1,0 +1,1 @@
+"""Incidents and planned operations with real processes, as a notification channel sees them."""

@@ -1,0 +1,108 @@
+"""Planned operations send nothing critical, and no standing problem above ``info``."""
+
+import json
+import signal
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from kavka.management.instances.process import find
+from kavka.runtime.standing_problems import Kind
+from tests.alarms.site import HOST_RULES, Site, until_second
+from tests.cluster.instances import Load
+from tests.support.broker_process import wait_for
+from tests.support.zookeeper import needs_zookeeper
+
+pytestmark = [pytest.mark.long, pytest.mark.cluster, needs_zookeeper]
+
+
+def roll_slowly(site: Site) -> None:
+    """Restart the brokers so that each is down during an evaluation."""
+    paths = sorted(site.folder.path.glob("broker-*.pid"))
+    old = {path: find(path).pid for path in paths}
+
+    def restarted():
+        return [path for path in old if (new := find(path)) and new.pid != old[path]]
+
+    with ThreadPoolExecutor() as pool:
+        until_second(30)
+        rolling = pool.submit(site.instance, "restart", "--rolling")
+        while old:
+            [path] = wait_for("the next broker", restarted, 60)
+            del old[path]
+            site.signal(path.stem, signal.SIGSTOP)
+            until_second(3)
+            site.signal(path.stem, signal.SIGCONT)
+        rolling.result()
+
+
+def expect_quiet(site: Site) -> None:
+    site.await_evaluations(4)
+    for each in site.hook.accepted:
+        if each["rule"] not in HOST_RULES:
+            assert each["level"] != "critical", each["text"]
+            assert each["level"] == "info" or each["figure"] not in set(Kind), each["text"]
+
+
+def upgrade_and_rolling_restart(site: Site) -> None:
+    package = site.install_copy()
+    site.create(3)
+    site.command("topics", "create", "single", "--partitions=3", "--replication-factor=1")
+    with Load(site.bootstrap):
+        for path in package.rglob("*.py"):
+            path.touch()
+        site.expect("package-replaced")
+        roll_slowly(site)
+    expect_quiet(site)
+    assert {each["rule"] for each in site.hook.accepted} - HOST_RULES == {"package-replaced"}
+    events = [
+        (each["series"]["broker"], each["event"]) for each in site.messages("package-replaced")
+    ]
+    assert sorted(events) == [(node, event) for node in "123" for event in ("cleared", "raised")]
+
+
+def scaling_and_reassignment(site: Site) -> None:
+    site.create(1)
+    with Load(site.bootstrap):
+        until_second(50)
+        site.instance("extend", "--brokers=3")
+        site.command("cluster", "replicate", "--all", "--replication-factor=3")
+        until_second(55)
+        site.instance("extend", "--brokers=4")
+        for replicas in ([4, 2, 3], [1, 2, 3]):
+            moves = [{"topic": "orders", "partition": n, "replicas": replicas} for n in range(3)]
+            plan = site.directory / "plan.json"
+            plan.write_text(json.dumps({"version": 1, "partitions": moves}))
+            until_second(52)
+            options = f"--reassignment-json-file={plan}", "--throttle=100000", "--wait"
+            site.command("reassign", "execute", *options)
+    site.signal("supervisor", signal.SIGSTOP)
+    site.signal("broker-4", signal.SIGTERM)  # its removal
+    expect_quiet(site)
+
+
+def key_rotation(site: Site) -> None:
+    keys = site.directory / "keys"
+    keys.write_text("11" * 32)
+    broker = site.serve({"log.encryption.enable": "true", "log.encryption.key.location": str(keys)})
+    site.command("topics", "create", "orders")
+    site.command("produce", "orders", stdin="one\n")
+    keys.write_text("11" * 32 + "\n" + "22" * 32)
+    site.await_evaluations(2)
+    site.command(
+        "configs", "alter", "--broker=1", f"--add-config=log.encryption.key.location={keys}"
+    )
+    site.command("produce", "orders", stdin="two\n")
+    site.api("DELETE", "topics/orders")
+    keys.write_text("22" * 32)
+    site.await_evaluations(2)
+    broker.stop()
+    broker.start()
+    expect_quiet(site)
+
+
+@pytest.mark.parametrize(
+    "scenario", [upgrade_and_rolling_restart, scaling_and_reassignment, key_rotation]
+)
+def test_a_planned_operation_pages_nobody(outcomes, scenario) -> None:
+    outcomes[scenario].result()
