@@ -8,7 +8,7 @@ from importlib import import_module
 from typing import Final
 
 from kavka.broker.context import Broker
-from kavka.broker.health.crashes import record_fatal_error, report_crash
+from kavka.broker.health.crashes import begin_run, end_run
 from kavka.broker.health.logged_errors import LoggedErrors
 from kavka.broker.health.package import PackageFiles
 from kavka.broker.health.transactions import OpenTransactions
@@ -28,7 +28,7 @@ def watched(work: WhileServing | None = None) -> WhileServing:
 
 async def _watch(work: WhileServing | None, server: Server) -> None:
     broker = server.broker
-    report_crash(broker)
+    begin_run(broker)
     with ExitStack() as stack:
         errors = LoggedErrors(broker.problems)
         logging.getLogger().addHandler(errors)
@@ -49,9 +49,8 @@ async def _watch(work: WhileServing | None, server: Server) -> None:
 
 def _record_end(server: Server) -> None:
     broker = server.broker
-    if server.fatal_error is not None:
-        record_fatal_error(broker, server.fatal_error)
-    elif not server.failed.is_set() and not broker.config.embedded:
+    run_in_background(broker, end_run(broker, server.fatal_error))
+    if not server.failed.is_set() and not broker.config.embedded:
         from kavka.broker.console_host.planned_stops import record_stop
 
         run_in_background(broker, record_stop(broker))

@@ -60,7 +60,6 @@ class LogDirectory:
         "path",
         "recovery_points",
         "was_clean",
-        "was_used",
     )
 
     def _begin(self, fs: FileSystem, path: str) -> None:
@@ -68,7 +67,6 @@ class LogDirectory:
         self.path = path
         self.offline: str | None = None
         self.meta: meta.Meta | None = None
-        self.was_used = False  # by an earlier run of kavka serve that completed its startup
         self.was_clean = False
         self.last_used_ms: int | None = None  # when the previous broker process last wrote here
         self.lost_unsynced_writes = False
@@ -116,7 +114,6 @@ class LogDirectory:
             self.meta = meta.read_meta(fs, path)
             self.was_clean = meta.was_clean_shutdown(fs, path)
             self.last_used_ms = _last_used_ms(fs, path)
-            self.was_used = fs.exists(os.path.join(path, meta.FATAL_SIGNAL))
             self.is_replaced = self.meta is None
             remounted = False
             if mount_id is not None:

@@ -67,7 +67,7 @@ class Site:
         """Create an instance with one broker that requires a login."""
         with _STARTING:
             instance = self._create("--brokers=1", f"--user={user}", stdin=f"{password}\n")
-            trust = ssl.create_default_context(cafile=self.folder.path / "certs/public/ca.crt")
+            trust = ssl.create_default_context(cafile=self.folder.path / "certs/ca.crt")
             browser = Browser(instance.consoles[0], trust)
             assert log_in(browser, user, password) < 300
             self._connect(instance.addresses, browser)

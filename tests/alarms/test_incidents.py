@@ -77,7 +77,7 @@ def lost_key(site: Site) -> None:
     keys = site.directory / "keys"
     keys.write_text("11" * 32)
     site.serve({"log.encryption.enable": "true", "log.encryption.key.location": str(keys)})
-    site.command("topics", "create", "orders")
+    site.command("topics", "create", "orders", "--partitions=1")
     site.command("produce", "orders", stdin="one\n")
     keys.write_text("22" * 32)
     assert site.expect("encryption-key-missing", "orders-0")["level"] == "critical"
@@ -106,7 +106,7 @@ def hanging_transaction(site: Site) -> None:
 def overtaken_group(site: Site) -> None:
     """The consumer resets its offset before the next evaluation could see it."""
     broker = site.serve({"log.retention.check.interval.ms": "1000"})
-    site.command("topics", "create", "orders")
+    site.command("topics", "create", "orders", "--partitions=1")
     site.command("produce", "orders", stdin="old\n" * 100)
     for group in ("billing", "stopped"):
         commit(broker, group, ("orders", 0, 5))
@@ -152,7 +152,7 @@ def dead_channel(site: Site) -> None:
     revoked.status = 404
     site.add_channel("revoked", revoked)
     site.api("PUT", "alarm-rules/any", ANY_TOPIC)
-    site.command("topics", "create", "orders")
+    site.command("topics", "create", "orders", "--partitions=1")
     wait_for("the first failure", lambda: revoked.requests)
     site.expect("channel-failing", "revoked", "404")
     revoked.status = 204
@@ -163,7 +163,7 @@ def dead_sole_channel(site: Site) -> None:
     broker = site.serve()
     site.hook.status = 404
     site.api("PUT", "alarm-rules/any", ANY_TOPIC)
-    site.command("topics", "create", "orders")
+    site.command("topics", "create", "orders", "--partitions=1")
     wait_for("the failures", lambda: "Withheld the heartbeat" in broker.log(), 60)
     site.expect_no_heartbeat()
     site.hook.status = 204
@@ -215,7 +215,7 @@ def night_and_late_channel(site: Site) -> None:
     opens = time.time() + 180
     hours = "-".join(time.strftime("%H:%M", time.localtime(at)) for at in (opens, opens + 3600))
     site.add_channel("on-call", site.hook, hours=hours)
-    site.command("topics", "create", "orders")
+    site.command("topics", "create", "orders", "--partitions=1")
     site.api("POST", "alarms:evaluate")
     late = site.stack.enter_context(running_hook())
     site.add_channel("late", late)
@@ -237,6 +237,7 @@ def full_disk_and_restart(site: Site) -> None:
     (volume / "filler").unlink()
     broker.start()
     site.expect_end("capacity-threshold")
+    assert not site.messages("broker-crashed")
 
 
 def expired_offsets(site: Site) -> None:
@@ -246,7 +247,7 @@ def expired_offsets(site: Site) -> None:
     rule = site.api("GET", "alarm-rules")["rules"]["group-backlog"]
     changes = {"enabled": True, "threshold": 5, "period": 1, "periods": 1}
     site.api("PUT", "alarm-rules/group-backlog", rule | changes)
-    site.command("topics", "create", "orders")
+    site.command("topics", "create", "orders", "--partitions=1")
     site.command("produce", "orders", stdin="record\n" * 10)
     commit(broker, "billing", ("orders", 0, 0))
     site.expect("group-backlog", "group billing")
