@@ -94,6 +94,7 @@ class Broker:
         "loop",
         "management_mirror",
         "metadata",
+        "missed_offsets",
         "network",
         "node_id",
         "offered_versions",
@@ -183,6 +184,7 @@ class Broker:
         slots = config.get_int("max.incremental.fetch.session.cache.slots")
         self.fetch_sessions = FetchSessions(slots, clock, rng)
         self.repeated_fetches = RepeatedFetches(self.fetch_sessions, clock)
+        self.missed_offsets: dict[tuple[str, int], int] = {}  # see fetch/response.py
         self.problems = StandingProblems(clock.monotonic)
         self.conversions = Conversions()
         self.apis: defaultdict[int, ApiCounter] = defaultdict(ApiCounter)  # by API key

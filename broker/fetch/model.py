@@ -38,6 +38,7 @@ class FetchServices(RequestServices, AuthorizerProvider, Protocol):
     follower_fetches: "FollowerFetches"
     logs: "LogManager"
     metadata: "MetadataCache"
+    missed_offsets: dict[tuple[str, int], int]
     replicas: "ReplicaManager"
     purgatory: "Purgatory"
 

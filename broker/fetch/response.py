@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 FETCH: Final = 1  # the API key
 
 _SMALL_RESPONSE_BYTES: Final = 1 << 16  # record bytes; larger responses are not copied again
+_MISSED_OFFSETS_MAX: Final = 10_000
 _FIRST_WITH_LEADER_HINTS: Final = 16  # KIP-951
 HINTED_ERRORS: Final = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
 
@@ -204,8 +205,17 @@ def _record_metrics(
             failed = True
             if partition is not None and not is_follower:
                 partition.traffic.failed_fetches += 1
+                _note_missed_offset(broker, partition, read.entry.fetch_offset)
     if failed:
         broker.apis[FETCH].errors += 1
+
+
+def _note_missed_offset(broker: FetchServices, partition: "Partition", offset: int) -> None:
+    """Remember that a consumer asked for deleted records, so that an alarm can name its group."""
+    if offset < partition.log.log_start_offset:
+        if len(broker.missed_offsets) >= _MISSED_OFFSETS_MAX:
+            broker.missed_offsets.clear()
+        broker.missed_offsets[partition.topic_partition] = offset
 
 
 def _add_leader_hints(

@@ -52,7 +52,7 @@ def handle(
         topic = TopicStatistics(name=name, topic_id=topic_id)
         response.topics.append(topic)
         for partition in partitions:
-            topic.partitions.append(_describe_partition(partition))
+            topic.partitions.append(_describe_partition(broker, partition))
             yield
     return response
 
@@ -108,7 +108,7 @@ def _describe_api(key: int, counter: "ApiCounter") -> ApiStatistics:
     )
 
 
-def _describe_partition(partition: "Partition") -> PartitionStatistics:
+def _describe_partition(broker: "Broker", partition: "Partition") -> PartitionStatistics:
     log, traffic = partition.log, partition.traffic
     return PartitionStatistics(
         partition_index=partition.index,
@@ -127,4 +127,5 @@ def _describe_partition(partition: "Partition") -> PartitionStatistics:
         fetches=traffic.fetches,
         failed_fetches=traffic.failed_fetches,
         min_isr=partition.min_isr,
+        missed_offset=broker.missed_offsets.get(partition.topic_partition, -1),
     )

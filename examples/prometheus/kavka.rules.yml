@@ -269,6 +269,13 @@ groups:
         annotations:
           summary: "Health request failed"
           description: "Check the broker's log for the cause, then restart it."
+      - alert: KavkaSupervisorDown
+        expr: max by (job) (kavka_health_advice{condition="supervisor_down"}) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Instance supervisor not running"
+          description: "Nothing restarts a broker that crashes. Run kavka instance run NAME --detach."
       - alert: KavkaGroupOvertaken
         expr: max by (job) (kavka_health_advice{condition="group_overtaken"}) == 1
         for: 0m

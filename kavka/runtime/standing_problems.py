@@ -34,6 +34,7 @@ class Kind(StrEnum):
     PACKAGE_REPLACED = auto()
     CHANNEL_FAILING = auto()
     HEALTH_UNREPORTED = auto()
+    SUPERVISOR_DOWN = auto()
     GROUP_OVERTAKEN = auto()
     TOKEN_EXPIRING = auto()
     SCRAPE_REJECTED = auto()

@@ -4,11 +4,15 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kavka.client.admin.statistics import Reading
-from kavka.management.alarms.overtaken import describe_running, passed_offsets
+from kavka.management.alarms.overtaken import overtaken_groups, passed_offsets
+from kavka.management.instances.supervisor_status import is_supervised
+from kavka.management.instances.views import own_folder
 from kavka.protocol.errors import KafkaError
+from kavka.runtime.http_client import in_own_thread
 from kavka.runtime.standing_problems import Kind, StandingProblems
 from kavka.runtime.texts import tr
 from kavka.wire_client import BrokerUnavailable
@@ -24,10 +28,18 @@ class ConsoleProblems:
     """The standing problems of the cluster as a whole."""
 
     def __init__(self, brokers: "AnyBroker") -> None:
-        self.sources: dict[Kind, Callable[[], Awaitable[list[str]]]] = {}
-        """Functions of other parts of the console, which return the details of a problem."""
+        self.sources: dict[Kind, Callable[[], Awaitable[list[str]]]] = {
+            Kind.SUPERVISOR_DOWN: _missing_supervisor
+        }
+        """Functions that return the details of a problem. Other parts of the console add theirs."""
         self._brokers = brokers
         self._problems = StandingProblems(time.monotonic)
+        self._queried: set[Kind] = set()
+
+    @property
+    def unknown(self) -> set[Kind]:
+        """The kinds whose source has not responded yet."""
+        return self.sources.keys() - self._queried
 
     def current(self) -> dict[Kind, list[str]]:
         """Return the details of each problem that the last search found."""
@@ -47,16 +59,24 @@ class ConsoleProblems:
 
     async def _query(self, kind: Kind) -> None:
         self._problems.set(kind, await self.sources[kind]())
+        self._queried.add(kind)
 
     async def _find_overtaken(self, before: Reading | None, now: Reading) -> None:
-        if not (passed := passed_offsets(before, now)):
+        if before is None or not passed_offsets(before, now):
             return
         async with self._brokers.cluster() as cluster:
-            if found := await describe_running(cluster, passed):
+            if found := await overtaken_groups(cluster, before, now):
                 self._problems.set(Kind.GROUP_OVERTAKEN, found, seconds=_OVERTAKEN_SECONDS)
 
 
+async def _missing_supervisor() -> list[str]:
+    folder = own_folder()
+    if folder is None or await in_own_thread(partial(is_supervised, folder)):
+        return []
+    return [str(folder.path)]
+
+
 async def _attempt(search: Awaitable[None]) -> None:
-    with suppress(KafkaError, BrokerUnavailable, TimeoutError):
+    with suppress(KafkaError, BrokerUnavailable, TimeoutError, OSError):
         async with asyncio.timeout(_SEARCH_SECONDS):
             await search

@@ -54,6 +54,7 @@ class Alarm(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     cause: str = ""  # as the broker reported it
     # When each channel was last notified that the alarm is raised. Releases up to 0.9.0 store None.
     notified_ms: dict[str, int] | None = None
+    subjects: list[str] = []  # the groups, tokens and so on that its causes have named
 
     @property
     def series(self) -> tuple[str, tuple[str, ...]]:

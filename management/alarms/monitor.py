@@ -26,7 +26,7 @@ import msgspec
 from kavka.client.diagnostics.health_checks import current_reports
 from kavka.management.alarms import heartbeat, outbox
 from kavka.management.alarms.causes import Causes
-from kavka.management.alarms.channels import Channel, Notification
+from kavka.management.alarms.channels import Channel, Log, Notification
 from kavka.management.alarms.cluster_name import ClusterName
 from kavka.management.alarms.console_problems import ConsoleProblems
 from kavka.management.alarms.evaluation import Alarm, Evaluation, MetricWindow, evaluate
@@ -132,6 +132,11 @@ class AlarmMonitor:
         await self._state.update_alarms(change)
         return found
 
+    async def on_redirected(self, channel: str) -> None:
+        """Treat a channel whose destination has changed as a new channel."""
+        await self.notifier.record_result(channel, None)
+        await self._state.update_alarms(lambda alarm: outbox.forget_channel(alarm, channel))
+
     async def test(self, channel: Channel) -> None:
         """Send a test notification. Raises DeliveryError."""
         text = "This is a test notification from Kavka"
@@ -220,6 +225,8 @@ class AlarmMonitor:
         await self.problems.search(before, reading, errors)
         facts = facts_of(reading)._replace(console_problems=self.problems.current())
         current, gaps = alarm_values(before, reading, values, facts)
+        for kind in self.problems.unknown:
+            current[kind] = {}
         removed = removed_brokers(stops, reading)  # which do not count as down
         current["broker_alive"] = {
             key: 1.0 if key in removed else value
@@ -253,14 +260,15 @@ class AlarmMonitor:
             now = datetime.now().astimezone()
             now_ms = (minute + _MINUTE) * _MS
             failures = {name: each for name, each in snapshot.failures.items() if name in channels}
+            busy = {each.channel for each in outbox.unsent(snapshot.alarms)}
+            probes = {name: name not in busy for name in failures}
             cleared = [
                 outbox.enqueue_cleared(each, before[each.series], channels, now)
                 for each in evaluation.changed
                 if each.state == "cleared"
             ]
             open_ = [
-                outbox.enqueue_open(each, channels, failures, now, now_ms)
-                for each in evaluation.open
+                outbox.enqueue_open(each, channels, probes, now, now_ms) for each in evaluation.open
             ]
             past, given_up = outbox.trim([*cleared, *snapshot.past], minute * _MS)
             return AlarmSnapshot(broker, minute, open_, past, failures)
@@ -327,11 +335,14 @@ class AlarmMonitor:
             self.notifier.start(snapshot, _unsent_ids(snapshot) - self._undertaken)
 
     async def _send_heartbeat(self) -> None:
-        """Call the heartbeat URL, unless there are channels and all of them keep failing."""
+        """Call the heartbeat URL, unless there are channels and all of them keep failing.
+
+        A log channel does not count, because it never fails and alerts nobody.
+        """
         if (target := await self.heartbeats.get(heartbeat.KEY)) is None:
             return
         channels = await self.channels.all()
-        enabled = {name for name, each in channels.items() if each.enabled}
+        enabled = {name for name, each in channels.items() if each.enabled and each.target != Log()}
         if enabled and enabled.issubset((await self._state.read()).failing(channels)):
             log.warning("Withheld the heartbeat because all notification channels are failing")
             return
@@ -344,9 +355,8 @@ class AlarmMonitor:
         alarm = unsent.alarm
         rule = (await self.rules()).get(alarm.rule)
         cluster_name = await self._name.current()
-        is_reminder = unsent.repeats_ms is not None
         summary = summary_of(alarm, rule)
-        if is_reminder:
+        if unsent.is_reminder:
             summary = tr("Still open: %(alarm)s", alarm=summary)
         return Notification(
             event=alarm.state,
@@ -364,7 +374,7 @@ class AlarmMonitor:
             raised_ms=alarm.raised_ms,
             cleared_ms=alarm.cleared_ms,
             cluster_name=cluster_name,
-            reminder=is_reminder,
+            reminder=unsent.is_reminder,
         )
 
 

@@ -125,6 +125,8 @@ class Notifier:
                 errors.append(None if finished else str(error))
             if recipients or finished >= everyone:
                 await self._record(each, "sent" if finished >= everyone else "failed")
+            if finished >= everyone:
+                self._finished.pop(each.id, None)  # it may become due again
             behind |= everyone - finished
         return errors
 
@@ -132,8 +134,8 @@ class Notifier:
         self, channel: Channel, unsent: Unsent, recipients: frozenset[str]
     ) -> DeliveryError | None:
         """Send a notification, and return the error if it did not reach all ``recipients``."""
-        message = await self._describe(unsent)
         try:
+            message = await self._describe(unsent)
             await send(channel, message, self._command, recipients=recipients)
         except DeliveryError as error:
             log.warning("Alarm notification failed: %s channel=%r", error, channel.name)

@@ -7,7 +7,7 @@ alarm, ``Alarm.raise_due`` lists those that have not even been told that it was 
 channels that should know, so an alarm also reaches a channel that is added or opens later.
 """
 
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Final, Literal, NamedTuple
 
@@ -15,13 +15,22 @@ from msgspec.structs import replace
 
 from kavka.management.alarms.channels import Channel
 from kavka.management.alarms.evaluation import OPEN_MAX, PAST_MAX, Alarm
-from kavka.runtime.standing_problems import Kind
+from kavka.runtime.standing_problems import DETAILS_MAX, Kind
 
 RETRY_HOURS: Final = 24
 """How long after an alarm has cleared its notifications are still sent."""
 _HOUR_MS: Final = 3_600_000
 _RETRY_MS: Final = RETRY_HOURS * _HOUR_MS
 _RESOLUTION_MS: Final = 8 * 24 * _HOUR_MS  # a channel may be active on only one day of the week
+_OUTDATED: Final = 0  # in place of the time of a notification that lacks a subject
+# One alarm covers several incidents of these kinds, so a further subject is news.
+_WITH_SUBJECTS: Final = (
+    Kind.CHANNEL_FAILING,
+    Kind.GROUP_OVERTAKEN,
+    Kind.HANGING_TRANSACTION,
+    Kind.SCRAPE_REJECTED,
+    Kind.TOKEN_EXPIRING,
+)
 
 Outcome = Literal["sent", "failed", "dropped"]
 
@@ -37,14 +46,12 @@ class Unsent(NamedTuple):
     def id(self) -> tuple[object, ...]:
         """The notification's identity, which stays the same when its alarm clears."""
         alarm = self.alarm
-        return alarm.series, alarm.raised_ms, alarm.state, self.channel, self.repeats_ms
+        return alarm.series, alarm.raised_ms, alarm.state, self.channel
 
     @property
-    def repeats_ms(self) -> int | None:
-        """The time of the notification that this reminder repeats, or None if it is no reminder."""
-        if self.alarm.state != "raised":
-            return None
-        return (self.alarm.notified_ms or {}).get(self.channel)
+    def is_reminder(self) -> bool:
+        """Whether the channel has had this open alarm before."""
+        return self.alarm.state == "raised" and self.channel in (self.alarm.notified_ms or ())
 
 
 def unsent(alarms: Iterable[Alarm]) -> list[Unsent]:
@@ -62,27 +69,56 @@ def unsent(alarms: Iterable[Alarm]) -> list[Unsent]:
 def enqueue_open(
     alarm: Alarm,
     channels: Mapping[str, Channel],
-    failing: Container[str],
+    probes: Mapping[str, bool],
     now: datetime,
     now_ms: int,
 ) -> Alarm:
     """Add a notification for each channel that should know of an open alarm, or be reminded.
 
     ``now`` is the local time, for the channels' hours. ``now_ms`` is the time of the evaluation.
+    ``probes`` says for each failing channel whether it has nothing else to send. It then gets the
+    alarm about its own failure, whatever its level, so that its recovery is noticed.
     """
     if alarm.state != "raised":
         return alarm
     notified = _notified(alarm, channels)
+    subjects = _subjects(alarm)
+    if alarm.subjects and subjects != alarm.subjects:
+        notified = dict.fromkeys(notified, _OUTDATED)
     due = dict(alarm.due)
     for name, channel in channels.items():
-        if name in notified:
-            interval_ms = channel.remind_hours * _HOUR_MS
-            is_due = alarm.acknowledged_by is None and 0 < interval_ms <= now_ms - notified[name]
+        if alarm.figure == Kind.CHANNEL_FAILING and name in probes:
+            is_due = probes[name] and channel.should_notify("raised", channel.level, now)
         else:
-            is_due = not (alarm.figure == Kind.CHANNEL_FAILING and name in failing)
-        if is_due and channel.should_notify("raised", alarm.level, now):
+            is_wanted = channel.should_notify("raised", alarm.level, now)
+            is_due = is_wanted and _is_outdated(alarm, channel, notified.get(name), now_ms)
+        if is_due:
             due.setdefault(name, 0)
-    return replace(alarm, due=due, notified_ms=notified)
+    return replace(alarm, due=due, notified_ms=notified, subjects=subjects)
+
+
+def _is_outdated(alarm: Alarm, channel: Channel, notified_ms: int | None, now_ms: int) -> bool:
+    """Return whether a channel lacks an open alarm's news, or needs a reminder."""
+    if notified_ms is None or notified_ms == _OUTDATED:
+        return True
+    interval_ms = channel.remind_hours * _HOUR_MS
+    return alarm.acknowledged_by is None and 0 < interval_ms <= now_ms - notified_ms
+
+
+def _subjects(alarm: Alarm) -> list[str]:
+    """Return the alarm's subjects so far, with those of its cause: ``subject: detail; …``."""
+    if alarm.figure not in _WITH_SUBJECTS or not alarm.cause:
+        return alarm.subjects
+    named = (clause.partition(": ")[0] for clause in alarm.cause.split("; "))
+    return list(dict.fromkeys([*alarm.subjects, *named]))[:DETAILS_MAX]
+
+
+def forget_channel(alarm: Alarm, name: str) -> Alarm:
+    """Return an alarm that is sent to a channel again, if it is open."""
+    if alarm.state != "raised" or alarm.notified_ms is None:
+        return alarm
+    others = {other: ms for other, ms in alarm.notified_ms.items() if other != name}
+    return replace(alarm, notified_ms=others)
 
 
 def enqueue_cleared(
@@ -105,6 +141,7 @@ def enqueue_cleared(
         alarm,
         due={name: 0 for name, channel in channels.items() if is_due(name, channel)},
         raise_due=raise_due,
+        subjects=[],
         raised_value=before.value if raise_due else None,
         notified_ms=notified,
     )

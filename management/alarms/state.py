@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 
+from kavka.client.diagnostics.standing import MEANINGS
 from kavka.management.alarms import outbox
 from kavka.management.alarms.channels import Channel
 from kavka.management.alarms.evaluation import Alarm, within_limit
@@ -30,6 +31,13 @@ log = get_logger("kavka.alarms")
 
 _KEY: Final = "now"
 _FAILING_ROUNDS: Final = 2
+
+# Release 0.9.0 clears an alarm whose rule it lacks. If it lacked the metric too, it would omit the
+# broker, and PagerDuty would not find the incident. So these rules are stored with a metric it has.
+_STAND_IN: Final = "setting_not_applied"
+_METRIC_OF_RULE: Final = {
+    kind.replace("_", "-"): kind.value for kind, each in MEANINGS.items() if not each.from_console
+}
 
 
 class ChannelFailure(msgspec.Struct, frozen=True):
@@ -141,9 +149,8 @@ class AlarmState:
         await self.update(lambda snapshot: snapshot.map(change))
 
     async def _current(self) -> _Versioned:
-        stored = _Versioned(
-            *await self._store.get_with_version(_KEY) or (AlarmSnapshot(-1, 0), NEW)
-        )
+        snapshot, version = await self._store.get_with_version(_KEY) or (AlarmSnapshot(-1, 0), NEW)
+        stored = _Versioned(snapshot.map(_as_loaded), version)
         unsaved = self._unsaved
         if unsaved is None:
             return stored
@@ -158,7 +165,7 @@ class AlarmState:
         """
         if self._store.is_writable:
             try:
-                await self._store.put(_KEY, *new)
+                await self._store.put(_KEY, new.snapshot.map(_as_stored), new.version)
             except KafkaError as error:
                 if error.code == ErrorCode.INVALID_UPDATE_VERSION:
                     return False
@@ -169,6 +176,18 @@ class AlarmState:
                 return True
         self._unsaved = new
         return True
+
+
+def _as_stored(alarm: Alarm) -> Alarm:
+    if alarm.figure != _METRIC_OF_RULE.get(alarm.rule):
+        return alarm
+    return msgspec.structs.replace(alarm, figure=_STAND_IN)
+
+
+def _as_loaded(alarm: Alarm) -> Alarm:
+    if alarm.figure != _STAND_IN:
+        return alarm
+    return msgspec.structs.replace(alarm, figure=_METRIC_OF_RULE.get(alarm.rule, _STAND_IN))
 
 
 def _merged(stored: AlarmSnapshot, unsaved: AlarmSnapshot) -> AlarmSnapshot:

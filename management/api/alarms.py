@@ -255,6 +255,8 @@ async def save_channel(
         return
     await call.app.alarms.channels.put(channel, updated)
     auditing.log("SaveChannel", f"Channel:{channel}")
+    if stored is not None and stored.target != updated.target:
+        await call.app.alarms.on_redirected(channel)
 
 
 @delete("/channels/{channel}")

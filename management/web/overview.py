@@ -119,7 +119,8 @@ async def checks(call: Call) -> Response:
     """Show every health check, with the affected brokers and partitions."""
     await require_role(call, "viewer")
     facts = await current_facts(call, *await describe_with_topics(call.cluster))
-    return page(call, "health", checks=assess(facts, for_scripts=False).checks.by_name().items())
+    found = assess(facts, for_scripts=False)
+    return page(call, "health", checks=found.checks.by_name().items(), advice=found.advice)
 
 
 def _causes(found: Health) -> list[tuple[str, HealthCheck]]:

@@ -79,6 +79,7 @@ class PartitionStatistics(Struct):
     fetches: int = int64()  # consumer Fetch requests that returned records
     failed_fetches: int = int64()  # consumer Fetch requests that returned an error
     min_isr: int = int32()  # gauge: min.insync.replicas, capped at the replication factor
+    missed_offset: int = int64(tag=0, default=-1)  # of the last consumer Fetch below the log start
 
 
 class TopicStatistics(Struct):

@@ -57,6 +57,14 @@ def dead_instance(site: Site) -> None:
     site.await_evaluations(1)
 
 
+def dead_supervisor(site: Site) -> None:
+    site.create(1)
+    site.signal("supervisor", signal.SIGKILL)
+    site.expect("supervisor-down")
+    site.instance("run", "--detach")
+    site.expect_end("supervisor-down")
+
+
 def hanging_console(site: Site) -> None:
     broker = site.serve()
     site.await_evaluations(1)
@@ -293,7 +301,7 @@ INCIDENTS = (
     crashing_broker, expired_offsets, overtaken_group, full_instance_disk, expiring_token,
     changed_password, dead_instance, hanging_console, lost_key, leaked_connections,
     hanging_transaction, replaced_package, dead_channel, dead_sole_channel, night_and_late_channel,
-    full_disk_and_restart, broker_that_stays_stopped,
+    full_disk_and_restart, broker_that_stays_stopped, dead_supervisor,
 )  # fmt: skip
 
 

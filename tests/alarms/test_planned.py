@@ -2,7 +2,13 @@
 
 import json
 import signal
+import sys
+from collections import defaultdict
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+from subprocess import PIPE, Popen
 
 import pytest
 
@@ -10,7 +16,10 @@ from kavka.management.instances.process import find
 from kavka.runtime.standing_problems import Kind
 from tests.alarms.site import HOST_RULES, Site, until_second
 from tests.cluster.instances import Load
-from tests.support.broker_process import wait_for
+from tests.support.broker_process import free_port, wait_for
+from tests.support.browser import Browser
+from tests.support.receivers import running_hook
+from tests.support.releases import unpack
 from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, needs_zookeeper]
@@ -47,7 +56,6 @@ def expect_quiet(site: Site) -> None:
 def upgrade_and_rolling_restart(site: Site) -> None:
     package = site.install_copy()
     site.create(3)
-    site.command("topics", "create", "single", "--partitions=3", "--replication-factor=1")
     with Load(site.bootstrap):
         for path in package.rglob("*.py"):
             path.touch()
@@ -101,8 +109,71 @@ def key_rotation(site: Site) -> None:
     expect_quiet(site)
 
 
+def upgrade_and_rollback_with_open_incidents(site: Site) -> None:
+    """PagerDuty gets each incident once, and its resolution from the other release."""
+    package = site.install_copy()
+    releases = [unpack("8147caca", site.directory), package.parent]
+    pagerduty = site.stack.enter_context(running_hook())
+    console = f"127.0.0.1:{free_port()}"
+    site.browser = Browser(f"http://{console}")
+    settings = (
+        f"listeners=PLAINTEXT://127.0.0.1:{free_port()}",
+        f"management.listener={console}",
+        "log.dirs=data",
+    )
+
+    @contextmanager
+    def running(release: Path) -> Iterator[None]:
+        command = [sys.executable, "-Pm", "kavka", "serve", *(f"--set={each}" for each in settings)]
+        environment = site.environment | {"PYTHONPATH": str(release)}
+        with Popen(command, env=environment, cwd=site.directory, stdout=PIPE) as broker:
+            try:
+                assert broker.stdout.readline()
+                yield
+            finally:
+                broker.terminate()
+
+    def await_events(count: int) -> None:
+        wait_for("the events", lambda: len(pagerduty.accepted) >= count, 60)
+        wait_for(
+            "their record", lambda: '"unsent":["' not in site.browser.get("/api/v1/alarms").text
+        )
+
+    with running(releases[0]):
+        rules = site.api("GET", "alarm-rules")["rules"]
+        for name in HOST_RULES:
+            site.api("PUT", f"alarm-rules/{name}", rules[name] | {"enabled": False})
+        target = {
+            "kind": "webhook",
+            "url": pagerduty.url,
+            "format": "pagerduty",
+            "routing_key": "k",
+        }
+        site.api("PUT", "channels/pager", {"name": "Pager", "target": target})
+        site.api("PUT", "alarm-rules/any", rules["disk-usage"] | {"threshold": 0, "periods": 1})
+        await_events(1)
+    with running(releases[1]):
+        site.api("PUT", "heartbeat", {"url": site.heartbeat.url})
+        site.await_evaluations(1)
+        site.api("DELETE", "alarm-rules/any")
+        (package / "__init__.py").touch()
+        await_events(3)
+    with running(releases[0]):
+        await_events(4)
+    actions = defaultdict(list)
+    for each in pagerduty.accepted:
+        actions[each["dedup_key"]].append(each["event_action"])
+    assert list(actions.values()) == [["trigger", "resolve"]] * 2
+
+
 @pytest.mark.parametrize(
-    "scenario", [upgrade_and_rolling_restart, scaling_and_reassignment, key_rotation]
+    "scenario",
+    [
+        upgrade_and_rolling_restart,
+        scaling_and_reassignment,
+        key_rotation,
+        upgrade_and_rollback_with_open_incidents,
+    ],
 )
 def test_a_planned_operation_pages_nobody(outcomes, scenario) -> None:
     outcomes[scenario].result()

@@ -103,6 +103,12 @@ MEANINGS: Final[Mapping[Kind, Meaning]] = {
         is_advice=True,
         from_console=True,
     ),
+    Kind.SUPERVISOR_DOWN: Meaning(
+        tr("Instance supervisor not running"),
+        tr("Nothing restarts a broker that crashes. Run kavka instance run NAME --detach."),
+        is_advice=True,
+        from_console=True,
+    ),
     Kind.GROUP_OVERTAKEN: Meaning(
         tr("Records deleted before a group read them"),
         tr("Add consumers, or lengthen the topic's retention."),

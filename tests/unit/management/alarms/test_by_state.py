@@ -4,15 +4,19 @@ import asyncio
 import json
 from datetime import datetime, timedelta
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
 from kavka.management.alarms import heartbeat, monitor, notifier
-from kavka.management.alarms.channels import Channel, Log
+from kavka.management.alarms.channels import Channel, Command, Log
 from kavka.management.alarms.monitor import AlarmMonitor, id_of
+from kavka.management.alarms.overtaken import passed_offsets
 from kavka.management.alarms.rules import Rule
 from kavka.management.alarms.sending import DeliveryError
 from kavka.management.metrics.values import values
+from kavka.protocol.topics import TopicPartition
+from kavka.runtime.standing_problems import Kind
 from tests.unit.management.outages import LOST, OUTAGE, FailingStore, reading
 
 RULE = Rule(name="Many", figure="current_topics", comparison=">", threshold=5, periods=1)
@@ -39,7 +43,7 @@ class Consoles:
         )
 
     def channel(self, name: str = "a", **fields) -> None:
-        asyncio.run(self.first.channels.put(name, Channel(name=name, target=Log(), **fields)))
+        asyncio.run(self.first.channels.put(name, Channel(name=name, target=Command(), **fields)))
 
     def stop(self, **seconds_ago: int) -> None:
         """Record a planned stop of broker 2."""
@@ -161,6 +165,7 @@ def test_the_heartbeat_needs_one_working_channel(consoles, broken, heartbeats) -
     consoles.channel("a")
     consoles.channel("b")
     consoles.channel("unused", enabled=False)
+    asyncio.run(consoles.first.channels.put("log", Channel(name="log", target=Log())))
     consoles.broken = set(broken)
     for _ in range(5):
         consoles.minute(9)
@@ -192,3 +197,54 @@ def test_only_a_planned_stop_gets_a_grace(consoles, stop, quiet_minutes) -> None
     texts = {each.rule: each.text for _, each in consoles.sent}
     assert "Broker down (broker 2); it " in texts["broker-down"]
     assert "1; topics: a.b; down: broker 2 [c@" in texts["offline-partitions"]
+
+
+def test_a_channel_with_nothing_left_to_send_can_recover(consoles) -> None:
+    consoles.channel()
+    consoles.broken = {"a"}
+    for topics in (9, 9, 9, 9, 1):
+        consoles.minute(topics)
+    consoles.minute(hours=25)
+    consoles.broken, consoles.heartbeats = set(), 0
+    for _ in range(3):
+        consoles.minute()
+    assert consoles.heartbeats and consoles.events("channel-failing") == BOTH
+
+
+def test_a_redirected_channel_gets_the_open_alarms(consoles) -> None:
+    consoles.channel()
+    for _ in range(2):
+        consoles.minute(9)
+    asyncio.run(consoles.first.on_redirected("a"))
+    consoles.minute(9)
+    assert consoles.events() == ["raised", "raised"]
+
+
+def test_only_a_further_subject_is_news(consoles) -> None:
+    consoles.channel()
+    for tokens in ("a", "ab", "abc", "b", "ab", None, "a", ""):
+        if tokens is None:  # a new console that cannot read the tokens
+            consoles.restart()
+        source = AsyncMock(side_effect=[TimeoutError if tokens is None else list(tokens)] * 2)
+        for console in (consoles.first, consoles.second):
+            console.problems.sources[Kind.TOKEN_EXPIRING] = source
+        consoles.minute()
+    assert consoles.events("token-expiring") == ["raised", "reminder", "reminder", "cleared"]
+
+
+@pytest.mark.parametrize(
+    ("commits", "start", "missed", "is_overtaken"),
+    [
+        pytest.param((20, 20), 50, -1, True, id="stuck"),
+        pytest.param((20, 110), 50, 30, True, id="reset"),
+        pytest.param((20, 60), 50, 0, False, id="purged behind it, and a stranger seeks to 0"),
+        pytest.param((49, 49), 50, -1, False, id="before the last marker"),
+        pytest.param((5, 5), 10, -1, False, id="long ago"),
+    ],
+)
+def test_a_group_is_overtaken_only_if_it_lost_records(commits, start, missed, is_overtaken) -> None:
+    tp = TopicPartition("a.b", 0)
+    before, now = (reading()._replace(groups={"g": {tp: each}}) for each in commits)
+    leader = now.brokers[1].partitions[tp]
+    leader.log_start_offset, leader.missed_offset, leader.failed_fetches = start, missed, 1
+    assert bool(passed_offsets(before, now)) == is_overtaken
