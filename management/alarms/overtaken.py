@@ -8,7 +8,7 @@ from kavka.client.admin.statistics import Reading
 from kavka.client.connection import ClusterClient
 from kavka.client.diagnostics.checks import format_list
 from kavka.management.metrics.values import leader_statistics
-from kavka.protocol.topics import TopicPartition
+from kavka.protocol.topics import TRANSACTION_STATE_TOPIC, TopicPartition
 from kavka.runtime.texts import tr
 
 _MARKERS: Final = 1  # a group that has read everything may not have committed past the last marker
@@ -18,6 +18,7 @@ def passed_offsets(before: Reading, now: Reading) -> dict[str, set[TopicPartitio
     """Return, by group, the partitions whose start has overtaken the group between two readings."""
     earlier = leader_statistics(before)
     later = leader_statistics(now)
+    has_transactions = TRANSACTION_STATE_TOPIC in now.topics
     passed: defaultdict[str, set[TopicPartition]] = defaultdict(set)
     for group in now.groups.keys() - now.share_lags.keys():
         for tp, offset in now.groups[group].items():
@@ -25,7 +26,9 @@ def passed_offsets(before: Reading, now: Reading) -> dict[str, set[TopicPartitio
                 continue
             start = later[tp].log_start_offset
             has_deleted = start > earlier[tp].log_start_offset
-            is_behind_start = 0 <= offset < start - _MARKERS
+            # If no record follows, the rest may have been aborted, and so never gets committed.
+            may_be_aborted = has_transactions and start == later[tp].high_watermark
+            is_behind_start = 0 <= offset < start - _MARKERS and not may_be_aborted
             # A consumer resets such an offset within seconds, so its failed fetch counts too.
             has_failed = later[tp].failed_fetches > earlier[tp].failed_fetches
             earlier_offset = before.groups.get(group, {}).get(tp, offset)

@@ -141,7 +141,7 @@ def upgrade_and_rollback_with_open_incidents(site: Site) -> None:
 
     with running(releases[0]):
         rules = site.api("GET", "alarm-rules")["rules"]
-        for name in HOST_RULES:
+        for name in rules:  # a busy machine could raise some of them
             site.api("PUT", f"alarm-rules/{name}", rules[name] | {"enabled": False})
         target = {
             "kind": "webhook",

@@ -118,8 +118,9 @@ class Drill:
         _poll("a healthy cluster", lambda: self.api("GET", "/health")["state"] == "ok")
 
         def only_lag_alarms() -> bool:
-            # The ISR alarm is evaluated only once a minute.
-            return {rule for rule, *_ in self.evaluate()} - {"in-sync-set-shrinks"} == {*_LAG_RULES}
+            # The ISR alarm is evaluated only once a minute, and a past crash stands for ten.
+            lingering = {"in-sync-set-shrinks", "broker-crashed"}
+            return {rule for rule, *_ in self.evaluate()} - lingering == {*_LAG_RULES}
 
         _poll("the alarms to clear", only_lag_alarms)
 

@@ -77,7 +77,7 @@ def check_outage(
     sent = len(drill.notifications)
     assert drill.evaluate() >= set(alarms)
     cleared = [each["rule"] for each in drill.notifications[sent:] if each["event"] == "cleared"]
-    assert set(cleared) <= {"in-sync-set-shrinks", *may_clear}
+    assert set(cleared) <= {"in-sync-set-shrinks", "broker-crashed", *may_clear}
     return overview, output
 
 

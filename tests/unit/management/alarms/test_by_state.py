@@ -239,12 +239,14 @@ def test_only_a_further_subject_is_news(consoles) -> None:
         pytest.param((20, 110), 50, 30, True, id="reset"),
         pytest.param((20, 60), 50, 0, False, id="purged behind it, and a stranger seeks to 0"),
         pytest.param((49, 49), 50, -1, False, id="before the last marker"),
+        pytest.param((100, 100), 110, -1, False, id="before an aborted tail"),
         pytest.param((5, 5), 10, -1, False, id="long ago"),
     ],
 )
 def test_a_group_is_overtaken_only_if_it_lost_records(commits, start, missed, is_overtaken) -> None:
     tp = TopicPartition("a.b", 0)
     before, now = (reading()._replace(groups={"g": {tp: each}}) for each in commits)
+    now.topics["__transaction_state"] = now.topics["a.b"]
     leader = now.brokers[1].partitions[tp]
     leader.log_start_offset, leader.missed_offset, leader.failed_fetches = start, missed, 1
     assert bool(passed_offsets(before, now)) == is_overtaken
