@@ -170,8 +170,9 @@ class CleaningPass:
         # Errors are harmless: an offline log needs no cleanup, and the next startup removes
         # leftover files.
         with contextlib.suppress(KafkaError, OSError):
-            for path in on_loop(lambda: set_old_snapshots_aside(self.log)):
-                self._fs.unlink(path, missing_ok=True)
+            while paths := on_loop(lambda: set_old_snapshots_aside(self.log)):
+                for path in paths:
+                    self._fs.unlink(path, missing_ok=True)
 
     def _put_in_place(self, group: CleanedGroup, on_loop: OnLoop) -> None:
         swap = self._swap(group)

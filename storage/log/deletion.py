@@ -5,7 +5,7 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
-from itertools import islice
+from itertools import groupby, islice
 from typing import Final
 
 from kavka.protocol.errors import KafkaError
@@ -24,6 +24,7 @@ SEGMENTS_AT_ONCE: Final = 4  # per event loop iteration; renaming their files ta
 _BATCHES_AT_ONCE: Final = 128
 _WORTH_ROLLING_BYTES: Final = 1024 * 1024
 _SNAPSHOTS_AT_ONCE: Final = 32  # one deletion removes the snapshots of at most this many segments
+_SNAPSHOT_RENAMES_MAX: Final = 256  # per event loop iteration
 
 
 def old_segments(log: Log, now_ms: int, at_most: int | None = None) -> list[str]:
@@ -177,13 +178,31 @@ def set_old_snapshots_aside(log: Log, below: int | None = None) -> list[str]:
     """Rename the producer snapshots that are no longer needed to ``.deleted``.
 
     A snapshot is no longer needed if neither log recovery nor truncation can use it. If ``below``
-    is given, only snapshots below that offset are renamed. Returns the new paths, which the caller
-    must unlink in a thread. Raises KAFKA_STORAGE_ERROR.
+    is given, only snapshots below that offset are renamed. A large backlog takes several calls.
+    Returns the new paths, which the caller must unlink in a thread, because unlinking a file can
+    block until its pending writes have reached the disk. Raises KAFKA_STORAGE_ERROR.
     """
     log.health.require_online()  # a deleted log's directory may belong to a new log by now
-    keep = min(
-        log.segments.before(log.segments.last).base_offset,
-        log.segments.floor(max(log.recovery_point, log.log_start_offset)).base_offset,
-    )
+    snapshots = log.producers.snapshots
     with log.health.during("delete a snapshot of"):
-        return log.producers.set_snapshots_aside(keep if below is None else min(keep, below))
+        obsolete = _obsolete_snapshots(log, snapshots.offsets())
+        due = [offset for offset in obsolete if below is None or offset < below]
+        return [snapshots.set_aside(offset) for offset in due[:_SNAPSHOT_RENAMES_MAX]]
+
+
+def _obsolete_snapshots(log: Log, offsets: list[int]) -> list[int]:
+    """Return the snapshots among the ascending ``offsets`` that the log can do without."""
+    segments = log.segments
+    needed_from = min(
+        segments.before(segments.last).base_offset,
+        segments.floor(max(log.recovery_point, log.log_start_offset)).base_offset,
+    )
+    obsolete = [offset for offset in offsets if offset < needed_from]
+    # A merged segment spans the snapshots of all its sources. Recovery starts from the snapshot at
+    # its base. The last snapshot serves a truncation across the next roll, and stands in for that
+    # roll's snapshot if a power loss has left it empty.
+    in_rolled = (offset for offset in offsets if needed_from <= offset < segments.last.base_offset)
+    for segment, group in groupby(in_rolled, segments.floor):
+        inside = [offset for offset in group if offset > segment.base_offset]
+        obsolete += inside[:-1]
+    return obsolete

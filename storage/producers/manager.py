@@ -113,15 +113,6 @@ class ProducerStateManager(ProducerState):
         self.snapshots.write(offset, encode_snapshot(()))
         self._snapshot_offset = max(self._snapshot_offset, offset)
 
-    def set_snapshots_aside(self, below: int) -> list[str]:
-        """Rename the snapshots under the offset ``below`` to ``.deleted``; return the new paths.
-
-        The caller must unlink the files in a thread, because unlinking a file can block until its
-        pending writes have reached the disk.
-        """
-        snapshots = self.snapshots
-        return [snapshots.set_aside(offset) for offset in snapshots.offsets() if offset < below]
-
     def reset(self, offset: int) -> None:
         """Drop all state and snapshots, because the log restarts at ``offset``."""
         for found in self.snapshots.offsets():

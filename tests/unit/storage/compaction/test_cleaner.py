@@ -12,7 +12,7 @@ from kavka.protocol.records import legacy
 from kavka.protocol.records.batch import Record, iter_batches
 from kavka.storage.compaction.job import WorkerDied
 from kavka.storage.compaction.workers import ThreadWorker
-from kavka.storage.log.deletion import delete_old_segments
+from kavka.storage.log.deletion import delete_old_segments, set_old_snapshots_aside
 from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import truncate
 from tests.support.logs import (
@@ -417,6 +417,53 @@ def test_obsolete_snapshots_are_removed(make: Make) -> None:
     assert len(cleaning.partition_dir.files(".snapshot")) > 10
     assert cleaning.clean()
     assert len(cleaning.partition_dir.files(".snapshot")) <= 2
+
+
+def roll_often(cleaning: Cleaning, rolls: int) -> None:
+    """Write segments of one batch each, whose sequence number is its offset."""
+    log = cleaning.log
+    for _ in range(rolls):
+        put(log, (b"k", b"v"), timestamp=log.clock.wall_ms(), **sequence(log.log_end_offset))
+        log.roll()
+    log.flush()
+
+
+def sequence(number: int) -> dict[str, int]:
+    return {"producer_id": 7, "producer_epoch": 0, "base_sequence": number}
+
+
+def snapshots(cleaning: Cleaning) -> list[int]:
+    return cleaning.log.producers.snapshots.offsets()
+
+
+def test_merged_segments_do_not_collect_snapshots(make: Make, monkeypatch) -> None:
+    monkeypatch.setattr("kavka.storage.log.deletion._SNAPSHOT_RENAMES_MAX", 3, raising=False)
+    cleaning = make(segment_bytes=1 << 20)
+    for rolls in (10, 1, 1, 2):
+        roll_often(cleaning, rolls)
+        assert cleaning.clean()
+        end = cleaning.log.log_end_offset
+        assert [each.base_offset for each in cleaning.log.segments] == [0, end]
+        assert snapshots(cleaning) == [end - 1, end]
+    assert cleaning.partition_dir.files(".snapshot.deleted") == []
+
+
+def test_a_truncation_across_the_last_roll_keeps_the_producers_sequence(make: Make) -> None:
+    cleaning = make(segment_bytes=1 << 20)
+    roll_often(cleaning, 10)
+    assert cleaning.clean()
+    truncate(cleaning.log, 9)  # no batch of the producer is left, so only a snapshot knows it
+    with pytest.raises(KafkaError) as raised:
+        put(cleaning.log, (b"k", b"v"), **sequence(10))
+    assert raised.value.code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+
+
+def test_segments_that_are_not_flushed_keep_their_snapshots(make: Make) -> None:
+    cleaning = make()
+    roll_often(cleaning, 6)
+    cleaning.log.recovery_point = 2
+    set_old_snapshots_aside(cleaning.log)
+    assert snapshots(cleaning) == [2, 3, 4, 5, 6]
 
 
 def test_keys_that_exceed_the_offset_map_are_cleaned_in_several_passes(make: Make) -> None:

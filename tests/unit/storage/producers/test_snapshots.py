@@ -131,7 +131,7 @@ def test_snapshots_are_taken_once_for_an_offset(tmp_path: Path) -> None:
     producers.end_offset = 12  # batches without a producer id advance it too
     assert producers.take_snapshot()
     assert snapshots(tmp_path) == [10, 12]
-    (aside,) = producers.set_snapshots_aside(12)
+    aside = producers.snapshots.set_aside(10)
     assert snapshots(tmp_path) == [12]
     assert aside == str(tmp_path / f"{10:020}.snapshot.deleted")
     assert decode_snapshot((tmp_path / f"{12:020}.snapshot").read_bytes())[0].last_offset == 9
