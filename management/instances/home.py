@@ -56,6 +56,8 @@ class Home:
         if not platform.HAS_POSIX_FILES:
             raise InstanceError(tr("Instances keep their data on disk, which needs Linux or macOS"))
         self.path = path.absolute()
+        if path.parts[:1] == ("..",):  # must outlast the working directory
+            self.path = self.path.resolve()
         if "," in str(self.path):
             raise InstanceError(
                 tr(

@@ -78,6 +78,19 @@ def find(path: Path) -> SupervisedProcess | None:
         return None
 
 
+def working_directory() -> str | None:
+    """Return the ``cwd`` for a new process: None to inherit it, or the root if it was deleted.
+
+    Java does not start in a deleted directory. An existing directory is kept, because a broker's
+    settings may have paths that are relative to it. The root is what systemd gives a service.
+    """
+    try:
+        Path.cwd()
+    except OSError:
+        return "/"
+    return None
+
+
 async def spawn_or_find(
     path: Path,
     command: Sequence[str],
@@ -105,6 +118,7 @@ async def spawn_or_find(
                 stdout=out,
                 stderr=err,
                 env=environment,
+                cwd=working_directory(),
                 pass_fds=[held.fileno()],
                 start_new_session=True,  # Ctrl-C in the terminal must not reach it
             )

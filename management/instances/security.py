@@ -19,6 +19,7 @@ from kavka.config.properties import decode, parse, render
 from kavka.management.instances import managed
 from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.instance import Instance, Node
+from kavka.management.instances.process import working_directory
 from kavka.runtime import children
 from kavka.runtime.atomic_file import PRIVATE, write_file
 from kavka.runtime.texts import tr
@@ -175,6 +176,7 @@ async def _kavka(*arguments: str) -> None:
     process = await asyncio.create_subprocess_exec(
         *children.python_command("kavka", *arguments),
         env=children.command_environment(),
+        cwd=working_directory(),
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.DEVNULL,
         stderr=asyncio.subprocess.PIPE,

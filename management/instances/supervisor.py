@@ -15,7 +15,7 @@ from typing import IO, Final
 
 from msgspec.structs import replace
 
-from kavka.management.instances import further_brokers
+from kavka.management.instances import further_brokers, zookeeper
 from kavka.management.instances.errors import InstanceError, InstanceNotFound
 from kavka.management.instances.files import rotate_logs
 from kavka.management.instances.home import SUPERVISOR, Folder
@@ -242,4 +242,5 @@ def run(folder: Folder, *, if_needed: bool = False) -> None:
     over.
     """
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
+    os.environ.update(zookeeper.locations(os.environ))
     asyncio.run(Supervisor(folder, if_needed=if_needed).run())

@@ -11,7 +11,7 @@ from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.files import INSTANCE_ENV
 from kavka.management.instances.home import SUPERVISOR, Folder
 from kavka.management.instances.instance import FinishedOperation, Instance
-from kavka.management.instances.process import find
+from kavka.management.instances.process import find, working_directory
 from kavka.management.instances.states import Operation
 from kavka.runtime import children, platform
 from kavka.runtime.texts import tr
@@ -61,6 +61,7 @@ def start(folder: Folder) -> None:
             stdout=log,
             stderr=log,
             env=children.command_environment(),
+            cwd=working_directory(),
             start_new_session=True,
             check=True,
         )

@@ -8,11 +8,11 @@ from typing import Final
 
 from kavka.management.instances.home import os_user_name
 from kavka.management.instances.instance import Instance
+from kavka.management.instances.zookeeper import locations
 from kavka.runtime import children
 from kavka.runtime.atomic_file import write_file
 
 _SYSTEM_UNITS: Final = Path("/etc/systemd/system")
-_VARIABLES: Final = ("JAVA_HOME", "ZOOKEEPER_HOME")
 
 
 def unit(folder: Path, instance: Instance) -> str:
@@ -22,7 +22,7 @@ def unit(folder: Path, instance: Instance) -> str:
     _, *arguments = children.python_command("kavka", "instance")
     command = _quoted(python, *arguments)
     target = _quoted(instance.id, "--home", folder.parent).replace("$", "$$")
-    variables = (f"{name}={os.environ[name]}" for name in _VARIABLES if name in os.environ)
+    variables = (f"{name}={path}" for name, path in locations(os.environ).items())
     capabilities = "~" if os.getuid() == 0 else ""  # root may rely on them for files and ports
     return f"""\
 [Unit]

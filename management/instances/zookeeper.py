@@ -12,18 +12,20 @@ from typing import Final
 
 import psutil
 
+from kavka.management.instances import zookeeper_logging
 from kavka.runtime import children, platform
 from kavka.runtime.atomic_file import write_file
 from kavka.runtime.texts import tr
 
 _DEBIAN: Final = Path("/usr/share/java")
 _DEBIAN_JARS: Final = (
-    "zookeeper.jar", "zookeeper-jute.jar", "slf4j-api.jar", "slf4j-nop.jar",
+    "zookeeper.jar", "zookeeper-jute.jar", "slf4j-api.jar",
     "metrics-core.jar", "snappy-java.jar", "commons-cli.jar", "commons-io.jar",
 )  # fmt: skip
 _MAIN: Final = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
 # The server handles only a few brokers, so these options favor startup time over peak speed.
 _JAVA_OPTIONS: Final = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", "-Xmx256m")
+_LOCATIONS: Final = ("JAVA_HOME", "ZOOKEEPER_HOME")
 _CONFIG: Final = "zoo.cfg"
 START_SECONDS: Final = 30.0
 
@@ -32,11 +34,22 @@ class ZooKeeperMissing(Exception):
     """Java or ZooKeeper is not installed. The message says how to fix that."""
 
 
-def java_command(environment: Mapping[str, str]) -> list[str]:
+def locations(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables that locate Java and ZooKeeper, valid from any working directory."""
+    found = {name: environment[name] for name in _LOCATIONS if environment.get(name)}
+    with contextlib.suppress(FileNotFoundError):  # the working directory is already gone
+        return {name: os.path.abspath(path) for name, path in found.items()}
+    return found
+
+
+def java_command(
+    environment: Mapping[str, str], *, debian_logger: str = "slf4j-nop.jar"
+) -> list[str]:
     """Return the command that starts ZooKeeper. The caller appends the configuration file's path.
 
     ZooKeeper's jars come from ``ZOOKEEPER_HOME`` if that variable is set, and otherwise from
-    Debian's package. Raises ZooKeeperMissing if Java or the jars are not found.
+    Debian's package, which leaves the choice of a logger to its user. Raises ZooKeeperMissing if
+    Java or the jars are not found.
     """
     home = environment.get("JAVA_HOME")
     java = shutil.which("java") or (f"{home}/bin/java" if home else None)
@@ -53,7 +66,8 @@ def java_command(environment: Mapping[str, str]) -> list[str]:
             )
     elif (_DEBIAN / _DEBIAN_JARS[0]).exists():
         netty = sorted(map(str, _DEBIAN.glob("netty-*.jar")))  # for TLS
-        class_path = ":".join([*(str(_DEBIAN / name) for name in _DEBIAN_JARS), *netty])
+        jars = [str(_DEBIAN / name) for name in (debian_logger, *_DEBIAN_JARS)]
+        class_path = ":".join([*jars, *netty])
     else:
         raise ZooKeeperMissing(
             tr(
@@ -81,11 +95,13 @@ def configure(home: Path, port: int, lines: Sequence[str] = ()) -> None:
         *lines,
     ]
     write_file(home / _CONFIG, ("\n".join(text) + "\n").encode())
+    zookeeper_logging.configure(home)
 
 
 def command(home: Path) -> list[str]:
     """Return the command that starts the server in ``home``. Raises ZooKeeperMissing."""
-    return [*java_command(os.environ), str(home / _CONFIG)]
+    java, *arguments = java_command(os.environ, debian_logger=zookeeper_logging.DEBIAN_LOGGER)
+    return [java, *zookeeper_logging.java_options(home), *arguments, str(home / _CONFIG)]
 
 
 def responds(port: int) -> bool:
