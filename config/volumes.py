@@ -25,6 +25,7 @@ DATA_DIRECTORIES: Final = {
 
 # After the generated name, Docker and Podman add "/_data". containerd (Kubernetes) does not.
 _ANONYMOUS_VOLUME: Final = re.compile(r".*/[0-9a-f]{64}(/_data)?")
+HISTORY_FILE: Final = "figures.db"  # the console's metric history
 STORE_FILE: Final = "metadata.db"
 SIBLINGS_DIRECTORY: Final = ".brokers"
 """The parent of the further brokers' log directories, in each of the first broker's.

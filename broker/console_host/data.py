@@ -14,7 +14,7 @@ read on, so that it can raise an alarm while its disk is stalled.
 import json
 import os
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -23,6 +23,7 @@ from kavka.config.limits import (
     MANAGEMENT_DATA_BYTES_MAX,
     MANAGEMENT_ENTRIES_MAX,
 )
+from kavka.config.volumes import HISTORY_FILE, main_directory
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30011_read_export import FILE_PREFIX
 from kavka.replication.controller.operations import store_failure, store_timeout
@@ -229,6 +230,11 @@ async def has_background_jobs(store: "MetadataStore") -> bool:
             return True
     tasks = await read(store, _TASKS, None)
     return any(json.loads(each.data).get("state") == _EXECUTING for each in tasks)
+
+
+def has_metric_history(log_dirs: Sequence[str]) -> bool:
+    """Return whether this broker's console has recorded metrics before. *Blocks.*"""
+    return os.access(os.path.join(main_directory(log_dirs), HISTORY_FILE), os.F_OK)
 
 
 async def has_unbound_logins(store: "MetadataStore") -> bool:

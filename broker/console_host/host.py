@@ -243,7 +243,7 @@ class ManagementHost:
             self._job_check = start_restarting(self._check_for_jobs, self._loop)
 
     async def _check_for_jobs(self) -> None:
-        """Start the management process if it is needed to evaluate alarms or run background tasks.
+        """Start the management process for alarms, background tasks or an existing metric history.
 
         Without such work, the process starts only with the first connection to the console. This
         check is repeated periodically, because another broker's console may create alarms or tasks.
@@ -251,6 +251,7 @@ class ManagementHost:
         await asyncio.sleep(_CLIENTS_FIRST_SECONDS)
         from kavka.broker.console_host.data import (
             has_background_jobs,
+            has_metric_history,
             has_unbound_logins,
             keep_copy,
         )
@@ -258,6 +259,9 @@ class ManagementHost:
         assert self._broker is not None
         if not self._config.embedded:
             keep_copy(self._broker)
+        if await self._loop.run_in_executor(None, has_metric_history, self._config.log_dirs):
+            self._start_child()
+            return
         store, is_first = self._broker.store, True
         while self._watched:
             try:

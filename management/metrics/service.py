@@ -3,8 +3,9 @@
 import asyncio
 import os
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
+from kavka.config.volumes import HISTORY_FILE
 from kavka.management.any_broker import AnyBroker
 from kavka.management.metrics.group_progress import TimeLags
 from kavka.management.metrics.history import History, Point
@@ -15,8 +16,6 @@ if TYPE_CHECKING:
     from kavka.client.admin.statistics import Reading
     from kavka.management.forwarding import BrokerPool
     from kavka.management.metrics.values import Key, Values
-
-FILE: Final = "figures.db"
 
 
 class MetricsService:
@@ -31,7 +30,7 @@ class MetricsService:
     @classmethod
     async def start(cls, brokers: "BrokerPool", directory: str) -> "MetricsService":
         """Start sampling, and store the history in ``directory``."""
-        history = await asyncio.to_thread(History, os.path.join(directory, FILE))
+        history = await asyncio.to_thread(History, os.path.join(directory, HISTORY_FILE))
         sampler = Sampler(brokers, AnyBroker(brokers).cluster())
         service = cls(sampler, history, TimeLags(AnyBroker(brokers).cluster()))
         sampler.on_minute(service._record)

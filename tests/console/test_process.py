@@ -41,6 +41,15 @@ def test_the_process_starts_on_the_first_request(tmp_path: Path) -> None:
     assert not process.is_running()
 
 
+def test_the_process_starts_with_a_broker_that_has_a_metric_history(tmp_path: Path) -> None:
+    with running_broker(tmp_path / "data", ANYWHERE) as broker:
+        assert Browser(broker.console).get("/api/v1/figures/current_topics").status == 200
+    history = str(tmp_path / "data" / "figures.db")
+    with running_broker(tmp_path / "data", ANYWHERE) as broker:
+        [process] = wait_for("the process", lambda: consoles(broker))
+        wait_for("the history", lambda: history in [each.path for each in process.open_files()])
+
+
 def test_the_process_restarts_after_a_kill_without_affecting_clients(
     broker: BrokerProcess, browser: Browser
 ) -> None:
