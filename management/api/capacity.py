@@ -16,10 +16,9 @@ from kavka.client.admin.capacity import (
 from kavka.client.admin.sizing import Size, StorageRequirement, size_of
 from kavka.management.http.permissions import require_role
 from kavka.management.http.routes import Call, get
-from kavka.management.metrics.history import seconds_until
+from kavka.management.metrics.forecast import DAY, LOOKBACK, seconds_until_limit
 from kavka.management.problems import Problem
 
-_SPANS: Final = (86_400, 14 * 86_400)  # forecast windows; the second is the fallback
 _DELETIONS_SHOWN: Final = 50
 
 
@@ -72,14 +71,10 @@ async def seconds_until_full(call: Call, brokers: Iterable[BrokerCapacity]) -> d
 
 async def _projection(call: Call, broker: int, percent: float) -> float | None:
     now = int(time.time())
-    for span in _SPANS:
-        _, points = await call.app.metrics.points(
-            "broker_disk_usage", (str(broker),), now - span, now
-        )
-        # A trend line that has passed the threshold is outdated: space has been freed since.
-        if seconds := seconds_until(points, percent):
-            return seconds
-    return None
+    series = "broker_disk_usage", (str(broker),)
+    _, last_day = await call.app.metrics.points(*series, now - DAY, now)
+    _, hours = await call.app.metrics.points(*series, now - LOOKBACK, now)
+    return seconds_until_limit(last_day, hours, percent)
 
 
 @get("/sizing")

@@ -1,9 +1,11 @@
-"""Metric history in SQLite, and a linear forecast.
+"""Metric history in SQLite.
 
 The database file holds nothing but the history, so losing it does no other harm. Each series keeps
 1-minute points for two days, 5-minute means for two weeks and hourly means for 180 days. A row
 holds 60 points, with NaN for a gap. At most :data:`SERIES_MAX` series are recorded. If there are
 more, recently viewed series have priority, and ``ranking.py`` orders the rest.
+
+New points go to ``pending_points.py``, and are merged into those rows four times a day.
 """
 
 import math
@@ -13,7 +15,8 @@ import threading
 import time
 from array import array
 from collections.abc import Iterable, Iterator
-from itertools import islice
+from contextlib import contextmanager
+from itertools import islice, pairwise
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote
@@ -25,6 +28,7 @@ from kavka.management.metrics.names import (
     GROUP_TOPIC,
     PARTITION,
 )
+from kavka.management.metrics.pending_points import PendingPoints
 from kavka.management.metrics.ranking import Ranking, Series
 from kavka.management.metrics.values import Key, Values
 from kavka.runtime.clock_jumps import GuardedClock
@@ -40,6 +44,9 @@ _PER_ROW: Final = 60
 _GAPS: Final = array("d", [math.nan] * _PER_ROW)
 _DETAILS: Final = (GROUP_TOPIC, PARTITION, GROUP_PARTITION)
 _VIEWED_SECONDS: Final = 14 * _DAY  # how long a viewed series keeps its priority
+_VIEWED_PRECISION: Final = 3_600  # of the stored time, so that an open chart causes few writes
+_MERGE_SECONDS: Final = 6 * 3_600  # longer periods write less, and keep more points in memory
+_MERGE_SERIES: Final = 50  # per transaction, which bounds its journal and the wait of a chart
 _TABLES: Final = """
     CREATE TABLE IF NOT EXISTS series (
         id INTEGER PRIMARY KEY, figure TEXT, key TEXT, looked INTEGER DEFAULT 0,
@@ -60,25 +67,18 @@ def step_for(age: int) -> int:
 class History:
     """The SQLite database with the history of the metrics.
 
-    All methods block, so call them in a worker thread. A lock makes concurrent calls run one at a
-    time.
+    All methods block, so call them in a worker thread. Concurrent calls are safe.
     """
 
     def __init__(self, path: str) -> None:
         self._clock = GuardedClock()
-        self._lock = threading.Lock()
-        self._open(path)
+        self._lock = threading.Lock()  # for the database, and the copies of its tables in memory
+        self._writing = threading.Lock()  # held throughout add(), which lets readers in meanwhile
         self._ranking = Ranking()
         self.is_full = False  # some series were left out of the last minute
         self._ids: dict[Series, int] = {}
         self._viewed_at: dict[Series, int] = {}
-        for series_id, metric, key, viewed in self._db.execute(
-            "SELECT * FROM series ORDER BY looked"
-        ):
-            series = metric, tuple(msgspec.json.decode(key, type=list[str]))
-            self._ids[series] = series_id
-            if viewed:
-                self._viewed_at[series] = viewed
+        self._open(path)
 
     def _open(self, path: str) -> None:
         # SMB rejects SQLite's usual locks. unix-excl works there, but admits only one process.
@@ -110,43 +110,53 @@ class History:
             self._db.execute("PRAGMA journal_mode = TRUNCATE")
             self._db.execute("PRAGMA synchronous = OFF")
             self._db.executescript(_TABLES)
+            self._load()
         except sqlite3.Error:
             self._db.close()
             raise
 
+    def _load(self) -> None:
+        self._pending = PendingPoints(self._db)
+        rows = self._db.execute("SELECT * FROM series ORDER BY looked").fetchall()
+        for series_id, metric, key, viewed in rows:
+            series = metric, tuple(msgspec.json.decode(key, type=list[str]))
+            self._ids[series] = series_id
+            if viewed:
+                self._viewed_at[series] = viewed
+
     def close(self) -> None:
         """Close the database."""
-        with self._lock:
+        with self._writing, self._lock:
             self._db.close()
 
     # -- writing --------------------------------------------------------------------------------
 
     def add(self, minute: int, values: Values) -> None:
         """Store the metrics of the minute that started at ``minute``."""
-        with self._lock:
-            self._db.execute("BEGIN")
-            try:
+        minute -= minute % 60
+        with self._writing:
+            pending = self._pending.times(60)
+            is_new_period = any(at // _MERGE_SECONDS != minute // _MERGE_SECONDS for at in pending)
+            was_clock_set_back = any(at >= minute for at in pending)
+            if is_new_period or was_clock_set_back:
+                self._merge(minute)
+            with self._lock:
                 self._add(minute, values)
-            except BaseException:
-                self._db.execute("ROLLBACK")
-                raise
-            self._db.execute("COMMIT")
 
     def _add(self, minute: int, values: Values) -> None:
         chosen = self._choose(minute, values)
-        for series in chosen:
-            metric, key = series
-            value = values.get(metric, {}).get(key)
-            if value is not None:
-                self._put(self._ids[series], 60, minute, value)
-        for step in (300, 3_600):
-            if (minute + 60) % step == 0:
-                start = minute + 60 - step
-                finer = 60 if step == 300 else 300
-                for series in chosen:
-                    self._downsample(self._ids[series], finer, start, step)
-        if (minute + 60) % 3_600 == 0:
-            self._delete_expired(minute)
+        by_id = {self._ids[metric, key]: values[metric][key] for metric, key in chosen}
+        self._pending.add(60, minute, by_id)
+        end = minute + 60
+        for finer, step in pairwise(STEPS):
+            if end % step == 0:
+                self._pending.add(step, end - step, self._means(by_id, finer, end - step, end))
+
+    @contextmanager
+    def _transaction(self) -> Iterator[None]:
+        self._db.execute("BEGIN")
+        with self._db:  # commits, or rolls back
+            yield
 
     def _choose(self, minute: int, values: Values) -> list[Series]:
         """Choose which of the series in ``values`` to record, and return them in priority order.
@@ -163,9 +173,9 @@ class History:
         ranked = islice(self._ranking.ranked(minute, values, _DETAILS), SERIES_MAX + 1)
         wanted = list(dict.fromkeys([*viewed, *ranked]))
         chosen, self.is_full = wanted[:SERIES_MAX], len(wanted) > SERIES_MAX
-        for series in chosen:
-            if series not in self._ids:
-                self._ids[series] = self._new(series)
+        with self._transaction():
+            new = {series: self._new(series) for series in chosen if series not in self._ids}
+        self._ids |= new
         return chosen
 
     def _new(self, series: Series) -> int:
@@ -177,13 +187,49 @@ class History:
         assert cursor.lastrowid is not None
         return cursor.lastrowid
 
-    def _put(self, series: int, step: int, at: int, value: float) -> None:
-        start = at - at % (step * _PER_ROW)
-        row = self._row(series, step, start) or array("d", _GAPS)
-        row[(at - start) // step] = value
-        self._db.execute(
+    def _means(self, ids: Iterable[int], step: int, since: int, until: int) -> dict[int, float]:
+        means = {}
+        for series in ids:
+            known = [v for _, v in self._points(series, step, since, until) if v is not None]
+            if known:
+                means[series] = sum(known) / len(known)
+        return means
+
+    def _merge(self, now: int) -> None:
+        """Move the pending points into their series' rows, and delete what has expired.
+
+        The points stay pending until all are stored, so an interrupted merge is simply repeated.
+        """
+        now -= self._clock.jump_ms() // 1000
+        with self._lock:
+            ids = sorted(self._ids.values())
+        for first in range(0, len(ids), _MERGE_SERIES):
+            batch = [
+                (series, step, self._pending.of(series, step))
+                for series in ids[first : first + _MERGE_SERIES]
+                for step in STEPS
+            ]
+            with self._lock, self._transaction():
+                for series, step, values in batch:
+                    self._put(series, step, values)
+                    self._db.execute(
+                        "DELETE FROM points WHERE series = ? AND step = ? AND start < ?",
+                        (series, step, now - STEPS[step] - step * _PER_ROW),
+                    )
+        with self._lock:
+            self._pending.clear()
+            self._delete_empty_series()
+
+    def _put(self, series: int, step: int, values: dict[int, float]) -> None:
+        rows: dict[int, array[float]] = {}
+        for at, value in values.items():
+            start = at - at % (step * _PER_ROW)
+            if start not in rows:
+                rows[start] = self._row(series, step, start) or array("d", _GAPS)
+            rows[start][(at - start) // step] = value
+        self._db.executemany(
             "INSERT OR REPLACE INTO points VALUES (?, ?, ?, ?)",
-            (series, step, start, row.tobytes()),
+            [(series, step, start, row.tobytes()) for start, row in rows.items()],
         )
 
     def _row(self, series: int, step: int, start: int) -> "array[float] | None":
@@ -193,16 +239,7 @@ class History:
         ).fetchone()
         return None if row is None else array("d", row[0])
 
-    def _downsample(self, series: int, finer: int, start: int, step: int) -> None:
-        known = [v for _, v in self._points(series, finer, start, start + step) if v is not None]
-        if known:
-            self._put(series, step, start, sum(known) / len(known))
-
-    def _delete_expired(self, now: int) -> None:
-        now -= self._clock.jump_ms() // 1000
-        for step, seconds in STEPS.items():
-            oldest = now - seconds - step * _PER_ROW
-            self._db.execute("DELETE FROM points WHERE step = ? AND start < ?", (step, oldest))
+    def _delete_empty_series(self) -> None:
         self._db.execute("DELETE FROM series WHERE id NOT IN (SELECT series FROM points)")
         left = {series_id for (series_id,) in self._db.execute("SELECT id FROM series")}
         self._ids = {
@@ -239,10 +276,13 @@ class History:
                 if len(self._ids) >= 2 * SERIES_MAX:
                     return step, [(at, None) for at in range(since - since % step, until, step)]
                 series_id = self._ids[series] = self._new(series)
-            self._db.execute("UPDATE series SET looked = ? WHERE id = ?", (now, series_id))
-            return step, list(self._points(series_id, step, since - since % step, until))
+            self._db.execute(
+                "UPDATE series SET looked = ? WHERE id = ? AND abs(looked - ?) > ?",
+                (now, series_id, now, _VIEWED_PRECISION),
+            )
+            return step, self._points(series_id, step, since - since % step, until)
 
-    def _points(self, series: int, step: int, since: int, until: int) -> Iterator[Point]:
+    def _points(self, series: int, step: int, since: int, until: int) -> list[Point]:
         width = step * _PER_ROW
         first = since - since % width
         rows = dict(
@@ -252,34 +292,11 @@ class History:
                 (series, step, first, until),
             )
         )
-        for at in range(since, until, step):
-            start = at - at % width
-            data = rows.get(start)
-            if isinstance(data, bytes):
-                rows[start] = data = array("d", data)
-            value = math.nan if data is None else data[(at - start) // step]
-            yield at, None if math.isnan(value) else value
-
-
-_POINTS_MIN: Final = 10
-_YEAR: Final = 365 * 86_400
-
-
-def seconds_until(points: Iterable[Point], limit: float) -> float | None:
-    """Estimate the seconds from the last point until the value reaches ``limit``.
-
-    Uses linear regression. Return None if the value is not growing, if it would take more than a
-    year, or if there are too few points.
-    """
-    known = [(float(at), value) for at, value in points if value is not None]
-    if len(known) < _POINTS_MIN:
-        return None
-    last = known[-1][0]
-    mean_at = sum(at for at, _ in known) / len(known)
-    mean = sum(value for _, value in known) / len(known)
-    spread = sum((at - mean_at) ** 2 for at, _ in known)
-    slope = sum((at - mean_at) * (value - mean) for at, value in known) / spread
-    if slope <= 0:
-        return None
-    left = (limit - mean) / slope - (last - mean_at)
-    return max(left, 0.0) if left < _YEAR else None
+        values = array("d", b"".join(rows.get(at, _GAPS) for at in range(first, until, width)))
+        del values[: (since - first) // step]
+        times = range(since, until, step)
+        merged = map(self._pending.of(series, step, since).get, times, values)
+        return [
+            (at, None if math.isnan(value) else value)
+            for at, value in zip(times, merged, strict=True)
+        ]

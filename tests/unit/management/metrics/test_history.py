@@ -1,9 +1,14 @@
 """Storage, downsampling and retention of the metric history."""
 
+import sqlite3
+import sys
 import time
+from array import array
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
+import psutil
 import pytest
 
 from kavka.management.metrics import history as subject
@@ -67,10 +72,11 @@ def test_viewed_series_have_priority(monkeypatch: pytest.MonkeyPatch, history: H
 def test_expired_points_are_deleted(history: History) -> None:
     old = last_hour() - 4 * 86_400
     history.add(old, {"group_msgs": {(): 1.0}})
-    # expiry runs at the end of each hour
-    history.add(last_hour() + HOUR - 60, {"group_msgs": {(): 2.0}})
+    recent = last_hour() - 6 * HOUR
+    history.add(recent, {"group_msgs": {(): 2.0}})
+    history.add(last_hour(), {"group_msgs": {(): 3.0}})  # expiry runs with each merge
     rows = history._db.execute("SELECT start FROM points WHERE step = 60").fetchall()
-    assert len(rows) == 1
+    assert rows == [(recent,)]
 
 
 def test_a_corrupt_file_is_recreated(path: str) -> None:
@@ -90,3 +96,95 @@ def test_abandoned_groups_crowd_out_neither_topics_nor_a_group_in_use(tmp_path) 
     assert history.points("topic_messages", ("t",), minute, minute + 60)[1] == [(minute, 5)]
     _, points = history.points("consumer_messages_consumed", ("busy",), minute, minute + 60)
     assert points == [(minute, minute)]
+
+
+def topics(count: int, minute: int) -> dict:
+    return {"topic_messages": {(f"t{n}",): float(minute + n) for n in range(count)}}
+
+
+def assert_whole(history: History, topic: int, since: int, until: int) -> None:
+    """Check the points that :func:`topics` has given a topic, at all resolutions."""
+    for step in subject.STEPS:
+        _, points = history.points("topic_messages", (f"t{topic}",), since, until, step)
+        assert points == [(at, at + topic + (step - 60) / 2) for at in range(since, until, step)]
+
+
+def test_points_stay_whole_across_merges_and_restarts(path: str) -> None:
+    end = last_hour()
+    minutes = range(end - 14 * HOUR, end, 60)
+    for first in range(0, len(minutes), 97):
+        with closing(History(path)) as history:
+            for minute in minutes[first : first + 97]:
+                history.add(minute, topics(3, minute))
+    with closing(History(path)) as history:
+        assert_whole(history, 2, minutes.start, end)
+
+
+def test_a_merge_that_runs_out_of_space_loses_nothing(path: str, history: History) -> None:
+    start = last_hour() - 7 * HOUR
+    for minute in range(start, start + HOUR, 60):
+        history.add(minute, topics(120, minute))
+    (pages,) = history._db.execute("PRAGMA page_count").fetchone()
+    history._db.execute(f"PRAGMA max_page_count = {pages + 35}")
+    with pytest.raises(sqlite3.OperationalError, match="full"):
+        history.add(last_hour(), {})
+    assert history._db.execute("SELECT count(*) FROM points").fetchone() == (150,)
+    assert_whole(history, 119, start, start + HOUR)
+    history._db.execute("PRAGMA max_page_count = 100000")
+    history.add(last_hour(), {})
+    with closing(History(path)) as again:
+        for topic in (0, 119):
+            assert_whole(again, topic, start, start + HOUR)
+
+
+def test_a_history_of_kavka_0_9_is_continued_within_its_row(path: str) -> None:
+    start = last_hour() - 7 * HOUR
+    row = array("d", [start, start + 60, *[float("nan")] * 58])
+    with closing(sqlite3.connect(path, isolation_level=None)) as old:
+        old.executescript("""
+            CREATE TABLE series (id INTEGER PRIMARY KEY, figure TEXT, key TEXT,
+                looked INTEGER DEFAULT 0, UNIQUE (figure, key));
+            CREATE TABLE points (series INTEGER, step INTEGER, start INTEGER, data BLOB,
+                PRIMARY KEY (series, step, start)) WITHOUT ROWID;
+            INSERT INTO series VALUES (5, 'topic_messages', '["t0"]', 0);
+        """)
+        old.execute("INSERT INTO points VALUES (5, 60, ?, ?)", (start, row.tobytes()))
+    with closing(History(path)) as history:
+        for minute in range(start + 120, start + HOUR, 60):
+            history.add(minute, topics(1, minute))
+        assert_whole(history, 0, start, start + HOUR)
+        history.add(last_hour(), {})
+        assert_whole(history, 0, start, start + HOUR)
+
+
+def test_a_series_id_that_an_older_release_reuses_inherits_no_points(path, history) -> None:
+    start = last_hour()
+    history.add(start, topics(1, start))
+    with closing(sqlite3.connect(path, isolation_level=None)) as old:
+        old.execute("DELETE FROM series WHERE id NOT IN (SELECT series FROM points)")
+        old.execute("INSERT INTO series (figure, key) VALUES ('group_msgs', '[]')")
+    with closing(History(path)) as again:
+        assert again.points("group_msgs", (), start, start + 60)[1] == [(start, None)]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="counts the bytes passed to write calls")
+@pytest.mark.parametrize(
+    ("series", "days"), [(200, 1), pytest.param(820, 3, marks=pytest.mark.long)]
+)
+def test_an_aged_history_writes_little(history: History, series: int, days: int) -> None:
+    start = last_hour() - 6 * HOUR
+    for minute in range(start - days * 24 * HOUR - 60, start, HOUR):
+        history.add(minute, topics(series, minute))
+    before = psutil.Process().io_counters().write_chars
+    for minute in range(start, start + 6 * HOUR, 60):
+        history.add(minute, topics(series, minute))
+    per_day = 4 * (psutil.Process().io_counters().write_chars - before)
+    assert per_day < 500e6 * series / 820
+
+
+def test_series_that_come_and_go_survive_a_clock_that_is_set_back(history: History) -> None:
+    start = last_hour()
+    for minute, count in ((1, 3), (2, 1), (3, 2), (4, 2), (0, 3), (3, 3)):
+        history.add(start + 60 * minute, topics(count, 10 * count))
+    _, points = history.points("topic_messages", ("t1",), start, start + 300)
+    assert [value for _, value in points] == [31, 31, None, 31, 21]

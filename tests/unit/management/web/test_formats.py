@@ -2,7 +2,7 @@
 
 import pytest
 
-from kavka.management.metrics.history import seconds_until
+from kavka.management.metrics.forecast import seconds_until
 from kavka.management.web import formats
 
 
