@@ -116,8 +116,12 @@ def year(request, tmp_path) -> Iterator[Year]:
 
 def test_a_year_without_an_operator(year: Year) -> None:
     processes = year.deployment.processes()
-    months = [year.pass_month() for _ in range(MONTHS)]
-    print(footprint.table(months))
+    months = []
+    try:
+        while len(months) < MONTHS:
+            months.append(year.pass_month())
+    finally:
+        print(footprint.table(months))
     assert year.deployment.processes() == processes, "a process has ended"
 
     year.deployment.restart()
