@@ -213,7 +213,7 @@ def read_export_chunk(directory: str, name: str, start: int) -> tuple[bytes, int
         ) from None
 
 
-_ALARM_KINDS: Final = ("channels", "alarm-rules")
+_ALARM_KINDS: Final = ("channels", "alarm-rules", "heartbeat")
 _TASKS: Final = "tasks"
 _EXECUTING: Final = "executing"
 
@@ -221,7 +221,7 @@ _EXECUTING: Final = "executing"
 async def has_background_jobs(store: "MetadataStore") -> bool:
     """Return whether the console has work to do even when no user is connected.
 
-    That is the case if there are alarm channels, custom alarm rules or unfinished console tasks.
+    That is the case with alarm channels, custom alarm rules, a heartbeat or unfinished tasks.
     Every broker then keeps its management process running, because any of these processes may have
     to take over the work. Raises KafkaError.
     """
