@@ -24,7 +24,7 @@ SEGMENTS_AT_ONCE: Final = 4  # per event loop iteration; renaming their files ta
 _BATCHES_AT_ONCE: Final = 128
 _WORTH_ROLLING_BYTES: Final = 1024 * 1024
 _SNAPSHOTS_AT_ONCE: Final = 32  # one deletion removes the snapshots of at most this many segments
-_SNAPSHOT_RENAMES_MAX: Final = 256  # per event loop iteration
+_SNAPSHOT_RENAMES_MAX: Final = 64  # per event loop iteration
 
 
 def old_segments(log: Log, now_ms: int, at_most: int | None = None) -> list[str]:
