@@ -20,7 +20,8 @@ LOOKBACK: Final = 16 * DAY
 _YEAR: Final = 365 * DAY
 _POINTS_MIN: Final = 10
 _FREED_SHARE_MIN: Final = 1 / 3  # of the space that was filled, for usage to count as a cycle
-_SURGE_FACTOR: Final = 1.3  # times the space that a usual day fills
+_SCATTER_FACTOR: Final = 5  # times the median deviation, which makes three standard deviations
+_SURGE_SHARE: Final = 0.3  # of the space that a usual day fills
 _NEW_HIGH_SHARE: Final = 0.1  # of a cycle's height; a weekly cycle rises that much in 17 hours
 _NOISE_SHARE: Final = 0.02  # of a cycle's height
 _PEAK_MARGIN: Final = 1.0  # percentage points by which an hourly mean may understate a peak
@@ -70,17 +71,34 @@ def _is_cycle(usage: list[_Usage], limit: float) -> bool:
     return True
 
 
-def _surge(usage: list[_Usage]) -> float:
-    """Return how much more space the last day filled than a usual day, or 0 if little more."""
-    filled: dict[int, float] = {}  # by age in days
+def _filled_by_age(usage: list[_Usage]) -> dict[int, float]:
+    """Return the space that each day filled, whatever it freed, by the day's age in days."""
+    filled: dict[int, float] = {}
     for before, after in pairwise(usage):
         age = (usage[-1].at - after.at) // DAY
         filled[age] = filled.get(age, 0.0) + max(after.percent - before.percent, 0.0)
-    # Growth that began some days ago must not count as usual yet.
-    earlier_days = [space for age, space in filled.items() if age >= max(filled) / 2]
+    return filled
+
+
+def _earlier_days(usage: list[_Usage]) -> list[float]:
+    """Return the space that the older days filled. Recent growth must not count as usual yet."""
+    filled = _filled_by_age(usage)
+    return [space for age, space in filled.items() if age >= max(filled) / 2]
+
+
+def _scatter(usage: list[_Usage]) -> float:
+    """Return the largest difference in usage that the daily variation of traffic explains."""
+    days = _earlier_days(usage)
+    return _SCATTER_FACTOR * median(abs(each - median(days)) for each in days)
+
+
+def _surge(usage: list[_Usage]) -> float:
+    """Return how much more space the last day filled than a usual day, or 0 if little more."""
+    filled = _filled_by_age(usage)
     weekly_job = min((filled[age] for age in (7, 14) if age in filled), default=0.0)
-    usual = max(median(earlier_days), weekly_job)
-    return filled[0] - usual if filled[0] > usual * _SURGE_FACTOR else 0.0
+    usual = max(median(_earlier_days(usage)), weekly_job)
+    surge = filled[0] - usual
+    return surge if surge > max(usual * _SURGE_SHARE, _scatter(usage)) else 0.0
 
 
 def _by_surge(usage: list[_Usage], limit: float) -> float | None:
@@ -100,7 +118,8 @@ def _by_surge(usage: list[_Usage], limit: float) -> float | None:
 def _is_at_new_high(usage: list[_Usage]) -> bool:
     """Return whether the last day has left the cycle's range, as when retention has stopped."""
     before = [each for each in usage if each.at <= usage[-1].at - DAY]
-    return usage[-1].percent > _peak(before).percent + _height(before) * _NEW_HIGH_SHARE
+    margin = max(_height(before) * _NEW_HIGH_SHARE, _scatter(usage))
+    return usage[-1].percent > _peak(before).percent + margin
 
 
 def _by_peaks(usage: list[_Usage], limit: float) -> float | None:
@@ -110,7 +129,7 @@ def _by_peaks(usage: list[_Usage], limit: float) -> float | None:
     for extreme in (_peak, _trough):
         first, second = extreme(earlier), extreme(later)
         rise = second.percent - first.percent
-        if rise <= _height(later) * _NOISE_SHARE:
+        if rise <= max(_height(later) * _NOISE_SHARE, _scatter(usage)):
             return None
         rates.append(rise / (second.at - first.at))
     return _seconds_to_fill(limit - _peak(later).percent, min(rates))

@@ -1,6 +1,7 @@
 """The disk forecast, for disks that retention frees in steps."""
 
 import math
+import random
 from collections.abc import Callable
 from statistics import median
 
@@ -89,3 +90,17 @@ def test_a_short_history_is_extrapolated(age: float) -> None:
 
 def test_an_empty_history_has_no_forecast() -> None:
     assert days_left(weekly, 100, since=101) is None
+
+
+def test_traffic_that_varies_by_day_rarely_looks_like_growth() -> None:
+    generator = random.Random(1)
+    rates = [generator.gauss(3, 0.6) for _ in range(200)]
+
+    def usage(day: float) -> float:
+        oldest = int(day) // 7 * 7 - 7
+        return 10 + sum(rates[oldest : int(day)]) + rates[int(day)] * (day % 1)
+
+    days = [day + 0.5 for day in range(40, 190)]
+    assert sum(bool(days_left(usage, day)) for day in days) < len(days) / 10
+    for start in days[::10]:
+        assert days_left(lambda day, start=start: usage(day) + 6 * max(day - start, 0), start + 1)
