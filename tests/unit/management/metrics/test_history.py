@@ -149,7 +149,9 @@ def test_a_history_of_kavka_0_9_is_continued_within_its_row(path: str) -> None:
             INSERT INTO series VALUES (5, 'topic_messages', '["t0"]', 0);
         """)
         old.execute("INSERT INTO points VALUES (5, 60, ?, ?)", (start, row.tobytes()))
+    before = Path(path).read_bytes()
     with closing(History(path)) as history:
+        assert Path(path).read_bytes() == before, "it must open on a full disk too"
         for minute in range(start + 120, start + HOUR, 60):
             history.add(minute, topics(1, minute))
         assert_whole(history, 0, start, start + HOUR)
@@ -157,7 +159,7 @@ def test_a_history_of_kavka_0_9_is_continued_within_its_row(path: str) -> None:
         assert_whole(history, 0, start, start + HOUR)
 
 
-def test_a_series_id_that_an_older_release_reuses_inherits_no_points(path, history) -> None:
+def test_pending_points_survive_the_cleanup_of_an_older_release(path, history) -> None:
     start = last_hour()
     history.add(start, topics(1, start))
     with closing(sqlite3.connect(path, isolation_level=None)) as old:
@@ -165,6 +167,35 @@ def test_a_series_id_that_an_older_release_reuses_inherits_no_points(path, histo
         old.execute("INSERT INTO series (figure, key) VALUES ('group_msgs', '[]')")
     with closing(History(path)) as again:
         assert again.points("group_msgs", (), start, start + 60)[1] == [(start, None)]
+        assert again.points("topic_messages", ("t0",), start, start + 60)[1] == [(start, start)]
+
+
+def record_hour(path: str, start: int) -> None:
+    with closing(History(path)) as history:
+        for minute in range(start, start + HOUR, 60):
+            history.add(minute, topics(1, minute))
+
+
+def test_damage_to_the_pending_points_spares_the_rest(path: str) -> None:
+    merged, pending, later, last = (last_hour() - hours * HOUR for hours in (18, 12, 6, 0))
+    record_hour(path, merged)
+    record_hour(path, pending)
+    with closing(sqlite3.connect(path)) as db:
+        [(page,)] = db.execute("SELECT rootpage FROM sqlite_master WHERE name = 'pending'")
+    with Path(path).open("r+b") as file:
+        file.seek((page - 1) * 4096)
+        file.write(bytes(4096))
+    record_hour(path, later)
+    record_hour(path, last)
+    with closing(History(path)) as history:
+        for start in (merged, later, last):
+            assert_whole(history, 0, start, start + HOUR)
+
+
+def test_series_without_points_are_forgotten(history: History) -> None:
+    history.add(last_hour() - 200 * 24 * HOUR, topics(3, 0))
+    history.add(last_hour(), {})
+    assert history._db.execute("SELECT * FROM series").fetchall() == []
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="counts the bytes passed to write calls")
