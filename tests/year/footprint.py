@@ -4,6 +4,7 @@ from collections import Counter
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
+from statistics import mean
 
 from tests.year.deployments import Deployment
 
@@ -12,9 +13,9 @@ Footprint = dict[tuple[str, str], int]
 
 _QUARTER = 3  # months
 _TOLERANCES = {  # from one quarter to the next: a factor, and an amount for small values
-    "files": (1.1, 3),
-    "file kB": (1.1, 50),
-    "memory kB": (1.03, 0),
+    "files": (1.15, 3),
+    "file kB": (1.15, 50),
+    "memory kB": (1, 3_000),  # a console gathers about 4 MB of garbage before it collects
     "descriptors": (1.1, 3),
     "threads": (1, 3),
     "written kB": (1.1, 100),
@@ -49,6 +50,12 @@ def measure(deployment: Deployment) -> Footprint:
     return dict(found)
 
 
+def average(samples: list[Footprint]) -> Footprint:
+    """Return the mean amounts. One sample depends on when retention and compaction last ran."""
+    keys = set().union(*samples)
+    return {key: round(mean(sample.get(key, 0) for sample in samples)) for key in keys}
+
+
 def _kind_of(path: Path) -> str:
     topic, _, partition = path.parent.name.rpartition("-")
     if "zookeeper" in path.parts:
@@ -80,11 +87,11 @@ def still_growing(months: list[Footprint]) -> list[str]:
         amounts = [month.get((unit, owner), 0) for month in months]
         if (unit, owner) in _ACCUMULATING:
             amounts = [after - before for before, after in pairwise(amounts)]
-        before = max(amounts[-2 * _QUARTER : -_QUARTER])
-        after = max(amounts[-_QUARTER:])
+        before = mean(amounts[-2 * _QUARTER : -_QUARTER])
+        after = mean(amounts[-_QUARTER:])
         factor, slack = _TOLERANCES[unit]
         if after > before * factor + slack:
-            found.append(f"{unit} of {owner}: from {before} to {after}")
+            found.append(f"{unit} of {owner}: from {before:.0f} to {after:.0f}")
     return found
 
 

@@ -25,7 +25,7 @@ pytestmark = [
     needs_programs("gcc"),
 ]
 
-MONTH_DAYS = 28  # whole weeks, so that each month ends at the same point of the segments' cycle
+MONTH_DAYS = 28  # whole weeks, so that all months have the same jobs
 FULL_YEAR = 13
 MONTHS = int(os.environ.get("YEAR_MONTHS", FULL_YEAR))
 MINUTES_IN_A_ROW = 10
@@ -75,8 +75,11 @@ class Year:
     def pass_month(self) -> footprint.Footprint:
         written_before = footprint.written(self.deployment)
         self.deployment.renew_token()
+        samples = []
         for day in range(MONTH_DAYS):
             self.pass_day(day)
+            if day % 3 == 0:  # out of step with the weekly rolls
+                samples.append(footprint.measure(self.deployment))
         self.workload.use_temporary_topic()
         self.workload.abandon_transaction()
         self.pass_minutes()
@@ -84,7 +87,7 @@ class Year:
         for page in ("/", "/monitoring", "/alarms", "/capacity"):
             self.deployment.get(page)
         written = footprint.written(self.deployment) - written_before
-        return footprint.measure(self.deployment) | written
+        return footprint.average(samples) | written
 
     def pass_minutes(self) -> None:
         for _ in range(MINUTES_IN_A_ROW):
