@@ -126,7 +126,7 @@ class ReplicaStateLog:
         replica = self._replicas.partition(self._topic, partition)
         log = replica.log
         # If an update is lost for good, going on without it is better than stopping all groups.
-        if replica.is_beyond_repair or len(replica.replicas) == 1:
+        if replica.repair.is_hopeless or len(replica.replicas) == 1:
             for _, each in damage_in(log.segments, log.log_end_offset):
                 if offset <= each.last_offset and log.read(offset, 1, each.base_offset).empty:
                     offset = each.last_offset + 1

@@ -285,7 +285,7 @@ def _read(
                 ):
                     result.unverified += (read,)
                 if options.is_repair:
-                    partition.repair_read_at = broker.clock.monotonic()
+                    partition.repair.note_served(broker.clock.monotonic())
                 is_copier = replica_id != CONSUMER_REPLICA_ID and offset < log.high_watermark
                 if is_copier and options.isolation_level != READ_COMMITTED:
                     read.aborted = encode_bounds(log)

@@ -146,7 +146,7 @@ class FollowedPartitions:
         The fetcher calls this when the connection is lost, so that the requests are sent again.
         """
         for state in self._states.values():
-            if state.stage is FetchStage.FAILED and state.partition.replace_from is not None:
+            if state.stage is FetchStage.FAILED and state.partition.repair.is_outdated:
                 state.stage = FetchStage.LEAVE  # its last Fetch may have been lost too
             if state.stage is FetchStage.COMPARING:
                 state.stage = FetchStage.COMPARE
@@ -366,7 +366,7 @@ class FollowedPartitions:
         elif was_behind and partition_log.log_end_offset >= data.high_watermark:
             self._context.absences.end(state.topic_partition)
         if size:
-            partition.replace_from = None  # a new leader has what the last one lacked
+            partition.repair.cancel_replacement()  # a new leader has what the last one lacked
             state.failures = 0
             # Move the partition to the end: without a session, request order decides which
             # partitions get the response's bytes.
@@ -399,8 +399,8 @@ class FollowedPartitions:
             inherit_bounds(ours, records, source)
         if ours.producers.first_unstable_offset is None:
             return True
-        partition.missing_markers = missing_markers(ours, records, data) - partition.sought_markers
-        return not partition.missing_markers
+        partition.repair.note_missing_markers(missing_markers(ours, records, data))
+        return not partition.repair.lacks_markers
 
     def _start_saved(self, state: PartitionFetchState) -> None:
         state.unsaved_starts -= 1
@@ -412,14 +412,14 @@ class FollowedPartitions:
     def replace_log(self, state: PartitionFetchState, start: int, why: str) -> None:
         """Leave the ISR, stop fetching, and have the log replaced with a peer's from ``start``."""
         partition = state.partition
-        if partition.replace_from is None:
+        if not partition.repair.is_outdated:
             log.warning(
                 "Started to copy a log again, because %s partition=%s leader=%d",
                 why,
                 state.topic_partition,
                 self._leader_id,
             )
-        partition.replace_from = start
+        partition.repair.begin_replacement(start)
         self._context.replicas.replace_log(partition)
         state.stage = FetchStage.LEAVE
         self._ready(state)

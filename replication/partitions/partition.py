@@ -31,6 +31,7 @@ from kavka.replication.partitions.isr import (
     StoredState,
     next_elr,
 )
+from kavka.replication.partitions.repair_state import RepairState
 from kavka.runtime.clock import Clock, SystemClock
 from kavka.storage.log.append import AppendInfo, AppendOrigin
 from kavka.storage.log.log import Log
@@ -81,8 +82,6 @@ NEVER_SYNCED = 2**63 - 1  # the default of flush.messages: no record waits for a
 
 DEFAULT_LAG_MAX = 10.0  # seconds; replica.lag.time.max.ms
 
-_NO_TRANSACTIONS: frozenset[int] = frozenset()
-
 
 class Partition:
     """A partition with a replica on this broker."""
@@ -101,21 +100,16 @@ class Partition:
         "elsewhere",
         "epoch_start_offset",
         "index",
-        "is_beyond_repair",
         "is_leader",
         "isr",
         "leader_epoch",
         "leader_id",
         "led_since",
         "log",
-        "missing_markers",
         "node_id",
         "remotes",
-        "repair_failure",
-        "repair_read_at",
-        "replace_from",
+        "repair",
         "replicas",
-        "sought_markers",
         "topic",
         "topic_id",
         "traffic",
@@ -158,15 +152,7 @@ class Partition:
         """The followers, while this broker leads."""
         self.deleted = False  # the replica on this broker was stopped or deleted
         self.elsewhere = False  # if deleted: whether the partition still exists on other brokers
-        self.replace_from: int | None = None
-        """If the log must be replaced with a peer's, the offset at which the copy starts."""
-        self.missing_markers = _NO_TRANSACTIONS
-        """The first offsets of the open transactions for which the log must be replaced."""
-        self.sought_markers = _NO_TRANSACTIONS
-        """Those for which it has been replaced. If one is still open, no replica has its marker."""
-        self.repair_read_at = NEVER  # when another replica last read from this one for a repair
-        self.repair_failure = ""  # why the log has not been repaired or replaced in good time
-        self.is_beyond_repair = False  # every other replica lacks damaged batches too
+        self.repair = RepairState()
         self.traffic = PartitionTraffic()
         self.audited_copy: object = None  # identifies the last audited AppendCopy request
         self._clock = clock or SystemClock()
@@ -193,9 +179,17 @@ class Partition:
         return TopicPartition(self.topic, self.index)
 
     @property
+    def repair_failure(self) -> str:
+        return self.repair.failure
+
+    @property
+    def replace_from(self) -> int | None:
+        return self.repair.replace_from
+
+    @property
     def awaits_repair(self) -> bool:
         """Whether readers that meet damage should wait for another replica's copy."""
-        return len(self.replicas) > 1 and not self.repair_failure
+        return len(self.replicas) > 1 and not self.repair.failure
 
     @property
     def lacks_compacted_records(self) -> bool:
@@ -230,7 +224,7 @@ class Partition:
         log = self.log
         if not self.is_leader:
             self.led_since = leader_epoch
-            self.replace_from = None
+            self.repair.cancel_replacement()
         self._set_leader(self.node_id, leader_epoch)
         self.epoch_start_offset = log.log_end_offset
         log.leader_epochs.assign(leader_epoch, log.log_end_offset)

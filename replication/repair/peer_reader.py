@@ -167,7 +167,7 @@ class PeerReader:
 
     def _fits(self, header: BatchHeader, offset: int, end: int) -> bool:
         """Return whether a batch belongs into ``[offset, end)`` of the local log."""
-        log, replace_from = self._partition.log, self._partition.replace_from
+        log, replace_from = self._partition.log, self._partition.repair.replace_from
         may_start_inside_batch = offset in (log.log_start_offset, replace_from)
         starts_too_early = header.base_offset < offset and not may_start_inside_batch
         ends_too_late = header.next_offset > end

@@ -61,7 +61,7 @@ class _Repair:
 
     def is_needed(self) -> bool:
         partition = self.partition
-        is_unfit = partition.replace_from is not None or partition.log.is_damaged
+        is_unfit = partition.repair.is_outdated or partition.log.is_damaged
         return is_unfit and not partition.deleted and partition.log.offline is None
 
 
@@ -121,8 +121,7 @@ class Repairer:
                 await self._repair(repair)
             finally:
                 watching.cancel()
-            repair.partition.repair_failure = ""
-            repair.partition.is_beyond_repair = False
+            repair.partition.repair.clear_failure()
             self._on_readable(repair.partition)
             if not repair.is_needed():
                 repair.wake.clear()
@@ -153,19 +152,18 @@ class Repairer:
 
     def _give_up(self, repair: _Repair, reason: str) -> None:
         partition = repair.partition
-        is_first = not partition.repair_failure
-        partition.repair_failure = reason
+        is_first = not partition.repair.failure
+        was_lost = partition.repair.is_hopeless
+        partition.repair.note_failure(reason, is_hopeless=repair.is_lost)
         if is_first:
             log.error(
                 "Failed to %s, and will keep trying: %s partition=%s",
-                "repair a damaged replica"
-                if partition.replace_from is None
-                else "replace an outdated log, which was kept and stays out of the ISR",
+                "replace an outdated log, which was kept and stays out of the ISR"
+                if partition.repair.is_outdated
+                else "repair a damaged replica",
                 reason,
                 partition.topic_partition,
             )
-        was_lost = partition.is_beyond_repair
-        partition.is_beyond_repair = repair.is_lost
         if repair.is_lost and not was_lost:
             self._on_readable(partition)
 
@@ -174,7 +172,7 @@ class Repairer:
         with ExitStack() as stack:
             peers = [stack.enter_context(closing(each)) for each in self._peers(repair)]
             restore = Restore(partition, peers, self._logs, self._config)
-            if partition.replace_from is not None:
+            if partition.repair.is_outdated:
                 if self._now() >= repair.next_rebuild:
                     async with self._rebuild_lock(partition):
                         await self._replace(repair, restore, peers)
@@ -207,10 +205,7 @@ class Repairer:
         is_from_leader = bool(peers) and peers[0].broker_id == partition.leader_id
         try:
             await self._rebuild(repair, restore)
-            partition.replace_from = None
-            if is_from_leader:
-                partition.sought_markers |= partition.missing_markers
-            partition.missing_markers = frozenset()
+            partition.repair.complete_replacement(is_from_leader=is_from_leader)
             self._absences.begin_copy(partition.topic_partition)
             log.warning("Replaced an outdated log partition=%s", partition.topic_partition)
         finally:
@@ -218,7 +213,7 @@ class Repairer:
             case = after_replacement(
                 is_follower=has_leader and not partition.deleted,
                 peer_lacks_batches=any(each.lacks_batches for each in peers),
-                lacks_markers=bool(partition.missing_markers),
+                lacks_markers=partition.repair.lacks_markers,
             )
             if case.fetches:
                 self._follow(partition)
@@ -243,7 +238,7 @@ class Repairer:
         turn = repair.rebuilds % max(len(others), 1)
         others = others[turn:] + others[:turn]
         # Another follower may lack them too.
-        if partition.missing_markers or partition.lacks_compacted_records:
+        if partition.repair.lacks_markers or partition.lacks_compacted_records:
             others.sort(key=lambda each: each != partition.leader_id)
         return [
             PeerReader(partition, each, self._connect, self._throttle, in_sync=each in isr)

@@ -54,7 +54,7 @@ class Restore:
     ) -> None:
         self._partition = partition
         self._log = log = partition.log
-        self._replace_from = partition.replace_from
+        self._replace_from = partition.repair.replace_from
         is_replacement = self._replace_from is not None
         self._is_overcompacted = is_replacement and partition.lacks_compacted_records
         self._local_end = log.log_end_offset
@@ -91,7 +91,7 @@ class Restore:
 
     def _require_wanted(self) -> None:
         self._log.health.require_online()
-        if (self._replace_from is None) != (self._partition.replace_from is None):
+        if (self._replace_from is not None) != self._partition.repair.is_outdated:
             raise KafkaError(ErrorCode.FENCED_LEADER_EPOCH, "the leader has changed")
 
     # -- patches ------------------------------------------------------------------------------

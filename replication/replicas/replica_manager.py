@@ -667,7 +667,7 @@ class ReplicaManager:
         self.purgatory.notify(partition)
 
     def replace_log(self, partition: Partition) -> None:
-        """Replace a follower's log with a peer's, from ``partition.replace_from``."""
+        """Replace a follower's log with a peer's, from ``partition.repair.replace_from``."""
         if self.repairer:
             self.repairer.start(partition)
 
@@ -681,7 +681,7 @@ class ReplicaManager:
         return (
             partition.adding > 0
             or any(map(self._metadata.is_alive, behind))
-            or self._clock.monotonic() - partition.repair_read_at < _REPAIR_PAUSE_SECONDS
+            or self._clock.monotonic() - partition.repair.served_at < _REPAIR_PAUSE_SECONDS
         )
 
     @property

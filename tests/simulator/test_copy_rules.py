@@ -103,7 +103,7 @@ def test_a_restart_does_not_end_a_long_absence(no_bounds, how, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(Restore, "rebuild", fail_to_copy)
         start(cluster, 3) if how == "killed" else node.process.loop.resume()
-        cluster.wait(lambda: node.partition(TP).replace_from is not None)
+        cluster.wait(lambda: node.partition(TP).repair.is_outdated)
         node.process.loop.start(node.process.stop())
         cluster.wait(lambda: not node.is_up)
     start(cluster, 3)

@@ -108,7 +108,7 @@ def test_a_follower_keeps_its_log_and_says_so_while_no_peer_can_replace_it(has_r
     if not has_room:
         monkeypatch.setattr(Restore, "_require_room", no_room)
     start(cluster, 3)
-    cluster.wait(lambda: cluster.nodes[3].partition(TP).repair_failure, 60)
+    cluster.wait(lambda: cluster.nodes[3].partition(TP).repair.failure, 60)
     assert cluster.isr() == {1} and has_live_keys(cluster, 3)
     assert b"<deleted>" not in stored(cluster, 1)
     (place,) = cluster.call(3, DescribeHealthRequest(), DescribeHealthResponse, 0).damaged_places

@@ -123,7 +123,7 @@ def test_followers_get_back_what_the_lost_records_had_superseded(min_isr, caplog
 def test_a_follower_that_cannot_copy_keeps_its_log_and_says_why(failing_copies):
     cluster = with_outdated_leader()
     start(cluster, 1)
-    cluster.wait(lambda: cluster.nodes[1].partition(TP).repair_failure, 60)
+    cluster.wait(lambda: cluster.nodes[1].partition(TP).repair.failure, 60)
     assert cluster.isr() == {3} and has_live_keys(cluster, 1)
     (place,) = cluster.call(1, DescribeHealthRequest(), DescribeHealthResponse, 0).damaged_places
     assert "stays out of the ISR" in place
@@ -416,4 +416,4 @@ def test_all_replicas_end_with_the_same_values(seed):
     pass_time(cluster, 30)
     for number in cluster.nodes:
         assert values(cluster.log(number)) == expected, number
-        assert not cluster.nodes[number].partition(TP).repair_failure
+        assert not cluster.nodes[number].partition(TP).repair.failure
